@@ -438,6 +438,19 @@ pub(crate) fn read_ack(payload: &[u8]) -> Result<u64, Failure> {
     }
 }
 
+/// Creates a stream that was missing. Returns the one that exists if another client was faster.
+pub(crate) async fn create_stream<T: DeserializeOwned>(
+    connection: &Connection,
+    name: &str,
+    config: &serde_json::Value,
+) -> Result<T, Failure> {
+    match ask(connection, &format!("STREAM.CREATE.{name}"), config).await {
+        Err(Failure::Refused(refusal)) if refusal.err_code == code::STREAM_EXISTS => {}
+        created => return created,
+    }
+    ask(connection, &format!("STREAM.INFO.{name}"), &serde_json::json!({})).await
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -88,7 +88,7 @@ impl Stream {
                     "allow_direct": true,
                 });
                 tracing::info!(bucket = bucket.name, "creating a JetStream bucket");
-                jetstream::ask(connection, &format!("STREAM.CREATE.{name}"), &config).await
+                jetstream::create_stream(connection, &name, &config).await
             }
             info => info,
         }

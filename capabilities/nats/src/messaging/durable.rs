@@ -103,7 +103,7 @@ impl StreamOptions {
                 config["max_bytes"] = self.bytes_max.into();
                 config["max_age"] = nanos(self.age_max).into();
                 tracing::info!(stream = name, "creating a JetStream stream");
-                jetstream::ask(connection, &format!("STREAM.CREATE.{name}"), &config).await
+                jetstream::create_stream(connection, name, &config).await
             }
             found => found,
         }

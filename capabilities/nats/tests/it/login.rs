@@ -127,6 +127,22 @@ async fn documented_permissions_are_sufficient_and_necessary_to_watch_keys() {
     assert!(matches!(denied, KeyValueError::AccessDenied), "{denied:?}");
 }
 
+/// Hosts open a new provider at the same moment. Those that came second got "stream name already in use", as a watch had
+/// changed the stream's settings by then.
+#[tokio::test]
+async fn clients_that_create_a_bucket_at_the_same_time_all_use_it() {
+    for _ in 0..5 {
+        let server = Nats::start_with_jetstream("");
+        let clients = (0..16).map(async |n| {
+            tokio::time::sleep(std::time::Duration::from_millis(n / 2)).await;
+            let client = open_at(server.url());
+            client.watch(&bucket(), Watch::new("", "g")).await.unwrap();
+            client.set(&bucket(), "k", "v".into()).await.unwrap();
+        });
+        futures::future::join_all(clients).await;
+    }
+}
+
 #[tokio::test]
 async fn requires_a_trusted_certificate() {
     let folder = tempfile::tempdir().unwrap();
