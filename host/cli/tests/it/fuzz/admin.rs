@@ -2,8 +2,9 @@
 
 use proptest::prelude::*;
 use serde_json::Value;
+use tokio::net::UnixStream;
 
-use super::conversation::{admin_request, status};
+use super::conversation::{admin_request, exchange, status};
 use super::damage::{damaged, damages};
 use super::{FuzzedHost, seeds};
 
@@ -158,7 +159,8 @@ fn admin_api_refuses_values_of_wrong_types_in_every_field() {
         // The admin API accepts 64 connections, and a busy host may still be closing those of the previous batch.
         for batch in requests.chunks(30) {
             let answers = batch.iter().map(async |request| {
-                let answer = host.socket(&admin_request(request.as_bytes())).await;
+                let socket = UnixStream::connect(host.weft.data.path().join("admin.sock")).await;
+                let answer = exchange(socket.unwrap(), &admin_request(request.as_bytes())).await;
                 let shown: String = request.chars().take(300).collect();
                 let status = status(&answer).unwrap_or_else(|| panic!("no answer to {shown}"));
                 assert!(status < 500, "{status} to {shown}");

@@ -19,6 +19,22 @@ const ANSWER_LEN_MAX: usize = 4 << 20;
 /// # Panics
 /// If the server does not close the connection.
 pub(super) async fn converse(stream: impl AsyncRead + AsyncWrite, bytes: &[u8]) -> Vec<u8> {
+    converse_until_silent(stream, bytes, QUIET).await
+}
+
+/// Like [`converse`], for a whole request after which the server closes the connection. A busy server is waited for: it
+/// would drop the request of a client that has closed its half.
+pub(super) async fn exchange(stream: impl AsyncRead + AsyncWrite, request: &[u8]) -> Vec<u8> {
+    let answer = converse_until_silent(stream, request, END_MAX).await;
+    check(request, &answer);
+    answer
+}
+
+async fn converse_until_silent(
+    stream: impl AsyncRead + AsyncWrite,
+    bytes: &[u8],
+    quiet: Duration,
+) -> Vec<u8> {
     let (mut from, mut to) = tokio::io::split(stream);
     let mut answer = Vec::new();
     // A server that refuses a request may close the connection before it has read all of it.
@@ -32,7 +48,7 @@ pub(super) async fn converse(stream: impl AsyncRead + AsyncWrite, bytes: &[u8]) 
     let ended = loop {
         tokio::select! {
             () = &mut send, if !sent => sent = true,
-            read = tokio::time::timeout(QUIET, from.read(&mut buffer)) => match read {
+            read = tokio::time::timeout(quiet, from.read(&mut buffer)) => match read {
                 Ok(Ok(0) | Err(_)) => break true,
                 Ok(Ok(len)) if answer.len() < ANSWER_LEN_MAX => answer.extend_from_slice(&buffer[..len]),
                 Ok(Ok(_)) => {}
