@@ -362,9 +362,13 @@ impl Provider {
                 });
             }
         };
+        let provider = Self::guarded(record, backend, Some(REMOTE_HEALTH_CHECK_INTERVAL));
+        if is_single_host(&record.backend) {
+            provider.guard.health.allow_startup();
+        }
         Ok(Self {
             remote_use: Some(remote_use),
-            ..Self::guarded(record, backend, Some(REMOTE_HEALTH_CHECK_INTERVAL))
+            ..provider
         })
     }
 

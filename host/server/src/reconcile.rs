@@ -315,6 +315,10 @@ impl Reconciler {
         }
         let migrations_applied = self.apply_migrations(&desired, &mut found).await;
         self.serve_providers(&desired);
+        if let Some(mesh) = &self.mesh {
+            // Before actors are loaded, which can take long: other hosts call the providers meanwhile.
+            mesh.serve_namespaces(&desired).await;
+        }
         let asked = desired.apps.iter().map(|(name, app)| (name.clone(), app.reserve));
         self.pool_slots.reserve(&asked.collect());
         self.load_actors(&desired, &mut found).await;

@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::Notify;
@@ -25,6 +25,8 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The number of consecutive checks that must fail before a backend counts as down: one may fail because a connection
 /// is being re-established.
 const DOWN_AFTER: u32 = 2;
+/// How long another host may take to open a new store: it learns of it at the same time as this one.
+const STARTUP_GRACE: Duration = Duration::from_secs(5);
 /// The pause after a failed check, which doubles with each one up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
@@ -228,6 +230,8 @@ pub struct Health {
     refused: AtomicU64,
     /// When a failed call was last logged.
     failure_logged: Mutex<Option<Instant>>,
+    /// Until when a backend that has never answered may still be starting.
+    starts_until: OnceLock<Instant>,
 }
 
 /// Counters of a provider, for metrics.
@@ -251,11 +255,26 @@ impl Health {
             downs: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             failure_logged: Mutex::new(None),
+            starts_until: OnceLock::new(),
         })
     }
 
     fn lock(&self) -> MutexGuard<'_, HealthState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Gives the backend time to start. Failed checks don't open the circuit meanwhile, so that calls succeed as soon as
+    /// it answers.
+    pub(super) fn allow_startup(&self) {
+        self.starts_until.get_or_init(|| Instant::now() + STARTUP_GRACE);
+    }
+
+    fn is_starting(&self) -> bool {
+        let has_time = self
+            .starts_until
+            .get()
+            .is_some_and(|until| Instant::now() < *until);
+        has_time && *self.lock() == HealthState::Unknown
     }
 
     /// The current health.
@@ -339,7 +358,7 @@ impl Health {
                 };
                 if answer.is_err() {
                     failures += 1;
-                    if failures >= DOWN_AFTER {
+                    if failures >= DOWN_AFTER && !self.is_starting() {
                         self.set(answer);
                     }
                     sleep(backoff.next_pause()).await;
@@ -644,5 +663,18 @@ mod tests {
             () = health.clone().monitor(INTERVAL, || std::future::ready(denied())) => {}
             () = during => {}
         }
+    }
+
+    /// A host checked a new store before its home had opened it, and then refused calls until its next check.
+    #[tokio::test(start_paused = true)]
+    async fn the_circuit_of_a_starting_backend_opens_only_after_its_grace() {
+        let health = Health::new("default/shop/carts".parse().unwrap());
+        health.allow_startup();
+        let check = || async { Err(KeyValueError::Unavailable("it is not open".to_owned())) };
+        let mut monitor = std::pin::pin!(health.clone().monitor(Some(BACKOFF_MAX), check));
+        let _ = timeout(STARTUP_GRACE - BACKOFF_MIN, &mut monitor).await;
+        assert!(!health.refuses());
+        let _ = timeout(2 * BACKOFF_MAX, &mut monitor).await;
+        assert!(health.refuses());
     }
 }

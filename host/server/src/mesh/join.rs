@@ -3,6 +3,7 @@
 //! Owns the connections and their order: they are made before this host reports that it is alive, and closed after it
 //! has reported that it leaves. The transport restores lost connections; the host stays joined.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,6 +32,7 @@ use super::details::{Details, KNOWS_HOMES};
 use super::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HostService, HostServiceHandle};
 use super::{Member, Mesh, locality_of};
 use crate::admin;
+use crate::desired::Desired;
 use crate::reconcile::Progress;
 
 /// First wait before a retry; it doubles up to [`RETRY_MAX`].
@@ -42,6 +44,8 @@ const CONTROLLER_ANSWERS: Duration = Duration::from_secs(1);
 /// How long the server may take to stop sending clients' requests to this host, and those that run to be answered. The
 /// rest of the drain waits for longer ones.
 const CLIENTS_END: Duration = Duration::from_secs(1);
+/// How long the server may take to confirm subscriptions. The reconciler waits for it.
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often this host checks whether its details have changed.
 const DETAILS_EACH: Duration = Duration::from_secs(1);
 
@@ -59,6 +63,8 @@ pub(super) struct Joined {
     transports: [NatsTransport; 3],
     /// Clients that are not hosts are served as long as these are held.
     clients: Mutex<Vec<Serving>>,
+    /// The same for calls of other hosts, by namespace.
+    namespaces: tokio::sync::Mutex<BTreeMap<String, Serving>>,
 }
 
 impl Joined {
@@ -247,6 +253,7 @@ impl Mesh {
             artifacts,
             transports: [control, calls, bulk],
             clients,
+            namespaces: tokio::sync::Mutex::default(),
         });
         let mesh = Arc::downgrade(self);
         links.metrics.observe_mesh(move || {
@@ -264,12 +271,43 @@ impl Mesh {
             mesh: self.clone(),
             joined,
             serving,
-            namespaces: Vec::new(),
             is_new: true,
             has_name_conflict: false,
         };
         *self.participant.lock().unwrap_or_else(PoisonError::into_inner) = Some(participant);
         Ok(())
+    }
+
+    /// Listens for calls in each namespace that has apps. What fails is retried within a second.
+    pub(crate) async fn serve_namespaces(&self, desired: &Desired) {
+        let Some(joined) = self.joined.load_full().filter(|joined| joined.is_connected()) else {
+            return;
+        };
+        let [_, calls, _] = &joined.transports;
+        let subscribe = async {
+            let mut served = joined.namespaces.lock().await;
+            for namespace in desired.apps.keys().map(|app| app.namespace()) {
+                if served.contains_key(namespace) {
+                    continue;
+                }
+                match joined
+                    .server
+                    .serve(calls, &self.settings.subjects, namespace)
+                    .await
+                {
+                    Ok(serving) => drop(served.insert(namespace.to_owned(), serving)),
+                    Err(error) => {
+                        tracing::warn!(
+                            namespace,
+                            error = error_chain(&error),
+                            "failed to listen for calls"
+                        );
+                        return;
+                    }
+                }
+            }
+        };
+        let _ = tokio::time::timeout(SUBSCRIBE_TIMEOUT, subscribe).await;
     }
 
     /// Whether no other host answers tools, as each does.
@@ -372,7 +410,6 @@ pub(super) struct Participant {
     joined: Arc<Joined>,
     /// Calls are served as long as these are held.
     serving: Vec<Serving>,
-    namespaces: Vec<String>,
     /// Whether the members were not read yet.
     is_new: bool,
     /// Whether another host has this one's name.
@@ -387,7 +424,8 @@ impl Participant {
         let mut again = tokio::time::interval(DETAILS_EACH);
         self.refresh();
         loop {
-            self.serve_namespaces(&progress).await;
+            let desired = progress.borrow().desired.clone();
+            self.mesh.serve_namespaces(&desired).await;
             tokio::select! {
                 () = stop.cancelled() => break,
                 changed = changes.recv() => match changed {
@@ -413,32 +451,6 @@ impl Participant {
             self.refresh();
         }
         self.leave().await;
-    }
-
-    /// Listens for calls in each namespace that has apps.
-    async fn serve_namespaces(&mut self, progress: &watch::Receiver<Progress>) {
-        let desired = progress.borrow().desired.clone();
-        let mut wanted: Vec<&str> = desired.apps.keys().map(|app| app.namespace()).collect();
-        wanted.dedup();
-        for namespace in wanted {
-            if self.namespaces.iter().any(|known| known == namespace) {
-                continue;
-            }
-            let calls = &self.joined.transports[1];
-            let subjects = &self.mesh.settings.subjects;
-            match self.joined.server.serve(calls, subjects, namespace).await {
-                Ok(serving) => {
-                    self.serving.push(serving);
-                    self.namespaces.push(namespace.to_owned());
-                }
-                // Retried within a second.
-                Err(error) => tracing::warn!(
-                    namespace,
-                    error = error_chain(&error),
-                    "failed to listen for calls"
-                ),
-            }
-        }
     }
 
     fn changed(&self, member: &weft_lattice::membership::Member) {
@@ -536,6 +548,7 @@ impl Participant {
         self.mesh.rests.clear();
         self.mesh.groups.update(None);
         drop(self.serving);
+        self.joined.namespaces.lock().await.clear();
         drop(self.joined.take_clients());
         for transport in &self.joined.transports {
             transport.close().await;
