@@ -252,6 +252,6 @@ pub(super) fn created_at(info: &StreamInfo) -> Result<SystemTime, BlobError> {
 
 fn time(text: &str) -> Result<SystemTime, Failure> {
     let time: Result<jiff::Timestamp, _> = text.parse();
-    time.map(SystemTime::from)
+    time.and_then(SystemTime::try_from)
         .map_err(|error| Failure::Unreadable(Box::new(error)))
 }
