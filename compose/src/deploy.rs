@@ -6,6 +6,7 @@
 
 mod desired;
 mod placement;
+pub mod rollout;
 mod secret;
 mod stored;
 
@@ -28,6 +29,7 @@ use crate::record::{
     ActorRecord, AppRecord, LinkRecord, LinkTarget, PlacementRecord, ProviderRecord, RecordError,
     ReplacedRevision, VERSION, decode, encode,
 };
+use crate::rollout::RolloutRecord;
 use crate::trigger::{Trigger, TriggerKind};
 
 pub use self::placement::{place, unplace};
@@ -68,6 +70,8 @@ pub struct CurrentApp {
     pub triggers: Records<Trigger>,
     /// The hosts on which operators placed its actors.
     pub placements: Records<PlacementRecord>,
+    /// Its last rollout.
+    pub rollout: Option<Stored<RolloutRecord>>,
 }
 
 /// What to write, in one transaction.
@@ -83,6 +87,8 @@ pub struct Change {
     pub summary: Diff,
     /// What the user should know about the change, a sentence each.
     pub warnings: Vec<String>,
+    /// The app and the revision whose rollout it begins, or finds in progress.
+    pub rollout: Option<(AppName, u64)>,
 }
 
 impl Change {
@@ -113,6 +119,7 @@ impl CurrentApp {
             links: BTreeMap::new(),
             triggers: BTreeMap::new(),
             placements: BTreeMap::new(),
+            rollout: None,
         }
     }
 
@@ -121,7 +128,11 @@ impl CurrentApp {
         let own = [key::ACTORS, key::PROVIDERS, key::LINKS, key::PLACEMENTS];
         let own = own.into_iter().map(|kind| key::of(kind, app));
         let triggers = TriggerKind::ALL.iter().map(|kind| kind.keys_of(app));
-        [key::app(app)].into_iter().chain(own).chain(triggers).collect()
+        [key::app(app), key::rollout(app)]
+            .into_iter()
+            .chain(own)
+            .chain(triggers)
+            .collect()
     }
 
     /// Collects an app's records, and other apps' route claims, from entries of the store (key, revision, value).
@@ -143,6 +154,10 @@ impl CurrentApp {
                         revision,
                         record: decode(key, value)?,
                     });
+                }
+                Some(Key::Rollout(app)) if app == current.name => {
+                    let record = decode(key, value)?;
+                    current.rollout = Some(Stored { revision, record });
                 }
                 Some(Key::Actor(actor)) if actor.app_name() == current.name => {
                     insert_decoded(&mut current.actors, key, revision, value)?;
@@ -276,6 +291,26 @@ pub fn plan(
     by: &str,
     at: &str,
 ) -> Result<Change, Faults> {
+    plan_revision(
+        current.next_revision(),
+        manifest,
+        digests,
+        homes,
+        current,
+        foreign,
+        (by, at),
+    )
+}
+
+fn plan_revision(
+    revision: u64,
+    manifest: &Manifest,
+    digests: &BTreeMap<String, String>,
+    homes: &BTreeMap<String, HostName>,
+    current: &CurrentApp,
+    foreign: &Claims,
+    (by, at): (&str, &str),
+) -> Result<Change, Faults> {
     let mut faults = Collector::new(manifest.file.clone());
     for declared in &manifest.triggers {
         let Trigger::Route(route) = &declared.trigger else {
@@ -297,7 +332,6 @@ pub fn plan(
         ..Change::default()
     };
     let before = current.app.as_ref();
-    let revision = before.map_or(0, |app| app.record.revision) + 1;
     let replaced = replaced(current, &actors);
     merge(&current.actors, actors, revision, &mut change);
     merge(
@@ -344,6 +378,10 @@ pub fn plan(
         by: by.to_owned(),
         at: at.to_owned(),
         before: replaced,
+        previous: before
+            .map(|app| app.record.revision)
+            .filter(|previous| previous + 1 != revision),
+        rollout: manifest.rollout.clone(),
     };
     change.put(&key::app(&current.name), before.map(|app| app.revision), &app);
     let sign = if before.is_some() {
@@ -495,6 +533,7 @@ pub fn delete_app(current: &CurrentApp) -> Change {
     merge(&current.actors, BTreeMap::new(), 0, &mut change);
     merge(&current.providers, BTreeMap::new(), 0, &mut change);
     merge(&current.placements, BTreeMap::new(), 0, &mut change);
+    rollout::delete(current, &mut change);
     if let Some(app) = &current.app {
         change.delete(&key::app(&current.name), app.revision);
         change

@@ -29,7 +29,8 @@ pub enum Sign {
 }
 
 impl Diff {
-    pub(crate) fn push(&mut self, sign: Sign, what: impl Into<String>, details: Vec<String>) {
+    /// Adds a line.
+    pub fn push(&mut self, sign: Sign, what: impl Into<String>, details: Vec<String>) {
         self.0.push(Line {
             sign,
             what: what.into(),

@@ -327,7 +327,7 @@ pub enum FaultKind {
     RouteTaken { claim: String, app: String },
     #[error("the component of actor `{actor}` was not found")]
     NoComponent { actor: String },
-    /// A fault that only the host can find, as it knows the components, with its text.
+    /// A fault with a text of its own, such as one that only the host can find, as it knows the components.
     #[error("{0}")]
     Found(String),
     #[error("{0}")]
@@ -516,6 +516,13 @@ pub(crate) fn one_of<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
         Some((last, [])) => (*last).to_owned(),
         Some((last, rest)) => format!("{} or {last}", rest.join(", ")),
     }
+}
+
+/// The first `len_max` characters of a text, without control characters, so that it can't forge a line of a log or table.
+#[must_use]
+pub fn one_line(text: &str, len_max: usize) -> String {
+    let visible = text.chars().map(|c| if c.is_control() { ' ' } else { c });
+    visible.take(len_max).collect()
 }
 
 #[cfg(test)]

@@ -2,7 +2,8 @@
 //!
 //! Owns all formats: `app/NS/APP`, `actor/NS/APP/NAME`, `provider/NS/APP/NAME`, `link/NS/APP/NAME/INTERFACE#LINK`,
 //! `placement/NS/APP/NAME/HOST`, `move/NS/APP/NAME`, `home/NS/APP/NAME`, `secret/NS/APP/NAME`, `quota/NS`,
-//! `revision/NS/APP/NUMBER/PART`,
+//! `revision/NS/APP/NUMBER/PART`, `rollout/NS/APP`, `canary/NS/APP/PART`, `plan/NS/APP/NAME`, `cordon/HOST`, `gone/HOST`,
+//! `token/NAME`, `schedule/NS/APP/NAME`,
 //! `subscription/NS/APP/ACTOR/NS/APP/PROVIDER/SUBJECT`, `watch/NS/APP/ACTOR/NS/APP/PROVIDER/BUCKET/KEYS` and
 //! `route/HOST|PATH|METHOD|HEADERS`. As the claim of a route is a key, two apps can't have the same claim: a deploy
 //! finds the key of the other app.
@@ -34,6 +35,12 @@ pub(crate) const QUOTAS: &str = "quota/";
 
 /// The prefix of the keys of replaced revisions.
 const REVISIONS: &str = "revision/";
+const ROLLOUTS: &str = "rollout/";
+const CANARIES: &str = "canary/";
+const PLANS: &str = "plan/";
+const CORDONS: &str = "cordon/";
+const GONE: &str = "gone/";
+const TOKENS: &str = "token/";
 
 /// The longest key, in bytes: the limit of the control store.
 pub const KEY_LEN_MAX: usize = 512;
@@ -61,6 +68,18 @@ pub enum Key {
     Quota(String),
     /// Of a [`crate::RevisionRecord`]: the app, the number of the revision, and that of the part.
     Revision(AppName, u64, u32),
+    /// Of a [`crate::rollout::RolloutRecord`].
+    Rollout(AppName),
+    /// Of a [`crate::RevisionRecord`] of the revision that is being rolled out: the app, and the number of the part.
+    Canary(AppName, u32),
+    /// Of a [`crate::placement::PlanRecord`].
+    Plan(ActorName),
+    /// Of a [`crate::placement::CordonRecord`].
+    Cordon(HostName),
+    /// Of a [`crate::placement::GoneRecord`].
+    Gone(HostName),
+    /// Of a [`crate::token::TokenRecord`]: its name.
+    Token(String),
     /// Of a [`crate::Trigger`]: its kind, and the app if the key names it.
     Trigger(TriggerKind, Option<AppName>),
 }
@@ -115,6 +134,36 @@ pub fn revision(app: &AppName, revision: u64, part: u32) -> String {
     format!("{}{revision:020}/{part:04}", revisions_of(app))
 }
 
+/// The key of an app's last rollout.
+pub fn rollout(app: &AppName) -> String {
+    format!("{ROLLOUTS}{app}")
+}
+
+/// The key of a part of the revision that is being rolled out.
+pub fn canary(app: &AppName, part: u32) -> String {
+    format!("{CANARIES}{app}/{part:04}")
+}
+
+/// The key of the hosts that were chosen for an actor.
+pub fn plan(actor: &ActorName) -> String {
+    format!("{PLANS}{actor}")
+}
+
+/// The key of a host's cordon.
+pub fn cordon(host: &HostName) -> String {
+    format!("{CORDONS}{host}")
+}
+
+/// The key of a host that is gone.
+pub fn gone(host: &HostName) -> String {
+    format!("{GONE}{host}")
+}
+
+/// The key of a token.
+pub fn token(name: &str) -> String {
+    format!("{TOKENS}{name}")
+}
+
 /// The prefix of the keys of an app's replaced revisions.
 pub fn revisions_of(app: &AppName) -> String {
     of(REVISIONS, app)
@@ -149,6 +198,16 @@ pub fn parse(key: &str) -> Option<Key> {
         MIGRATIONS => Key::Migration(rest.parse().ok()?),
         HOMES => Key::Home(rest.parse().ok()?),
         QUOTAS => Key::Quota(is_label(rest).then(|| rest.to_owned())?),
+        ROLLOUTS => Key::Rollout(rest.parse().ok()?),
+        CANARIES => {
+            let (app, part) = rest.rsplit_once('/')?;
+            let (app, part) = (app.parse().ok()?, part.parse().ok()?);
+            (canary(&app, part) == key).then_some(Key::Canary(app, part))?
+        }
+        PLANS => Key::Plan(rest.parse().ok()?),
+        CORDONS => Key::Cordon(rest.parse().ok()?),
+        GONE => Key::Gone(rest.parse().ok()?),
+        TOKENS => Key::Token(is_label(rest).then(|| rest.to_owned())?),
         REVISIONS => {
             let (rest, part) = rest.rsplit_once('/')?;
             let (app, number) = rest.rsplit_once('/')?;

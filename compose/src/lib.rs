@@ -1,31 +1,36 @@
 //! Names, limits, manifests and stored records of apps, and the planning of deploys.
 //!
 //! Owns the names of apps and their parts, the limits of actors, the manifest of an app, the records that the control
-//! store holds of it, and the step from one to the other. Everything in this crate is pure: it reads no file, opens no
-//! socket and knows no Wasm engine.
+//! store holds of it, and the step from one to the other. Everything in this crate is pure: it reads no file but
+//! the time zone database, opens no socket and knows no Wasm engine.
 //!
 //! Start with [`name`], as every key, subject, metric and log line has names, then [`manifest`] (what people write),
 //! [`record`] and [`key`] (what is stored) and [`deploy`] (which records a deploy writes).
 
 pub mod allow;
+pub mod call;
 pub mod capability;
 pub mod deploy;
 pub mod diff;
 pub mod fault;
 mod interface;
+pub mod journal;
 pub mod key;
 pub mod limits;
 mod link;
 pub mod manifest;
 pub mod migration;
 pub mod name;
+pub mod placement;
 pub mod platform;
 pub mod record;
 pub mod revision;
+pub mod rollout;
 pub mod schema;
 pub mod scope;
 pub mod secret;
 pub mod settings;
+pub mod token;
 pub mod trigger;
 pub mod units;
 
@@ -38,7 +43,7 @@ pub use limits::Limits;
 pub use link::{DEFAULT_LINK, LinkKey, check_link_conflict, check_provider};
 pub use manifest::{Manifest, parse};
 pub use migration::MigrationRecord;
-pub use name::{ActorName, AppName, HostName, NameError, ProviderName, SecretName};
+pub use name::{ActorName, AppName, HostName, NameError, ProviderName, ScheduleName, SecretName};
 pub use record::{
     ActorRecord, AppRecord, CommandRecord, LinkRecord, LinkTarget, PlacementRecord, ProviderRecord,
     QuotaRecord, SecretRecord,
@@ -47,4 +52,6 @@ pub use revision::RevisionRecord;
 pub use scope::AppPattern;
 pub use secret::SecretSource;
 pub use trigger::{Trigger, TriggerKind};
-pub use trigger::{route::RouteRecord, subscription::SubscriptionRecord, watch::WatchRecord};
+pub use trigger::{
+    route::RouteRecord, schedule::ScheduleRecord, subscription::SubscriptionRecord, watch::WatchRecord,
+};

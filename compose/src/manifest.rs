@@ -18,12 +18,15 @@ pub use keys::{HOST_LABEL_LEN_MAX, HOST_LABELS_MAX};
 pub use layers::Layer;
 pub use read::{parse, parse_layers};
 
+use crate::call::ActorCall;
 use crate::capability::Capability;
 use crate::fault::{Fault, FaultKind, Span, Spanned};
 use crate::limits::Limits;
 use crate::link::{DEFAULT_LINK, LinkKey};
 use crate::name::{ActorName, AppName, DEFAULT_NAMESPACE, HostName, NameError, ProviderName};
+use crate::placement::Placement;
 use crate::record::{CommandRecord, LinkTarget};
+use crate::rollout::Strategy;
 use crate::scope::AppPattern;
 use crate::secret::{self, SecretSource};
 use crate::trigger::route::RouteRecord;
@@ -48,6 +51,8 @@ pub struct Manifest {
     pub description: Option<String>,
     /// Slots for root calls that each host reserves for the app; `None` for a fair share.
     pub reserve: Option<u32>,
+    /// How a new revision takes over.
+    pub rollout: Option<Strategy>,
     /// Actors by their name in the app.
     pub actors: BTreeMap<String, Actor>,
     /// Providers by their name in the app.
@@ -75,6 +80,10 @@ pub struct Actor {
     pub secrets: BTreeMap<String, SecretSource>,
     /// Other apps that may link to it, sorted and without duplicates.
     pub allow_from: Vec<AppPattern>,
+    /// How its hosts are chosen; `None` if it runs on every host.
+    pub placement: Option<Placement>,
+    /// What a new revision must answer before it gets calls.
+    pub probe: Option<ActorCall>,
 }
 
 /// A reference to a component.
@@ -152,6 +161,7 @@ impl Manifest {
             version: None,
             description: None,
             reserve: None,
+            rollout: None,
             actors: BTreeMap::new(),
             providers: BTreeMap::new(),
             triggers: Vec::new(),
@@ -165,6 +175,13 @@ impl Manifest {
             span,
             kind,
         }
+    }
+
+    /// Whether each host has to try a new revision before any serves it. Actors with a placement call each other across
+    /// hosts, which must agree on the revision.
+    pub fn needs_rollout(&self) -> bool {
+        let is_tried = |actor: &Actor| actor.probe.is_some() || actor.placement.is_some();
+        self.rollout.is_some() || self.actors.values().any(is_tried)
     }
 
     /// Its routes.
@@ -242,6 +259,8 @@ impl Actor {
             links: BTreeMap::new(),
             secrets: BTreeMap::new(),
             allow_from: Vec::new(),
+            placement: None,
+            probe: None,
         }
     }
 

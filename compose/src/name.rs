@@ -147,6 +147,11 @@ full_name! {
     SecretName
 }
 
+full_name! {
+    /// The full name of a schedule, `namespace/app/name`.
+    ScheduleName
+}
+
 /// The full name of an app, `namespace/app`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]

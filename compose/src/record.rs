@@ -14,10 +14,13 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::allow::AllowPattern;
+use crate::call::ActorCall;
 use crate::capability::Capability;
 use crate::limits::Limits;
 use crate::link::LinkKey;
 use crate::name::{ActorName, AppName, HostName, ProviderName, SecretName};
+use crate::placement::Placement;
+use crate::rollout::Strategy;
 use crate::scope::{AppPattern, allows};
 
 /// The current version of all records.
@@ -78,6 +81,12 @@ pub struct AppRecord {
     /// The last revision that ran other components.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<ReplacedRevision>,
+    /// The revision that this one replaced, if rollouts that were undone have the numbers between them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<u64>,
+    /// How it was rolled out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Strategy>,
 }
 
 /// A replaced revision of an app. Its components are retained, so that it can be deployed again.
@@ -114,6 +123,12 @@ pub struct ActorRecord {
     /// Other apps that may link to it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow_from: Vec<AppPattern>,
+    /// How its hosts are chosen; `None` if it runs on every host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub placement: Option<Placement>,
+    /// What a new revision must answer before it gets calls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<ActorCall>,
 }
 
 impl ActorRecord {

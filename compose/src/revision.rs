@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::deploy::CurrentApp;
 use crate::key;
+use crate::manifest::Manifest;
 use crate::name::AppName;
-use crate::record::{VERSION, known_version};
+use crate::record::{AppRecord, VERSION, known_version};
 
 /// How many replaced revisions of an app are retained.
 pub const REVISIONS_MAX: usize = 10;
@@ -64,12 +65,19 @@ pub fn retain(current: &CurrentApp) -> Vec<(String, RevisionRecord)> {
     let (Some(app), Some(manifest)) = (&current.app, current.manifest()) else {
         return Vec::new();
     };
-    let app = &app.record;
+    let records = parts_of(&app.record, &manifest).into_iter();
+    records
+        .map(|record| (key::revision(&record.app, record.revision, record.part), record))
+        .collect()
+}
+
+/// The records of a revision whose manifest names components by their digests.
+pub(crate) fn parts_of(app: &AppRecord, manifest: &Manifest) -> Vec<RevisionRecord> {
     let text = compressed(&manifest.to_yaml());
-    let components: BTreeSet<_> = current
+    let components: BTreeSet<_> = manifest
         .actors
         .values()
-        .map(|actor| actor.record.component.clone())
+        .map(|actor| actor.component.value.to_string())
         .collect();
     let components: Vec<_> = components.into_iter().collect();
     let mut texts = text.as_bytes().chunks(TEXT_LEN_MAX);
@@ -77,11 +85,11 @@ pub fn retain(current: &CurrentApp) -> Vec<(String, RevisionRecord)> {
     let parts = texts.len().max(components.len());
     let part = |part| RevisionRecord {
         v: VERSION,
-        app: current.name.clone(),
+        app: manifest.app.value.clone(),
         revision: app.revision,
         part: u32::try_from(part).unwrap_or(u32::MAX),
         parts: u32::try_from(parts).unwrap_or(u32::MAX),
-        version: app
+        version: manifest
             .version
             .clone()
             .filter(|version| version.len() <= VERSION_LEN_MAX),
@@ -91,10 +99,7 @@ pub fn retain(current: &CurrentApp) -> Vec<(String, RevisionRecord)> {
         components: components.next().unwrap_or_default().to_vec(),
         manifest: String::from_utf8_lossy(texts.next().unwrap_or_default()).into_owned(),
     };
-    let records = (0..parts).map(part);
-    records
-        .map(|record| (key::revision(&record.app, record.revision, record.part), record))
-        .collect()
+    (0..parts).map(part).collect()
 }
 
 /// The manifest of a retained revision, of all its parts in their order. `None` if parts are missing or damaged.

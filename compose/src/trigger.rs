@@ -1,10 +1,11 @@
-//! Triggers: routes, subscriptions and watches, which make root calls of actors.
+//! Triggers: routes, subscriptions, watches and schedules, which make root calls of actors.
 //!
-//! A route calls an actor for HTTP requests, a subscription for messages, a watch for changed keys. Each kind is one
-//! file below this module, with its record, its keys in the control store and its part of a manifest, and one line in
+//! A route calls an actor for HTTP requests, a subscription for messages, a watch for changed keys, a schedule at set times.
+//! Each kind is one file below this module, with its record, its keys in the control store and its part of a manifest, and one line in
 //! `triggers!`. The host turns events into calls (`ingress/triggers.rs` there).
 
 pub mod route;
+pub mod schedule;
 pub mod subscription;
 pub mod watch;
 
@@ -21,6 +22,7 @@ use crate::manifest::write::Keys;
 use crate::name::{ActorName, AppName, ProviderName};
 use crate::record::{RecordError, decode};
 use route::RouteRecord;
+use schedule::ScheduleRecord;
 use subscription::SubscriptionRecord;
 use watch::WatchRecord;
 
@@ -196,6 +198,8 @@ triggers! {
     Subscription(SubscriptionRecord),
     /// Changes of keys.
     Watch(WatchRecord),
+    /// Times.
+    Schedule(ScheduleRecord),
 }
 
 impl Trigger {

@@ -37,6 +37,13 @@ pub(crate) const SENDER_LEN_MAX: usize = 256;
 /// The most entries that one [`ControlStore::range`] returns. For more, call it again with the last key.
 pub const RANGE_LEN_MAX: usize = 1_000;
 
+/// Whether a key, or a prefix of keys, is of the journal: what has happened, as opposed to what is wanted. Such keys begin
+/// with `~` and sort last. A range has them only if its prefix is of the journal, so copies and archives never do.
+#[must_use]
+pub fn is_journal(key: &str) -> bool {
+    key.starts_with('~')
+}
+
 /// The index of a commit. It rises by one with each transaction that changed something; 0 is the empty store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Index(pub u64);
@@ -260,6 +267,12 @@ pub struct Event {
 }
 
 impl Event {
+    /// Whether it changes nothing but the [journal](is_journal).
+    #[must_use]
+    pub fn is_journal_only(&self) -> bool {
+        self.changes.iter().all(|change| is_journal(&change.key))
+    }
+
     /// Applies the changes to a copy of all entries. Applying them twice, in order, gives the same entries.
     pub(crate) fn apply_to(&self, entries: &mut BTreeMap<String, Entry>) {
         for change in &self.changes {

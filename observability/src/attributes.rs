@@ -56,6 +56,8 @@ pub(crate) const WEFT_PROVIDER: &str = "weft.provider";
 pub(crate) const WEFT_NAMESPACE: &str = "weft.namespace";
 /// What the quota limits: `messages` or `object-bytes`.
 pub(crate) const WEFT_QUOTA: &str = "weft.quota";
+/// The label `region` of hosts.
+pub(crate) const WEFT_REGION: &str = "weft.region";
 /// The state of a host in the lattice: `alive`, `suspect` or `leaving`.
 pub(crate) const WEFT_HOST_STANDING: &str = "weft.host.standing";
 /// The server name of a certificate.

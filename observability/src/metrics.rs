@@ -1,7 +1,7 @@
 //! The metrics of a host: recording and export.
 //!
-//! `catalog.rs` describes every metric in one row each. `host.rs` and `actor.rs` record them; `mesh.rs`, `provider.rs`
-//! and `quota.rs` convert numbers that the host counts elsewhere. `operation.rs` and `outcome.rs` define the values of
+//! `catalog.rs` describes every metric in one row each. `host.rs` and `actor.rs` record them; `mesh.rs`, `provider.rs`,
+//! `lifecycle.rs` and `quota.rs` convert numbers that the host counts elsewhere. `operation.rs` and `outcome.rs` define the values of
 //! attributes, `instrument.rs` the counters and histograms in memory. `snapshot.rs` and `push.rs` export them. Must not
 //! know Wasm, HTTP servers or the lattice.
 
@@ -11,6 +11,7 @@ mod catalog;
 mod host;
 mod http_series;
 mod instrument;
+mod lifecycle;
 mod mesh;
 mod operation;
 mod outcome;
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 pub use actor::{ActorMetrics, InvocationRecord};
 pub use host::{AppSlotsReport, HostMetrics, PoolState, StateReport};
+pub use lifecycle::{LifecycleReport, RolloutReport};
 pub use mesh::{ConnectionReport, MeshReport};
 pub use operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
 pub use outcome::{CacheResult, CompileOutcome, Eviction, MessageOutcome, Outcome, ShedReason};
@@ -149,6 +151,16 @@ mod tests {
                 namespace: "press".into(),
                 refused: [("messages", 3), ("object-bytes", 1)],
             }]
+        });
+        metrics.observe_lifecycle(|| LifecycleReport {
+            rollouts: vec![RolloutReport {
+                app: "default/shop".into(),
+                step: 1,
+                calls: [("ok", 9), ("failed", 1)],
+            }],
+            unmet_placements: 1,
+            schedule_runs: [("ok", 2), ("failed", 1), ("missed", 0)],
+            hosts_wanted: vec![("eu".into(), 3)],
         });
         metrics.observe_tasks(|| 40);
         metrics.observe_connections(|| 12);

@@ -1,5 +1,7 @@
 //! Reads the configuration over HTTP by each version of `wasi:config`: `GET /KEY` returns one line for each version,
 //! `GET /` all keys.
+//!
+//! Two keys make a bad release of it: with `trap` each request traps, and with `sleep-ms` each takes that long.
 
 wit_bindgen::generate!({
     world: "weft:config-test/config",
@@ -25,6 +27,11 @@ struct Config;
 
 impl Guest for Config {
     fn handle(request: IncomingRequest, response_out: ResponseOutparam) {
+        let setting = |key| config0_2_0_rc_1::store::get(key).ok().flatten();
+        assert!(setting("trap").is_none(), "the configuration says so");
+        if let Some(ms) = setting("sleep-ms").and_then(|ms| ms.parse().ok()) {
+            weft_guest_support::sleep(std::time::Duration::from_millis(ms));
+        }
         let path = Target::of(&request).path;
         let key = path.trim_start_matches('/');
         let text = if key.is_empty() {

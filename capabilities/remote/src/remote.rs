@@ -432,6 +432,7 @@ impl Shared {
             trace: (self.trace)(),
             caller: run.caller.as_ref().to_owned(),
             idempotent: function.reads && interface != PARTS,
+            revision: None,
             long_poll: interface == WATCH,
             stream: None,
         };

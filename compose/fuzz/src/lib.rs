@@ -110,6 +110,9 @@ pub fn texts(text: &str) {
     if let Ok(size) = parse_size(text) {
         assert_eq!(parse_size(&size_text(size)), Ok(size));
     }
+    reads_back::<weft_compose::call::ActorCall>(text);
+    reads_back::<weft_compose::rollout::Percent>(text);
+    reads_back::<weft_compose::token::Role>(text);
     match key::parse(text) {
         Some(Key::App(name)) => assert_eq!(key::app(&name), text),
         Some(Key::Actor(name)) => assert_eq!(key::actor(&name), text),
@@ -121,6 +124,12 @@ pub fn texts(text: &str) {
         Some(Key::Revision(app, revision, part)) => assert_eq!(key::revision(&app, revision, part), text),
         Some(Key::Quota(namespace)) => assert_eq!(key::quota(&namespace), text),
         Some(Key::Secret(name)) => assert_eq!(key::secret(&name), text),
+        Some(Key::Rollout(name)) => assert_eq!(key::rollout(&name), text),
+        Some(Key::Plan(name)) => assert_eq!(key::plan(&name), text),
+        Some(Key::Cordon(name)) => assert_eq!(key::cordon(&name), text),
+        Some(Key::Gone(name)) => assert_eq!(key::gone(&name), text),
+        Some(Key::Token(name)) => assert_eq!(key::token(&name), text),
+        Some(Key::Canary(app, part)) => assert_eq!(key::canary(&app, part), text),
         Some(Key::Trigger(kind, _)) => trigger_key(kind, text),
         None => {}
     }
@@ -133,6 +142,8 @@ pub fn texts(text: &str) {
     is_a_record::<weft_compose::WatchRecord>(text);
     is_a_record::<weft_compose::record::PlacementRecord>(text);
     is_a_record::<weft_compose::MigrationRecord>(text);
+    is_a_record::<weft_compose::ScheduleRecord>(text);
+    is_a_record::<weft_compose::rollout::RolloutRecord>(text);
     is_a_record::<weft_compose::QuotaRecord>(text);
     is_a_record::<weft_compose::SecretRecord>(text);
 }
@@ -148,6 +159,7 @@ fn trigger_key(kind: TriggerKind, text: &str) {
             let (actor, provider, subject) = parts().expect("the key was parsed");
             assert_eq!(subscription::key(&actor, &provider, subject), text);
         }
+        TriggerKind::Schedule => assert_eq!(text.matches('/').count(), 3),
         TriggerKind::Watch => {
             let (actor, provider, watched) = parts().expect("the key was parsed");
             let (bucket, keys) = watched.split_once('/').expect("it names a bucket");

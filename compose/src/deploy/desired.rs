@@ -58,6 +58,8 @@ pub(super) fn actors(
                 .map(|(key, source)| (key.clone(), source.to_string()))
                 .collect(),
             allow_from: actor.allow_from.clone(),
+            placement: actor.placement.clone(),
+            probe: actor.probe.clone(),
         };
         records.insert(key::actor(&name), record);
     }
@@ -147,6 +149,8 @@ impl Record for ActorRecord {
             ("idempotent", self.idempotent != before.idempotent),
             ("secrets", self.secrets != before.secrets),
             ("allowFrom", self.allow_from != before.allow_from),
+            ("placement", self.placement != before.placement),
+            ("probe", self.probe != before.probe),
         ])
     }
 }

@@ -27,6 +27,8 @@ impl CurrentApp {
                     .filter_map(|(key, source)| Some((key.clone(), source.parse::<SecretSource>().ok()?)))
                     .collect(),
                 allow_from: actor.allow_from.clone(),
+                placement: actor.placement.clone(),
+                probe: actor.probe.clone(),
                 ..Actor::new(actor.name.clone(), component)
             };
             actors.insert(actor.name.name().to_owned(), declared);
@@ -39,6 +41,7 @@ impl CurrentApp {
             }
         }
         let providers = self.providers.values().map(|stored| &stored.record);
+        let providers = providers.filter(|provider| !self.is_of_rollout(&provider.name));
         let providers = providers.map(|provider| {
             let declared = Provider {
                 name: provider.name.clone().into(),
@@ -64,6 +67,7 @@ impl CurrentApp {
             version: app.version.clone(),
             description: app.description.clone(),
             reserve: app.reserve,
+            rollout: app.rollout.clone(),
             actors,
             providers: providers.collect(),
             triggers: triggers.into_iter().cloned().map(DeclaredTrigger::from).collect(),

@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::limits as range;
-use crate::trigger::{route, subscription, watch};
+use crate::trigger::{route, schedule, subscription, watch};
+use crate::{call, placement, rollout};
 
 /// A map with a fixed set of keys.
 pub(crate) struct Object {
@@ -167,6 +168,16 @@ pub(crate) static MANIFEST: Object = Object {
             "Watches, which call actors when keys of a key-value store change.",
             Shape::List(&Shape::Object(&watch::KEYS)),
         ),
+        optional(
+            "schedules",
+            "Schedules, which call actors at set times.",
+            Shape::List(&Shape::Object(&schedule::KEYS)),
+        ),
+        optional(
+            "rollout",
+            "How a new revision takes over from the current one. Default: at once, after its probes.",
+            Shape::Object(&rollout::KEYS),
+        ),
     ],
 };
 
@@ -204,6 +215,16 @@ pub(crate) static ACTOR: Object = Object {
             Shape::Secrets,
         ),
         ALLOW_FROM,
+        optional(
+            "placement",
+            "How the hosts that run the actor are chosen. Default: it runs on every host.",
+            Shape::Object(&placement::KEYS),
+        ),
+        optional(
+            "probe",
+            "What a new revision must answer on each of its hosts before it gets calls: `METHOD /PATH`, or a function without parameters as `INTERFACE.FUNCTION`. Default: it must be possible to instantiate it.",
+            call::SHAPE,
+        ),
     ],
 };
 

@@ -19,7 +19,9 @@ use crate::manifest::read::value::Fields;
 use crate::manifest::tree::{self, Entry, Node};
 use crate::manifest::{API_VERSION, Actor, ComponentRef, HostSelector, Link, Manifest, Provider};
 use crate::name::{ActorName, AppName, DEFAULT_NAMESPACE, HostName, ProviderName};
+use crate::placement::Placement;
 use crate::record::{CommandRecord, LinkTarget};
+use crate::rollout::Strategy;
 use crate::scope::AppPattern;
 use crate::secret::{SecretSource, Template};
 
@@ -111,6 +113,7 @@ impl Reader {
             .get("reserve")
             .and_then(|e| self.count(e, &crate::limits::RESERVE))
             .map(narrow);
+        let rollout = fields.get("rollout").and_then(|e| Strategy::read(self, e));
 
         let (actors, providers) = (
             self.entries(fields.get("actors")),
@@ -138,6 +141,7 @@ impl Reader {
             version,
             description,
             reserve,
+            rollout,
             actors,
             providers,
             triggers,
@@ -191,6 +195,8 @@ impl Reader {
         }
         let secrets = self.secrets(fields.get("secrets"));
         let allow_from = self.allow_from(fields.get("allowFrom"));
+        let placement = fields.get("placement").and_then(|e| Placement::read(self, e));
+        let probe = self.parsed_field(&fields, "probe");
         Some(Actor {
             name: name?,
             component: component?,
@@ -200,6 +206,8 @@ impl Reader {
             links,
             secrets,
             allow_from,
+            placement,
+            probe,
         })
     }
 
@@ -555,8 +563,8 @@ impl Reader {
         env
     }
 
-    /// Reads the labels of the hosts that start a process.
-    fn host_labels(&mut self, entry: Option<&Entry>) -> BTreeMap<String, String> {
+    /// Reads labels of hosts.
+    pub(crate) fn host_labels(&mut self, entry: Option<&Entry>) -> BTreeMap<String, String> {
         let mut labels = BTreeMap::new();
         let Some(given) = entry else { return labels };
         let found = self.faults.count();

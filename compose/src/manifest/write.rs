@@ -31,6 +31,7 @@ pub(super) fn yaml(manifest: &Manifest) -> String {
         version,
         description,
         reserve,
+        rollout,
         actors,
         providers,
         triggers,
@@ -49,6 +50,9 @@ pub(super) fn yaml(manifest: &Manifest) -> String {
     }
     if let Some(places) = reserve {
         keys.put("reserve", Raw(places.to_string()));
+    }
+    if let Some(rollout) = rollout {
+        keys.put("rollout", Map(rollout.write().0));
     }
     keys.map(
         "actors",
@@ -86,6 +90,8 @@ fn of_actor(app: &AppName, actor: &Actor) -> Yaml {
         links,
         secrets,
         allow_from,
+        placement,
+        probe,
     } = actor;
     let mut keys = Keys::default();
     keys.text("component", &component.value.to_string());
@@ -108,6 +114,12 @@ fn of_actor(app: &AppName, actor: &Actor) -> Yaml {
             .map(|(key, source)| (key.clone(), Text(source.to_string()))),
     );
     keys.list("allowFrom", allow_from.iter().map(|app| Text(app.to_string())));
+    if let Some(placement) = placement {
+        keys.put("placement", Map(placement.write().0));
+    }
+    if let Some(probe) = probe {
+        keys.text("probe", &probe.to_string());
+    }
     Map(keys.0)
 }
 
@@ -218,6 +230,11 @@ impl Keys {
             self.text("host", host.as_str());
         }
         self.map("hostLabels", texts(labels));
+    }
+
+    /// A value that needs no quotes.
+    pub(crate) fn plain(&mut self, key: &str, value: impl ToString) {
+        self.put(key, Raw(value.to_string()));
     }
 
     /// A boolean, which is left out if it is `false`, the default.

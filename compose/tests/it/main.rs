@@ -7,5 +7,7 @@ mod deploys;
 mod docs;
 mod fuzz;
 mod good;
+mod lifecycle;
+mod planner;
 mod records;
 mod revisions;

@@ -54,6 +54,8 @@ fn golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, recor
 
 fn app() -> AppRecord {
     AppRecord {
+        previous: None,
+        rollout: None,
         v: VERSION,
         namespace: "default".into(),
         name: "shop".into(),
@@ -98,6 +100,8 @@ fn stored_form_of_an_actor_is_unchanged() {
     golden(
         "actor",
         &ActorRecord {
+            placement: None,
+            probe: None,
             v: VERSION,
             name: "default/shop/catalog".parse().unwrap(),
             revision: 2,

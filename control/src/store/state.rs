@@ -15,7 +15,7 @@ use redb::{
 use raft::eraftpb::{ConfState, Entry as LogEntry, HardState};
 use weft_lattice::control::{
     Change, CommitError, EPOCHS_MAX, Entry, Event, Expected, Index, Op, Origin, RANGE_LEN_MAX, REPLACED_MAX,
-    TakeOver, Transaction,
+    TakeOver, Transaction, is_journal,
 };
 
 use super::codec::{MemberChanges, decode_entry, encode_entry};
@@ -303,7 +303,7 @@ pub(super) fn range(
         .take(limit.min(RANGE_LEN_MAX))
     {
         let (key, value) = row?;
-        if !key.value().starts_with(prefix) {
+        if !key.value().starts_with(prefix) || is_journal(key.value()) != is_journal(prefix) {
             break;
         }
         found.push(entry(key.value(), value.value()));

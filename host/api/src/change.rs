@@ -30,6 +30,12 @@ pub struct Deploy {
     /// The `app_index` of a plan: the manifest is refused if the app was changed since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<u64>,
+    /// Replace the current revision at once, without probes and steps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub immediate: bool,
+    /// Begin a rollout that is paused: the new revision is probed, and gets no share of the calls.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
 }
 
 /// Links an import of an actor.
@@ -120,6 +126,9 @@ pub struct Changed {
     /// With `dry_run`: what changes in the manifest of what is deployed, as `git diff` shows it. Empty if nothing does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub difference: Option<String>,
+    /// The rollout by which the new revision takes over; `/v1/rollouts` has its result. Missing if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<crate::StartedRollout>,
 }
 
 /// A difference between the desired and the actual state.

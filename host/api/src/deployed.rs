@@ -71,6 +71,9 @@ pub struct Actor {
     pub revision: u64,
     /// Names of the hosts that the actor is placed on; null if it runs on every host.
     pub placed_on: Option<Vec<String>>,
+    /// Whether the planner chose these hosts, and not an operator.
+    #[serde(default)]
+    pub planned: bool,
     /// Revision that runs on this host; null if the actor does not run here.
     pub applied_revision: Option<u64>,
     /// Digest of the actor's component.

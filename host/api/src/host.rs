@@ -81,6 +81,9 @@ pub struct Seen {
     /// Only in `/v1/hosts`, for other hosts: id of the controller's store if the host refuses its records and keeps
     /// those of another store.
     pub refuses_store: Option<String>,
+    /// Only in `/v1/hosts`: whether the planner gives the host no more actors.
+    #[serde(default)]
+    pub cordoned: bool,
 }
 
 /// A host's membership in a lattice.
@@ -104,6 +107,9 @@ pub struct Lattice {
 pub struct Hosts {
     /// The hosts, sorted by name.
     pub hosts: Vec<Host>,
+    /// Hosts that are gone, for a day or until they are forgotten. Missing if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gone: Vec<GoneHost>,
 }
 
 /// Which lines of the log to read.
@@ -121,4 +127,44 @@ pub struct LogQuery {
     /// Read the logs of all hosts, interleaved as lines arrive. Each line names its host in `logged_by`.
     #[serde(default)]
     pub hosts: bool,
+}
+
+/// A host that has left the lattice, or died.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct GoneHost {
+    /// Its name.
+    pub host: String,
+    /// Version of Weft that it ran.
+    pub version: String,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// When it was missed, in seconds since 1970.
+    pub since: u64,
+    /// Up to 200 actors that were placed on it. It also ran those without a placement.
+    pub actors: Vec<String>,
+}
+
+/// Keeps the planner from choosing a host.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Cordon {
+    /// Name of the host.
+    #[schemars(with = "String")]
+    pub host: weft_compose::HostName,
+    /// Also give other hosts to the actors that the planner has placed there.
+    #[serde(default)]
+    pub drain: bool,
+    /// Name that the client gives itself; recorded after the authenticated sender.
+    pub by: Option<String>,
+}
+
+/// Names a host.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NamedHost {
+    /// Name of the host.
+    #[schemars(with = "String")]
+    pub host: weft_compose::HostName,
+    /// Name that the client gives itself; recorded after the authenticated sender.
+    pub by: Option<String>,
 }

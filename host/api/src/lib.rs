@@ -10,22 +10,28 @@
 mod archive;
 mod artifact;
 mod call;
+mod capacity;
 mod change;
 mod controller;
 mod deployed;
 mod document;
+mod event;
 mod host;
 mod operation;
 mod problem;
 mod provider;
 mod quota;
 mod revision;
+mod rollout;
+mod schedule;
 mod secret;
 mod text;
+mod token;
 
 pub use archive::{Import, Imported, MissingKey, RecordQuery, StoredRecord, StoredRecords};
 pub use artifact::{Artifact, ArtifactQuery, Artifacts, Collect, Collected, Pushed};
 pub use call::{Call, Called};
+pub use capacity::{Capacity, CapacityQuery, RegionCapacity};
 pub use change::{
     Changed, Condition, ConditionQuery, Conditions, DeleteLink, Deploy, LinkTo, Placement, PutLink, Reset,
     Restore, TakenOver,
@@ -36,7 +42,8 @@ pub use deployed::{
     Watches,
 };
 pub use document::document;
-pub use host::{Host, Hosts, Lattice, LogQuery, Seen};
+pub use event::{Event, EventQuery, Events};
+pub use host::{Cordon, GoneHost, Host, Hosts, Lattice, LogQuery, NamedHost, Seen};
 pub use operation::{Operation, operations};
 pub use problem::{Fault, Problem};
 pub use provider::{
@@ -44,7 +51,12 @@ pub use provider::{
 };
 pub use quota::{DeleteQuota, PutQuota, Quota, Quotas, Refused};
 pub use revision::{DeployedManifest, ManifestQuery, Revision, Revisions, RollBack};
+pub use rollout::{
+    ChangeRollout, Rollout, RolloutAction, RolloutHost, RolloutQuery, Rollouts, StartedRollout,
+};
+pub use schedule::{RunSchedule, Schedule, ScheduleRun, Schedules};
 pub use secret::{DeleteSecret, PutSecret, SealKey, Secret, Secrets};
+pub use token::{DeleteToken, PutToken, Token, Tokens};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -141,6 +141,42 @@ pub fn operations() -> Vec<Operation> {
         )
         .takes::<Placement>()
         .answers::<Changed>("The placement is removed, and this host has applied the change."),
+        get("/v1/rollouts", "Lists the last rollout of each app")
+            .query::<RolloutQuery>()
+            .answers::<Rollouts>("The rollouts."),
+        post("/v1/rollouts", "Pauses, resumes, promotes or aborts the rollout of an app")
+            .takes::<ChangeRollout>()
+            .answers::<Changed>("This host has applied the change."),
+        get("/v1/events", "Lists who changed what, and what the lattice did by itself")
+            .query::<EventQuery>()
+            .answers::<Events>("The events."),
+        get("/v1/schedules", "Lists the schedules, with their last runs and next ticks")
+            .query::<ByName>()
+            .answers::<Schedules>("The schedules."),
+        post("/v1/schedules/run", "Runs a schedule once")
+            .takes::<RunSchedule>()
+            .answers::<ScheduleRun>("How the run has ended, or `started` if it takes longer than 150 s."),
+        put("/v1/cordons", "Cordons a host")
+            .takes::<Cordon>()
+            .answers::<Changed>("The host is cordoned."),
+        delete("/v1/cordons", "Lets the planner choose a host again")
+            .takes::<NamedHost>()
+            .answers::<Changed>("The host is not cordoned."),
+        delete("/v1/hosts", "Forgets a host that is gone")
+            .takes::<NamedHost>()
+            .answers::<Changed>("The host is forgotten."),
+        get("/v1/capacity", "Says how many hosts each region needs")
+            .query::<CapacityQuery>()
+            .answers::<Capacity>("The regions."),
+        get("/v1/tokens", "Lists the named tokens")
+            .query::<ByName>()
+            .answers::<Tokens>("The tokens."),
+        put("/v1/tokens", "Creates a token")
+            .takes::<PutToken>()
+            .answers::<Changed>("This host accepts the token."),
+        delete("/v1/tokens", "Revokes a token")
+            .takes::<DeleteToken>()
+            .answers::<Changed>("This host refuses the token."),
         get("/v1/quotas", "Lists the quotas of namespaces, and what this host has refused because of them")
             .query::<ByName>()
             .answers::<Quotas>("The quotas."),
@@ -190,7 +226,7 @@ pub fn operations() -> Vec<Operation> {
                  manifest resets those links.",
             )
             .takes::<Deploy>()
-            .answers::<Changed>("The app is deployed, and this host has applied the change except for the listed conditions."),
+            .answers::<Changed>("The app is deployed or its `rollout` has begun, and this host has applied the change except for the listed conditions."),
         post("/v1/call", "Calls an exported function of an actor")
             .about(
                 "The call is admitted, limited and measured like an external request, and ends if the client disconnects. A \

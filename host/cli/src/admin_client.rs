@@ -1,14 +1,14 @@
-//! A client of the admin API, over the socket in a host's data folder or over the lattice's NATS servers.
+//! A client of the admin API, over the socket in a host's data folder, over TCP, or over the lattice's NATS servers.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
-use http::header::CONTENT_RANGE;
+use http::header::{AUTHORIZATION, CONTENT_RANGE, HeaderValue};
 use http::request::Builder;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -18,7 +18,8 @@ use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-use tokio::net::UnixStream;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Runtime;
 use weft_api::{Problem, Pushed};
 use weft_host::admin::problem::DETAIL;
@@ -43,6 +44,11 @@ const ANSWER_LEN_MAX: usize = 64 << 20;
 /// so without this limit the command would hang.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// How long a command that follows something goes on without an answer: longer than the restart of a host.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Environment variable with the token for `--server`. It has no flag, since other users can read command lines.
+const TOKEN: &str = "WEFT_TOKEN";
+
 /// The flags that name the host or lattice that a command connects to.
 #[derive(Debug)]
 pub(super) struct HostArgs(HostFlags);
@@ -54,6 +60,9 @@ struct HostFlags {
     /// Data folder of the host.
     #[arg(long, value_name = "DIR", default_value = ".weft", env = "WEFT_DATA")]
     data: PathBuf,
+    /// Address of a host's admin API over TCP, which its --admin sets. WEFT_TOKEN has the token.
+    #[arg(long, value_name = "HOST:PORT", env = "WEFT_SERVER")]
+    server: Option<String>,
     #[command(flatten)]
     lattice: LatticeArgs,
     /// With --nats: namespace that the command is limited to. It only needs the right to publish to
@@ -66,7 +75,10 @@ impl FromArgMatches for HostArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut flags = HostFlags::from_arg_matches(matches)?;
         let is_said = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-        if is_said("data") {
+        if !is_said("server") && (is_said("data") || is_said("nats")) {
+            flags.server = None;
+        }
+        if is_said("data") || flags.server.is_some() {
             if !is_said("nats") {
                 flags.lattice.clear_servers();
             }
@@ -105,6 +117,7 @@ impl HostArgs {
             Self(HostFlags {
                 data: data.cloned().unwrap_or_default(),
                 lattice,
+                server: None,
                 namespace: None,
             })
         })
@@ -112,7 +125,8 @@ impl HostArgs {
 
     /// The data folder, if the flags name one and it has a control store. For changes while its host is stopped.
     pub(super) fn stopped(&self) -> Option<&Path> {
-        let folder = Some(self.0.data.as_path()).filter(|_| !self.is_over_nats())?;
+        let folder =
+            Some(self.0.data.as_path()).filter(|_| !self.is_over_nats() && self.0.server.is_none())?;
         folder.join("control.redb").exists().then_some(folder)
     }
 
@@ -128,7 +142,16 @@ impl HostArgs {
                 let text = "--namespace only works with a lattice: name its NATS server with --nats";
                 return Err(Failure::text(Exit::Usage, text));
             }
+            if let Some(server) = &flags.server {
+                return AdminClient::of(tcp_endpoint(server)?);
+            }
             return AdminClient::new(&flags.data);
+        }
+        if flags.server.is_some() {
+            return Err(Failure::text(
+                Exit::Usage,
+                "--server and --nats exclude each other: remove one",
+            ));
         }
         let mut faults = Vec::new();
         let settings = flags.lattice.settings(BTreeMap::new(), false, &mut faults);
@@ -142,10 +165,29 @@ impl HostArgs {
     }
 }
 
+fn tcp_endpoint(server: &str) -> Result<Endpoint, Failure> {
+    let address = server.trim().trim_start_matches("http://").trim_end_matches('/');
+    if address.contains('/') {
+        let text = "--server takes HOST:PORT; the admin API has no TLS, so reach it by a private network or a tunnel";
+        return Err(Failure::text(Exit::Usage, text));
+    }
+    let token = std::env::var(TOKEN).ok().filter(|token| !token.trim().is_empty());
+    let header = token.and_then(|token| HeaderValue::try_from(format!("Bearer {}", token.trim())).ok());
+    let missing = || {
+        Failure::text(
+            Exit::Usage,
+            format!("--server needs a token in {TOKEN}: `weft token create` makes one"),
+        )
+    };
+    Ok(Endpoint::Tcp(address.to_owned(), header.ok_or_else(missing)?))
+}
+
 /// How the client connects.
 enum Endpoint {
     /// To a host, over the socket in its data folder.
     Socket(PathBuf),
+    /// To a host at this address, with this `Authorization`.
+    Tcp(String, HeaderValue),
     /// To the controller of a lattice, over NATS.
     Lattice(Box<LatticeSettings>),
     /// To any host of a lattice, over NATS with rights for one namespace.
@@ -200,6 +242,19 @@ impl AdminClient {
     /// Sends a `GET` and reads the response.
     pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.json(Method::GET, path, Bytes::new())
+    }
+
+    /// The same for a command that follows something: it is repeated while hosts restart or controllers change.
+    pub(super) fn get_patiently<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        let started = Instant::now();
+        loop {
+            match self.get(path) {
+                Err(failure) if failure.exit != Exit::Input && started.elapsed() < PATIENCE => {
+                    std::thread::sleep(Duration::from_secs(1))
+                }
+                answered => return answered,
+            }
+        }
     }
 
     /// Sends `body` as JSON and reads the response.
@@ -345,12 +400,16 @@ impl AdminClient {
         body: Bytes,
         read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let request = request
+        let mut request = request
             .header("host", "localhost")
             .body(Full::new(body))
             .map_err(|error| Failure::new(Exit::Usage, &error))?;
         match &self.endpoint {
             Endpoint::Socket(socket) => self.runtime.block_on(over_socket(socket, request, read)),
+            Endpoint::Tcp(address, authorization) => {
+                request.headers_mut().insert(AUTHORIZATION, authorization.clone());
+                self.runtime.block_on(over_tcp(address, request, read))
+            }
             Endpoint::Lattice(settings) => self.runtime.block_on(async {
                 let (asked, response) = lattice_client::send_to_controller(settings, request).await?;
                 let read = read(response.map(|body| body.map_err(Into::into).boxed_unsync())).await;
@@ -384,6 +443,32 @@ async fn over_socket<T>(
                     format!("no host answers on {socket} ({error}); start one with `weft up`, or name its data folder with --data"),
                 )
             })?;
+    over_stream(stream, &socket.display().to_string(), request, read).await
+}
+
+async fn over_tcp<T>(
+    address: &str,
+    request: Request<Full<Bytes>>,
+    read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let connected = tokio::time::timeout(READ_TIMEOUT, TcpStream::connect(address)).await;
+    let stream = connected
+        .unwrap_or_else(|late| Err(late.into()))
+        .map_err(|error| {
+            Failure::text(
+                Exit::Unreachable,
+                format!("no host answers on {address} ({error}); was it started with --admin?"),
+            )
+        })?;
+    over_stream(stream, address, request, read).await
+}
+
+async fn over_stream<T>(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    address: &str,
+    request: Request<Full<Bytes>>,
+    read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
         .await
         .map_err(connection_failed)?;
@@ -395,7 +480,7 @@ async fn over_socket<T>(
     let talk = async {
         let response = tokio::time::timeout(read_timeout, sender.send_request(request)).await;
         let response = response
-            .map_err(|_| unresponsive_host(socket))?
+            .map_err(|_| unresponsive_host(address))?
             .map_err(connection_failed)?;
         read(response.map(|body| body.map_err(Into::into).boxed_unsync())).await
     };
@@ -410,10 +495,9 @@ async fn over_socket<T>(
     }
 }
 
-fn unresponsive_host(socket: &Path) -> Failure {
+fn unresponsive_host(address: &str) -> Failure {
     let text = format!(
-        "the host on {} does not answer within {} s: is its process stopped, or its disk stuck?",
-        socket.display(),
+        "the host on {address} does not answer within {} s: is its process stopped, or its disk stuck?",
         READ_TIMEOUT.as_secs()
     );
     Failure::text(Exit::Unreachable, text)

@@ -66,6 +66,14 @@ impl From<ProfileArg> for Profile {
     }
 }
 
+/// Parses a utilization, such as `70%`.
+pub(super) fn utilization(text: &str) -> Result<u8, String> {
+    let number = text.trim().trim_end_matches('%').trim_end().parse().ok();
+    number
+        .filter(|percent| (1..=100).contains(percent))
+        .ok_or_else(|| "expected 1% to 100%, such as 70%".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,4 +1,4 @@
-//! `weft delete`: deletes an app.
+//! `weft delete`: deletes an app, or forgets a host.
 
 use std::path::Path;
 
@@ -36,10 +36,15 @@ enum What {
         #[command(flatten)]
         host: HostArgs,
     },
+    /// Forget a host that is gone. Otherwise it is listed for a day.
+    Host(super::cordon::OfHost),
 }
 
 pub(super) fn run(delete: &Delete, output: Output) -> Result<(), Failure> {
-    let What::App { name, host } = &delete.what;
+    let (name, host) = match &delete.what {
+        What::App { name, host } => (name, host),
+        What::Host(host) => return host.forget(output),
+    };
     let name = app_files::app_of(name)?.map_or_else(|| name.clone(), |app| app.to_string());
     let client = host.client()?;
     let found: Apps = match client.get(&format!("/v1/apps?name={}", percent_encoded(&name))) {

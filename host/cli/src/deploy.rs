@@ -16,7 +16,7 @@ use super::{app_files, push};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft deploy app.yaml\n  weft deploy hello.wasm                at /, or at /hello if another app has the route /\n  weft deploy app.yaml --dry-run        show what would change\n  weft deploy app.yaml --overlay staging.yaml --set actors.front.config.mode=test\n  weft deploy app.yaml --copy           also migrate data to the backends in the file\n\nComponents that the host lacks are sent first. A manifest that is already deployed changes nothing\nand keeps links that were changed at run time; a changed manifest resets them. What the host can't\napply is listed as conditions: the rest of the app is deployed nevertheless, and the host retries."
+    after_help = "Examples:\n  weft deploy app.yaml\n  weft deploy hello.wasm                at /, or at /hello if another app has the route /\n  weft deploy app.yaml --dry-run        show what would change\n  weft deploy app.yaml --overlay staging.yaml --set actors.front.config.mode=test\n  weft deploy app.yaml --copy           also migrate data to the backends in the file\n\nComponents that the host lacks are sent first. A manifest that is already deployed changes nothing\nand keeps links that were changed at run time; a changed manifest resets them. What the host can't\napply is listed as conditions: the rest of the app is deployed nevertheless, and the host retries.\n\nThe exit code is 1 if a new revision fails its probes or the bounds of its rollout; the previous one\nhas all calls then."
 )]
 pub(super) struct Deploy {
     /// Manifest (.yaml) or component (.wasm, oci://...). A component is deployed as an app with its name.
@@ -28,6 +28,15 @@ pub(super) struct Deploy {
     /// Deploy only if the app was not changed since `weft plan` printed this index.
     #[arg(long, value_name = "INDEX", conflicts_with = "copy")]
     expect: Option<u64>,
+    /// Replace the current revision at once, without probes and the steps of its rollout.
+    #[arg(long)]
+    immediate: bool,
+    /// Have the new revision probed, and give it no calls until `weft rollout resume`.
+    #[arg(long, conflicts_with = "immediate")]
+    paused: bool,
+    /// Don't wait for the end of the rollout.
+    #[arg(long)]
+    detach: bool,
     /// First migrate the data of each key-value, sql and blob-store provider whose backend or address changes.
     ///
     /// Actors can use the providers meanwhile. The host copies all data, holds writes for a moment while it copies what
@@ -66,9 +75,15 @@ pub(super) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
         super::provider::migrate_data(&client, &request.manifest, &deploy.file, &options)?;
     }
     (request.dry_run, request.expect) = (deploy.dry_run, deploy.expect);
+    (request.immediate, request.paused) = (deploy.immediate, deploy.paused);
     let deploying = || client.send(Method::POST, "/v1/deploy", &request);
     let changed = with_progress("deploying", output, deploying)?;
-    show(&changed, output)
+    show(&changed, output)?;
+    let Changed { rollout, index, .. } = changed.read()?;
+    match rollout.filter(|_| !(deploy.dry_run || deploy.detach)) {
+        Some(started) => super::rollout::follow(&client, &started, index, deploy.paused, output),
+        None => Ok(()),
+    }
 }
 
 /// The request that deploys the app or component in `file`. The components that the host lacks are sent to it.
@@ -106,6 +121,8 @@ pub(super) fn request(
         by: None,
         dry_run: false,
         expect: None,
+        immediate: false,
+        paused: false,
     })
 }
 

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use http::Method;
 use serde::Serialize;
 use weft_api::{
-    Actors, Changed, Conditions, ControllerName, Controllers, Hosts, MoveToHost, Placement, Providers,
+    Actor, Actors, Changed, Conditions, ControllerName, Controllers, Cordon, Hosts, MoveToHost, Placement,
+    Providers,
 };
 use weft_compose::HostName;
 
@@ -18,14 +19,15 @@ use super::{Exit, Failure, Output, print, print_json, print_stderr, provider};
 
 /// How long an actor may take to run on its new host: its component may come from another region.
 const START_MAX: Duration = Duration::from_secs(120);
-/// Longer than the controllers take to miss one that was killed, or a new leader to hear the others.
+/// Longer than the controllers take to miss one that was killed, a new leader to hear the others, or the planner
+/// to see a cordon.
 const NOTICED_AFTER: Duration = Duration::from_secs(3);
 /// The interval at which the host is asked whether it does.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft drain eu-2                  what runs only there gets another host\n  weft drain eu-2 --move-data      the same for data that only this host has\n\nThe exit code is 0 once the host can be stopped without a loss: no actor is placed there any more, it\nhas no data of providers, and the other controllers have a majority. Actors that run on every host\ncontinue on this one until it is stopped. The command can be interrupted and run again."
+    after_help = "Examples:\n  weft drain eu-2                  what runs only there gets another host\n  weft drain eu-2 --move-data      the same for data that only this host has\n\nThe exit code is 0 once the host can be stopped without a loss: no actor is placed there any more, it\nhas no data of providers, and the other controllers have a majority. Actors that run on every host\ncontinue on this one until it is stopped. The host stays cordoned, also after a restart, until\n`weft uncordon`. The command can be interrupted and run again."
 )]
 pub(super) struct Drain {
     /// Name of the host, as `weft get hosts` shows it.
@@ -34,6 +36,9 @@ pub(super) struct Drain {
     /// Also move the data of providers that is stored on this host, while actors use it.
     #[arg(long)]
     move_data: bool,
+    /// Leave that data on the host, for a short restart. Calls that need it fail while the host is away.
+    #[arg(long, conflicts_with = "move_data")]
+    keep_data: bool,
     #[command(flatten)]
     host: HostArgs,
 }
@@ -79,6 +84,9 @@ pub(super) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
     drained.reasons.extend(needed_by_controllers(&client, own)?);
     let stores = stores(&client, drain, &mut drained)?;
     if drained.reasons.is_empty() {
+        move_planned_actors(&client, &drain.name, &mut drained)?;
+    }
+    if drained.reasons.is_empty() {
         move_actors(&client, own, &mut others, &mut drained)?;
         for name in stores {
             let to = others.choose();
@@ -115,22 +123,84 @@ fn others(client: &AdminClient, own: &str) -> Result<Others, Failure> {
     let Hosts { hosts, .. } = client.get("/v1/hosts")?;
     if !hosts.iter().any(|host| host.host == own) {
         let names: Vec<_> = hosts.iter().map(|host| host.host.as_str()).collect();
-        let text = format!("no host is called `{own}`; there are {}", names.join(", "));
+        let text = format!("no host `{own}` is there; there are {}", names.join(", "));
         return Err(Failure::text(Exit::Input, text));
     }
     let alive = hosts.iter().filter(|host| {
-        let standing = host.seen.as_ref().map(|seen| seen.standing.as_str());
+        let standing = host
+            .seen
+            .as_ref()
+            .filter(|seen| !seen.cordoned)
+            .map(|seen| seen.standing.as_str());
         host.host != own && host.state != "draining" && standing == Some("alive")
     });
     let others: BTreeMap<_, _> = alive.map(|host| (host.host.clone(), 0)).collect();
     if others.is_empty() {
-        let text = format!("{own} is the only host that is there: start another one first");
+        let text = format!(
+            "{own} is the only host that is there and not cordoned: start or uncordon another one first"
+        );
         return Err(Failure::text(Exit::Input, text));
     }
     Ok(Others(others))
 }
 
-/// Gives each actor that is placed on the host another one, unless it has one already, and removes it from there.
+/// Cordons the host, and waits until the actors that the planner had placed there run elsewhere.
+fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drained) -> Result<(), Failure> {
+    let is_there =
+        |actor: &Actor| actor.planned && actor.placed_on.iter().flatten().any(|host| host == own.as_str());
+    let Actors { actors, .. } = client.get("/v1/actors")?;
+    let mut left: BTreeSet<String> = actors
+        .into_iter()
+        .filter(is_there)
+        .map(|actor| actor.name)
+        .collect();
+    let cordon = Cordon {
+        host: own.clone(),
+        drain: true,
+        by: Some("weft drain".to_owned()),
+    };
+    let Changed { index, .. } = client.send(Method::PUT, "/v1/cordons", &cordon)?;
+    let started = Instant::now();
+    loop {
+        let known: Actors = client.get_patiently("/v1/actors")?;
+        let Conditions { conditions, .. } = client.get_patiently("/v1/conditions?hosts=true")?;
+        let reason = |subject: String| {
+            conditions
+                .iter()
+                .find(|one| one.subject == subject)
+                .map(|one| one.reason.as_str())
+        };
+        let (mut waiting, mut is_final) = (Vec::new(), true);
+        for actor in known.actors {
+            let (name, stays) = (actor.name.clone(), is_there(&actor));
+            if stays {
+                // The planner leaves an actor on a drained host if no other one fits.
+                let stuck = reason(format!("placement of {name}")).filter(|reason| reason.starts_with("0 "));
+                is_final &= stuck.is_some() && started.elapsed() >= NOTICED_AFTER;
+                waiting.push(format!(
+                    "{name} has no other host: {}",
+                    stuck.unwrap_or("none was chosen yet")
+                ));
+                left.insert(name);
+            } else if let Some(reason) = reason(format!("actor {name}")).filter(|_| left.contains(&name)) {
+                is_final = false;
+                waiting.push(format!("{name}: {reason}"));
+            } else if left.remove(&name) {
+                let hosts = actor.placed_on.unwrap_or_default();
+                print_stderr(&format!("weft: {name} runs on {}", hosts.join(", ")));
+                drained.actors.insert(name, hosts);
+            }
+        }
+        if is_final && known.index >= index || started.elapsed() >= START_MAX {
+            print_stderr(&format!("weft: {own} is cordoned until `weft uncordon {own}`"));
+            drained.reasons.extend(waiting);
+            return Ok(());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Gives each actor that an operator placed on the host another one, unless it has one, and removes it from there.
 fn move_actors(
     client: &AdminClient,
     own: &str,
@@ -140,6 +210,7 @@ fn move_actors(
     let Actors { actors, .. } = client.get("/v1/actors")?;
     let placed = actors
         .into_iter()
+        .filter(|actor| !actor.planned)
         .filter_map(|actor| Some((actor.name, actor.placed_on?)));
     let placed: BTreeMap<String, Vec<String>> = placed.collect();
     for host in placed.values().flatten() {
@@ -219,11 +290,11 @@ fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<
     }
     let stored = providers
         .into_iter()
-        .filter(|provider| provider.host.as_deref() == Some(own));
+        .filter(|provider| !drain.keep_data && provider.host.as_deref() == Some(own));
     let names: Vec<_> = stored.map(|provider| provider.name).collect();
     if !drain.move_data && !names.is_empty() {
         drained.reasons.push(format!(
-            "it has the data of {}: `weft drain {own} --move-data` moves it",
+            "it has the data of {}: `weft drain {own} --move-data` moves it, `--keep-data` leaves it",
             names.join(", ")
         ));
     }

@@ -1,13 +1,15 @@
 //! `weft get`: lists what is deployed, and its state.
 
+mod lifecycle;
+
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
 use serde::de::DeserializeOwned;
 use weft_api::{
-    Actor, Actors, App, Apps, Artifact, Artifacts, Condition, Conditions, Controller, Controllers,
-    DeployedManifest, Host, Hosts, Link, Links, Provider, Providers, Quota, Quotas, Secret, Secrets, Seen,
-    Subscription, Subscriptions, Watch, Watches,
+    Actor, Actors, App, Apps, Artifact, Artifacts, Capacity, Condition, Conditions, Controller, Controllers,
+    DeployedManifest, Host, Hosts, Link, Links, Provider, Providers, Quota, Quotas, Rollouts, Schedules,
+    Secret, Secrets, Seen, Subscription, Subscriptions, Tokens, Watch, Watches,
 };
 use weft_compose::LinkTarget;
 
@@ -33,12 +35,15 @@ pub(super) struct Get {
     /// With --manifest: of this revision, which `weft history` lists.
     #[arg(long, value_name = "NUMBER", requires = "manifest")]
     revision: Option<u64>,
+    /// With `capacity`: utilization of hosts to plan for, such as 70%. Default: the host's --capacity-target.
+    #[arg(long, value_name = "PERCENT", value_parser = super::args::utilization)]
+    target: Option<u8>,
     #[command(flatten)]
     host: HostArgs,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Kind {
+pub(super) enum Kind {
     /// Apps, with their revisions and who deployed them.
     #[value(alias = "app")]
     Apps,
@@ -75,13 +80,25 @@ enum Kind {
     /// Conditions: what could not be applied or does not work, with reasons.
     #[value(alias = "condition")]
     Conditions,
+    /// The last rollout of each app: how far it is, or why it was undone.
+    #[value(alias = "rollout")]
+    Rollouts,
+    /// Schedules, with their last results and next ticks.
+    #[value(alias = "schedule")]
+    Schedules,
+    /// Hosts that each region has and needs.
+    Capacity,
+    /// Tokens of the admin API, with their roles.
+    #[value(alias = "token")]
+    Tokens,
 }
 
 impl Get {
-    /// The arguments of `weft get secrets`.
-    pub(super) fn secrets(host: HostArgs) -> Self {
+    /// The arguments of `weft get KIND`.
+    pub(super) fn all(kind: Kind, host: HostArgs) -> Self {
         Self {
-            kind: Kind::Secrets,
+            kind,
+            target: None,
             name: None,
             manifest: false,
             revision: None,
@@ -112,6 +129,9 @@ pub(super) fn run(get: &Get, output: Output) -> Result<(), Failure> {
         Kind::Hosts => list(get, output, "hosts", HOSTS, |list: Hosts| {
             list.hosts.iter().for_each(print_fault);
             list.hosts
+                .into_iter()
+                .chain(list.gone.into_iter().map(lifecycle::gone_host))
+                .collect()
         }),
         Kind::Controllers => list(get, output, "controllers", CONTROLLERS, |list: Controllers| {
             let faults = list
@@ -131,6 +151,25 @@ pub(super) fn run(get: &Get, output: Output) -> Result<(), Failure> {
         }),
         Kind::Secrets => list(get, output, "secrets", SECRETS, |list: Secrets| list.secrets),
         Kind::Quotas => list(get, output, "quotas", QUOTAS, |list: Quotas| list.quotas),
+        Kind::Rollouts => list(get, output, "rollouts", lifecycle::ROLLOUTS, |list: Rollouts| {
+            list.rollouts
+        }),
+        Kind::Schedules => list(
+            get,
+            output,
+            "schedules",
+            lifecycle::SCHEDULES,
+            |list: Schedules| list.schedules,
+        ),
+        Kind::Tokens => list(get, output, "tokens", lifecycle::TOKENS, |list: Tokens| {
+            list.tokens
+        }),
+        Kind::Capacity => list(get, output, "capacity", lifecycle::REGIONS, |list: Capacity| {
+            let regions = list.regions.into_iter();
+            regions
+                .filter(|(region, _)| get.name.as_ref().is_none_or(|name| name == region))
+                .collect()
+        }),
         Kind::Artifacts => list(get, output, "artifacts", ARTIFACTS, |list: Artifacts| {
             for host in &list.unanswered {
                 print_stderr(&format!(
@@ -178,8 +217,9 @@ fn list<L: DeserializeOwned, T>(
     items: impl FnOnce(L) -> Vec<T>,
 ) -> Result<(), Failure> {
     let mut query = Vec::new();
-    let of_hosts = matches!(get.kind, Kind::Artifacts | Kind::Conditions);
+    let of_hosts = matches!(get.kind, Kind::Artifacts | Kind::Conditions | Kind::Rollouts);
     query.extend(of_hosts.then(|| "hosts=true".to_owned()));
+    query.extend(get.target.map(|target| format!("target={target}")));
     query.extend(
         get.name
             .as_ref()
@@ -316,6 +356,7 @@ const HOSTS: &[Column<Host>] = &[
     ("VERSION", |host| text(&host.version)),
     ("STATE", |host| match &host.seen {
         Some(Seen { standing, .. }) if standing != "alive" => text(standing),
+        Some(Seen { cordoned: true, .. }) if host.state == "ready" => "cordoned".to_owned(),
         _ => text(&host.state),
     }),
     ("CONTROLLER", |host| {

@@ -11,10 +11,12 @@ mod artifacts;
 mod call;
 mod completions;
 mod controller;
+mod cordon;
 mod delete;
 mod deploy;
 mod doctor;
 mod drain;
+mod events;
 mod generate;
 mod get;
 mod host;
@@ -31,11 +33,14 @@ mod push;
 mod quota;
 mod registry;
 mod revision;
+mod rollout;
+mod schedule;
 mod secret;
 mod serving;
 mod settings_file;
 #[cfg(test)]
 mod tests;
+mod token;
 mod up;
 mod validate;
 
@@ -181,6 +186,13 @@ enum Command {
     History(revision::History),
     /// Deploy an earlier revision of an app again.
     Rollback(revision::Rollback),
+    /// Follow, pause, resume, promote or abort the rollout of an app.
+    Rollout(rollout::RolloutArgs),
+    /// List who changed what and when, and what the lattice did by itself.
+    Events(events::EventsArgs),
+    /// Run a schedule besides its ticks.
+    #[command(subcommand)]
+    Schedule(schedule::Command),
     /// List what is deployed: apps, actors, providers, links, hosts, conditions and more.
     Get(get::Get),
     /// Call an exported function of an actor.
@@ -189,6 +201,13 @@ enum Command {
     Actor(actor::Actor),
     /// Make a host safe to stop: what only it runs or stores gets another host.
     Drain(drain::Drain),
+    /// Give a host no more actors that have a placement. It keeps those that it has.
+    Cordon(cordon::OfHost),
+    /// Let a host that was cordoned or drained get actors again.
+    Uncordon(cordon::OfHost),
+    /// Create, list and revoke tokens of the admin API.
+    #[command(subcommand)]
+    Token(token::Command),
     /// Change the controllers of a lattice, and export, import or restore everything that is deployed.
     Controller(controller::Controller),
     /// Change the target of an actor's import at run time.
@@ -199,7 +218,7 @@ enum Command {
     Provider(provider::Provider),
     /// Set or delete the quota of a namespace.
     Quota(quota::QuotaArgs),
-    /// Delete an app from the running host.
+    /// Delete an app from the running host, or forget a host that is gone.
     Delete(delete::Delete),
     /// Send a component to the running host or to a registry.
     Push(push::Push),
@@ -262,6 +281,12 @@ fn main() -> ExitCode {
         Command::Get(get) => get::run(&get, output),
         Command::Call(call) => call::run(&call, output),
         Command::Drain(drain) => drain::run(&drain, output),
+        Command::Cordon(host) => host.cordon(output),
+        Command::Uncordon(host) => host.uncordon(output),
+        Command::Rollout(rollout) => rollout::run(&rollout, output),
+        Command::Events(events) => events::run(&events, output),
+        Command::Schedule(schedule) => schedule::run(&schedule, output),
+        Command::Token(token) => token::run(token, output),
         Command::Controller(controller) => controller::run(&controller, output),
         Command::Link(link) => link::run(&link, output),
         Command::Secret(secret) => secret::run(secret, output),

@@ -124,7 +124,7 @@ impl From<KeyFileError> for Failure {
 pub(super) fn run(secret: SecretArgs, output: Output) -> Result<(), Failure> {
     match secret.command {
         Command::Put(command) => put(&command, output),
-        Command::List { host } => get::run(&Get::secrets(host), output),
+        Command::List { host } => get::run(&Get::all(super::get::Kind::Secrets, host), output),
         Command::Delete { name, host } => {
             let body = DeleteSecret { name, by: None };
             show(

@@ -38,6 +38,12 @@ pub(super) struct Serving {
     /// Network of proxies whose X-Forwarded-* headers are trusted; may be repeated.
     #[arg(long = "trusted-proxy", value_name = "CIDR")]
     trusted_proxies: Vec<IpNet>,
+    /// Network of clients that may choose the revision of a rollout by the header Weft-Revision; may be repeated.
+    #[arg(long, value_name = "CIDR")]
+    preview_from: Vec<IpNet>,
+    /// Utilization of hosts for which the number of wanted hosts is reported.
+    #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = super::args::utilization)]
+    capacity_target: u8,
     /// Address for /metrics, /live and /ready.
     #[arg(
         long,
@@ -139,6 +145,8 @@ impl Serving {
             monitor: self.monitor,
             admin: self.admin,
             trusted_proxies: self.trusted_proxies,
+            preview_from: self.preview_from,
+            capacity_target: self.capacity_target,
             ingress,
             profile: self.profile.into(),
             instances: self.instances,

@@ -27,6 +27,8 @@ use crate::instance::LiveInstance;
 use crate::invocation::record::{Record, classify};
 use crate::invocation::{Call, CallError, ErrorKind, Metered};
 use crate::link::{Import, Linked};
+use crate::rollout::CanaryCall;
+use crate::state::Callee;
 use crate::store::InstanceState;
 use crate::value::wire::{LazySignature, Signature, WireError};
 use crate::value::{ValueError, val_of, value_of};
@@ -246,6 +248,7 @@ async fn resolve_and_run<S: SerializableStep>(
         return Err(CallError::refused(kind, Some(cause)));
     };
     let state = &caller.state;
+    let (linked, canary) = choose_revision(caller, at, linked)?;
     let remote = match linked {
         Linked::Remote(at) => Some(state.remote(at)),
         // Local actors are preferred, but if even the queue is full, another host may have free slots.
@@ -296,12 +299,57 @@ async fn resolve_and_run<S: SerializableStep>(
         }
         (None, Linked::Remote(_)) => Err(CallError::refused(ErrorKind::Unavailable, None)),
     };
+    if let Some(canary) = canary {
+        canary.end(ran.is_err());
+    }
     span.record("weft.call.path", path.as_str());
     if let Err(error) = &ran {
         span.record("otel.status_code", "ERROR");
         span.record("error.type", error.kind.as_str());
     }
     ran
+}
+
+/// The target of a call. One that enters another app during its rollout may go to the new revision, and is counted then.
+fn choose_revision(
+    caller: &Call,
+    at: ImportedFunction,
+    linked: Linked,
+) -> Result<(Linked, Option<CanaryCall<'_>>), CallError> {
+    let state = &caller.state;
+    let name = &state.info(linked.callee()).name;
+    let split = state
+        .split(name)
+        .filter(|_| name.app_prefix() != caller.actor.name.app_prefix());
+    let Some((split, callee)) = split.and_then(|split| Some((split, split.choose(name)?))) else {
+        return Ok((linked, None));
+    };
+    let counted = split.stats.begin();
+    let target = match callee {
+        Callee::Remote(target) => return Ok((Linked::Remote(target), Some(counted))),
+        Callee::Local(target) => target,
+    };
+    let import = &caller.target().actor.component.description.actor_imports[at.import];
+    let function = &import.functions[at.function];
+    match state
+        .actor(target)
+        .actor
+        .component
+        .description
+        .export(&import.interface, &function.name)
+    {
+        Some((position, export)) if export.types == function.types => {
+            Ok((Linked::Local(target, position), Some(counted)))
+        }
+        _ => {
+            counted.end(true);
+            let cause = wasmtime::format_err!(
+                "the new revision of {name} does not export `{}` as it is imported",
+                function.name
+            );
+            Err(CallError::refused(ErrorKind::NotFound, Some(cause)))
+        }
+    }
 }
 
 fn call_span(caller: &Call, at: ImportedFunction, target: &weft_compose::ActorName) -> tracing::Span {
@@ -392,6 +440,19 @@ pub async fn run<S: Step>(call: Arc<Call>, function: usize, step: S) -> Result<S
         live.keep();
     }
     result
+}
+
+/// Makes an instance of the actor of `call`, and drops it. This is neither logged nor counted as an invocation.
+///
+/// # Errors
+/// [`CallError`]
+pub async fn instantiate(call: Arc<Call>) -> Result<(), CallError> {
+    let actor = &call.target().actor;
+    let _permit = actor.admission.admit(true).await.map_err(CallError::shed)?;
+    let component = actor.component.get().await?;
+    let mut live = LiveInstance::of(&call, &component);
+    let made = live.instantiate(&component).await;
+    made.map(drop).map_err(|error| classify(error, &live.store))
 }
 
 async fn instantiate_and_step<S: Step>(

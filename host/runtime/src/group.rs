@@ -3,7 +3,7 @@
 //! Owns the list of hosts behind an actor on other hosts. All actors with the same placement share one group, which is
 //! updated when hosts join or leave, so that neither costs more with more actors.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -25,6 +25,8 @@ pub struct RemoteActor {
     pub info: Arc<ActorInfo>,
     /// Functions that may be retried, as `INTERFACE.FUNCTION`.
     pub idempotent: Arc<[String]>,
+    /// The revision of its app, if hosts may run several.
+    pub revision: Option<u64>,
     /// The hosts that it runs on.
     pub hosts: Arc<HostGroup>,
 }
@@ -130,7 +132,7 @@ impl HostGroup {
         let candidates = self.in_view(view).map(|neighbour| Candidate {
             address: neighbour.address.clone(),
             place: neighbour.place.clone(),
-            // The revision does not matter: all hosts run the same one, except while an update spreads.
+            // Each host runs all revisions, and a call names the one that it needs.
             revision: 0,
         });
         let candidates: Vec<_> = candidates.collect();
@@ -162,16 +164,18 @@ pub struct HostGroups(Mutex<Known>);
 #[derive(Default)]
 struct Known {
     view: Option<View>,
-    groups: Vec<Weak<HostGroup>>,
+    groups: HashMap<GroupKey, Weak<HostGroup>>,
 }
+
+/// A namespace, and the names of hosts.
+type GroupKey = (String, Option<Arc<BTreeSet<HostName>>>);
 
 impl HostGroups {
     /// The group of these hosts, or of all if `hosts` is `None`.
     pub fn of(&self, namespace: &str, hosts: Option<Arc<BTreeSet<HostName>>>) -> Arc<HostGroup> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.groups.retain(|group| group.strong_count() > 0);
-        let same = |group: &Arc<HostGroup>| group.namespace == namespace && group.hosts == hosts;
-        if let Some(group) = known.groups.iter().filter_map(Weak::upgrade).find(same) {
+        let key = (namespace.to_owned(), hosts.clone());
+        if let Some(group) = known.groups.get(&key).and_then(Weak::upgrade) {
             return group;
         }
         let group = Arc::new(HostGroup {
@@ -181,7 +185,10 @@ impl HostGroups {
             names: ArcSwap::default(),
         });
         group.refresh(&known.view);
-        known.groups.push(Arc::downgrade(&group));
+        if known.groups.len() == known.groups.capacity() {
+            known.groups.retain(|_, group| group.strong_count() > 0);
+        }
+        known.groups.insert(key, Arc::downgrade(&group));
         group
     }
 
@@ -189,7 +196,7 @@ impl HostGroups {
     pub fn update(&self, view: Option<View>) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.view = view;
-        for group in known.groups.iter().filter_map(Weak::upgrade) {
+        for group in known.groups.values().filter_map(Weak::upgrade) {
             group.refresh(&known.view);
         }
     }

@@ -31,6 +31,7 @@ pub mod link;
 pub mod memory;
 pub mod provider;
 pub mod quota;
+pub mod rollout;
 pub mod routes;
 pub mod state;
 pub mod store;

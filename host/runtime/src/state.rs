@@ -11,9 +11,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use weft_compose::{ActorName, AppName, AppPattern};
 
-use crate::actor::Actor;
+use crate::actor::{Actor, ActorInfo};
 use crate::group::RemoteActor;
 use crate::link::LinkTable;
+use crate::rollout::{Revisions, Split};
 use crate::routes::Routes;
 
 /// Index of an actor within one snapshot.
@@ -61,6 +62,10 @@ pub struct State {
     names: HashMap<ActorName, ActorIndex>,
     remotes: Vec<Arc<RemoteActor>>,
     remote_names: HashMap<ActorName, RemoteIndex>,
+    /// Of all apps, in a lattice or after a rollout, by `NAMESPACE/APP/`.
+    revisions: HashMap<String, Revisions>,
+    /// Of apps with a rollout in progress, by the same.
+    splits: HashMap<String, Split>,
     /// Which actor answers which request.
     pub routes: Routes,
 }
@@ -77,7 +82,72 @@ impl State {
             names,
             remote_names: remote_indices(remotes.iter().map(|remote| &remote.info.name)),
             remotes,
+            revisions: HashMap::new(),
+            splits: HashMap::new(),
             routes,
+        }
+    }
+
+    /// The indices that [`State::add_actors`] gives to actors with these names.
+    pub fn next_indices<'a>(
+        &self,
+        names: impl Iterator<Item = &'a ActorName>,
+    ) -> HashMap<ActorName, ActorIndex> {
+        let free = (0..).skip(self.actors.len()).map(ActorIndex);
+        names.cloned().zip(free).collect()
+    }
+
+    /// Adds the actors of a revision that is not the current one.
+    pub fn add_actors(&mut self, actors: Vec<ActorState>) {
+        self.actors.extend(actors);
+    }
+
+    /// The same for an actor on other hosts.
+    pub fn add_remote(&mut self, remote: Arc<RemoteActor>) -> RemoteIndex {
+        let index = RemoteIndex(u32::try_from(self.remotes.len()).unwrap_or(u32::MAX));
+        self.remotes.push(remote);
+        index
+    }
+
+    /// The revisions of an app, to be filled in.
+    pub fn revisions_mut(&mut self, app: &AppName) -> &mut Revisions {
+        self.revisions.entry(format!("{app}/")).or_default()
+    }
+
+    /// Splits the calls of an app between two revisions.
+    pub fn set_split(&mut self, app: &AppName, split: Split) {
+        self.splits.insert(format!("{app}/"), split);
+    }
+
+    /// How the calls of an actor's app are split, during a rollout.
+    #[inline]
+    pub fn split(&self, actor: &ActorName) -> Option<&Split> {
+        if self.splits.is_empty() {
+            return None;
+        }
+        self.splits.get(actor.app_prefix())
+    }
+
+    /// The index of an actor in the revision of its app that another host has chosen. The current revision stands in for
+    /// older ones that have ended.
+    pub fn find_revision(&self, name: &str, revision: Option<u64>) -> Option<ActorIndex> {
+        let known =
+            revision.and_then(|wanted| Some((wanted, self.revisions.get(&name[..=name.rfind('/')?])?)));
+        let Some((wanted, revisions)) = known else {
+            return self.find(name);
+        };
+        match revisions.others.get(&wanted) {
+            Some(actors) => actors.get(name).copied(),
+            None => self.find(name).filter(|_| wanted <= revisions.current),
+        }
+    }
+
+    /// The name, limits and metrics of an actor.
+    #[inline]
+    pub fn info(&self, callee: Callee) -> &Arc<ActorInfo> {
+        match callee {
+            Callee::Local(at) => &self.actor(at).actor.info,
+            Callee::Remote(at) => &self.remote(at).info,
         }
     }
 
@@ -118,7 +188,7 @@ impl State {
         &self.remotes
     }
 
-    /// All actors that run here.
+    /// All actors that run here, of all revisions.
     pub fn actors(&self) -> &[ActorState] {
         &self.actors
     }

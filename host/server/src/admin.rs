@@ -13,7 +13,9 @@ mod changes;
 mod conditions;
 mod controller;
 mod controllers;
+mod events;
 pub mod forward;
+mod hosts;
 mod invoke;
 pub mod lattice;
 mod logs;
@@ -24,9 +26,12 @@ mod placements;
 pub mod problem;
 mod quotas;
 mod revisions;
+mod rollouts;
+mod schedules;
 pub(crate) mod scope;
 mod secrets;
 mod server;
+mod tokens;
 mod uploads;
 mod views;
 
@@ -56,9 +61,11 @@ use self::access::{Guard, authorize};
 use self::problem::Problem;
 use self::server::Listener;
 use self::uploads::Uploads;
+use crate::capacity::Utilization;
 use crate::data::{DataDir, socket_address};
 use crate::deploy::Deployer;
 use crate::ingress::listener::Ingress;
+use crate::leader::Leader;
 use crate::logs::LogBuffer;
 use crate::mesh::Mesh;
 use crate::mesh::service::Api;
@@ -93,6 +100,12 @@ pub struct HostStatus {
     pub(crate) deployer: Deployer,
     /// Migrates providers' data.
     pub(crate) migrator: Migrator,
+    /// Knows rollouts, and runs schedules.
+    pub(crate) leader: Leader,
+    /// How busy this host is.
+    pub(crate) utilization: Utilization,
+    /// The utilization that capacity is planned for, in percent.
+    pub(crate) capacity_target: u8,
     /// Counts open connections.
     pub ingress: Arc<Ingress>,
     /// Cancelled when the host begins to stop.
@@ -210,7 +223,7 @@ pub(crate) fn serve_admin(
     logs: LogBuffer,
     shutdown: &Shutdown,
 ) -> Result<Api, AdminError> {
-    let forwarding = status.clone();
+    let (forwarding, control) = (status.clone(), status.migrator.control.clone());
     let uploads = Uploads::default();
     shutdown
         .servers
@@ -247,7 +260,7 @@ pub(crate) fn serve_admin(
             path,
             source,
         })?;
-        let guard = Arc::new(Guard { token });
+        let guard = Arc::new(Guard { token, control });
         let over_tcp = router
             .clone()
             .layer(middleware::from_fn_with_state(guard, authorize));
@@ -346,6 +359,18 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(Method::GET, "/v1/controller/records", archive::records),
         route(Method::POST, "/v1/controller/import", archive::import),
         route(Method::POST, "/v1/call", invoke::call),
+        route(Method::GET, "/v1/rollouts", rollouts::list),
+        route(Method::POST, "/v1/rollouts", rollouts::change),
+        route(Method::GET, "/v1/events", events::list),
+        route(Method::GET, "/v1/schedules", schedules::list),
+        route(Method::POST, "/v1/schedules/run", schedules::run),
+        route(Method::PUT, "/v1/cordons", hosts::cordon),
+        route(Method::DELETE, "/v1/cordons", hosts::uncordon),
+        route(Method::DELETE, "/v1/hosts", hosts::forget),
+        route(Method::GET, "/v1/capacity", hosts::capacity),
+        route(Method::GET, "/v1/tokens", tokens::list),
+        route(Method::PUT, "/v1/tokens", tokens::put),
+        route(Method::DELETE, "/v1/tokens", tokens::delete),
     ]
 }
 

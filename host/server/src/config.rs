@@ -49,6 +49,10 @@ pub struct Config {
     pub admin: Option<SocketAddr>,
     /// Networks whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
+    /// Networks whose clients may name the revision that they get during a rollout.
+    pub preview_from: Vec<IpNet>,
+    /// The utilization that capacity is planned for, in percent.
+    pub capacity_target: u8,
     /// Limits on clients.
     pub ingress: IngressLimits,
     /// The engine's profile.

@@ -8,9 +8,12 @@ pub mod check;
 mod history;
 mod links;
 mod outcome;
+pub(crate) mod placements;
 mod quotas;
 pub mod repeat;
+pub(crate) mod rollouts;
 mod secrets;
+mod tokens;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -19,13 +22,14 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use tokio::sync::watch;
 use weft_compose::capability::is_single_host;
-use weft_compose::deploy::{self, Change, CurrentApp, Stored};
+use weft_compose::deploy::{self, Change, CurrentApp, Stored, rollout};
 use weft_compose::diff::{Line, Sign};
 use weft_compose::fault::Collector;
 use weft_compose::key::Key;
 use weft_compose::manifest::{Actor as ActorManifest, ComponentRef, HostSelector};
 use weft_compose::migration::{MigrationRecord, Step};
 use weft_compose::record::{AppRecord, LinkTarget, decode, encode};
+use weft_compose::rollout::Phase;
 use weft_compose::trigger::DeclaredTrigger;
 use weft_compose::{ActorName, AppName, FaultKind, HostName, Manifest, Trigger, key};
 use weft_lattice::control::{CommitError, ControlStore, Entry, Expected, Index, ReadError, Transaction};
@@ -41,6 +45,8 @@ use self::outcome::app_index;
 pub(crate) use self::outcome::{DeployOptions, Deployed, Planned};
 use crate::config::Deployment;
 use crate::desired::{Desired, read_all};
+use crate::events;
+use crate::ingress::invoker::Invoker;
 use crate::mesh::Mesh;
 use crate::reconcile::{Condition, Progress};
 
@@ -49,9 +55,6 @@ use crate::reconcile::{Condition, Progress};
 const TRIES_MAX: usize = 5;
 /// How long this host may take to apply a change. Components are compiled before, so they only have to be loaded.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How long the command that places an actor waits until the host runs it. The component may come from another region.
-const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The author of apps that `weft up` creates from component files.
 pub const BY_COMPONENT: &str = "weft up COMPONENT";
@@ -66,6 +69,7 @@ pub struct Deployer {
     metrics: HostMetrics,
     progress: watch::Receiver<Progress>,
     mesh: Option<Arc<Mesh>>,
+    invoker: Invoker,
 }
 
 impl Deployer {
@@ -76,6 +80,7 @@ impl Deployer {
         metrics: HostMetrics,
         progress: watch::Receiver<Progress>,
         mesh: Option<Arc<Mesh>>,
+        invoker: Invoker,
     ) -> Self {
         let pinning = progress.clone();
         components.set_pins(move || pins(&pinning.borrow().desired));
@@ -85,6 +90,7 @@ impl Deployer {
             metrics,
             progress,
             mesh,
+            invoker,
         }
     }
 
@@ -117,7 +123,11 @@ impl Deployer {
         by: &str,
     ) -> Result<Deployed, DeployError> {
         let components = self.load(manifest, files, &BTreeMap::new()).await?;
-        let options = DeployOptions::default();
+        // The host does not serve yet, so no revision has calls to lose.
+        let options = DeployOptions {
+            immediate: true,
+            ..DeployOptions::default()
+        };
         self.deploy_loaded(manifest, components, by, options).await
     }
 
@@ -153,30 +163,43 @@ impl Deployer {
             .collect();
         let homes = self.new_homes(manifest, &desired).await?;
         let app = manifest.app.value.clone();
+        let needs_rollout = self
+            .needs_rollout(manifest, &components, &desired, &options)
+            .await?;
+        let at = Timestamp::now().to_string();
         let plan = |current: &CurrentApp, foreign: &deploy::Claims| {
             if let Some(expected) = options.expect
                 && expected != app_index(current)
             {
                 return Err(DeployError::outdated(current));
             }
-            let change = deploy::plan(
-                manifest,
-                &digests,
-                &homes,
-                current,
-                foreign,
-                by,
-                &Timestamp::now().to_string(),
-            )
-            .map_err(DeployError::Faults)?;
-            let change = match &options.digest {
+            let change = deploy::plan(manifest, &digests, &homes, current, foreign, by, &at)
+                .map_err(DeployError::Faults)?;
+            let mut change = match &options.digest {
                 Some(digest) => with_digest(change, &app, digest)?,
                 None => change,
             };
-            Ok(match change.is_empty() {
-                true => author_change(current, by),
-                false => change,
-            })
+            if needs_rollout && rollout::changes_actors(&change) {
+                rollouts::refuse_during_migration(&desired, &app)?;
+                change = rollout::begin(current, (manifest, &digests), change, options.paused, (by, &at));
+            } else if options.paused && !change.is_empty() {
+                return Err(DeployError::refused(
+                    "this would take effect at once, as only changed actors and links of a deployed app are rolled out: \
+                     deploy it without --paused",
+                ));
+            } else {
+                if change.is_empty() {
+                    change = author_change(current, by);
+                }
+                rollout::end(
+                    current,
+                    Phase::Aborted,
+                    "another manifest was deployed",
+                    &mut change,
+                );
+            }
+            self.add_plans(manifest, &desired, &mut change)?;
+            Ok(change)
         };
         if options.dry_run {
             let plan = |current: &CurrentApp, foreign: &deploy::Claims| {
@@ -237,37 +260,6 @@ impl Deployer {
         faults.finish(Some(homes)).map_err(DeployError::Faults)
     }
 
-    /// Places an actor on a host, or removes it from there if `placed` is false.
-    ///
-    /// # Errors
-    /// [`DeployError`]; nothing was changed.
-    pub(crate) async fn place(
-        &self,
-        actor: &ActorName,
-        host: &HostName,
-        placed: bool,
-        by: &str,
-    ) -> Result<Deployed, DeployError> {
-        let plan = |current: &CurrentApp, _: &deploy::Claims| {
-            let change = match placed {
-                true => deploy::place(current, actor, host, by),
-                false => deploy::unplace(current, actor, host),
-            };
-            change.map_err(DeployError::Refused)
-        };
-        let mut deployed = self.write(&actor.app_name(), by, plan).await?;
-        let mut progress = self.progress.clone();
-        let runs = progress.wait_for(|progress| !progress.pending_hosts.contains_key(actor));
-        if tokio::time::timeout(PLACEMENT_TIMEOUT, runs).await.is_err() {
-            let subject = format!("actor {actor}");
-            let conditions = self.progress().all_conditions().into_iter();
-            deployed
-                .conditions
-                .extend(conditions.filter(|condition| condition.subject == subject));
-        }
-        Ok(deployed)
-    }
-
     /// Deletes an app's records. What its providers stored stays on disk.
     ///
     /// # Errors
@@ -324,7 +316,13 @@ impl Deployer {
         by: &str,
     ) -> Result<Vec<String>, DeployError> {
         let (change, _) = planned(control, app, delete).await?;
-        control.commit(transaction(&change, by)).await?;
+        control
+            .commit(events::with_summary(
+                transaction(&change, by),
+                Some(app),
+                &change.summary,
+            ))
+            .await?;
         Ok(change.summary.0.iter().map(ToString::to_string).collect())
     }
 
@@ -354,11 +352,11 @@ impl Deployer {
                 return Ok(self.wait_until_applied(index, &change).await);
             }
             // Again after a conflict, as it may be another one.
-            let warning = match is_revision {
+            let warning = match is_revision && change.rollout.is_none() {
                 true => self.retain(app, by).await?,
                 false => None,
             };
-            match self.commit(&change, by).await {
+            match self.commit(&change, Some(app), by).await {
                 Ok(index) => {
                     // The summary must be one line, as logs are processed by line.
                     let summary = change.summary.to_string().replace('\n', "; ");
@@ -373,9 +371,24 @@ impl Deployer {
         }
     }
 
-    async fn commit(&self, change: &Change, by: &str) -> Result<Index, CommitError> {
+    /// Writes a change that is about no app, and waits until this host has applied it. It was planned at `read_at`.
+    async fn write_once(&self, change: &Change, read_at: Index, by: &str) -> Result<Deployed, DeployError> {
+        let index = match change.is_empty() {
+            true => read_at,
+            false => self.commit(change, None, by).await?,
+        };
+        Ok(self.wait_until_applied(index, change).await)
+    }
+
+    /// Writes a change with its event.
+    pub(crate) async fn commit(
+        &self,
+        change: &Change,
+        app: Option<&AppName>,
+        by: &str,
+    ) -> Result<Index, CommitError> {
         let started = Instant::now();
-        let mut transaction = transaction(change, by);
+        let mut transaction = events::with_summary(transaction(change, by), app, &change.summary);
         repeat::identify(&mut transaction);
         let committed = self.control.commit(transaction).await;
         self.metrics.committed(committed.is_ok(), started.elapsed());
@@ -383,7 +396,7 @@ impl Deployer {
     }
 
     /// The current desired state: usually the known one with few changes.
-    async fn desired(&self) -> Result<Arc<Desired>, ReadError> {
+    pub(crate) async fn desired(&self) -> Result<Arc<Desired>, ReadError> {
         // Other controllers may have made changes that this one has not applied yet.
         self.control.sync().await?;
         let known = {
@@ -615,7 +628,8 @@ fn pins(desired: &Desired) -> Pins {
             }
         }
     }
-    for ((app, revision, _), record) in &desired.revisions {
+    for record in desired.revisions.values().chain(desired.canary_parts.values()) {
+        let (app, revision) = (&record.app, &record.revision);
         // Those of a deleted app are left over, and those of the last revision have been counted by actor.
         let Some(deployed) = desired.apps.get(app) else {
             continue;

@@ -8,13 +8,19 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use serde::de::DeserializeOwned;
+use weft_compose::deploy::rollout::Canary;
 use weft_compose::key::{self, Key};
 use weft_compose::migration::MigrationRecord;
+use weft_compose::placement::{CordonRecord, GoneRecord, PlanRecord};
 use weft_compose::record::{
     ActorRecord, AppRecord, HomeRecord, LinkRecord, LinkTarget, PlacementRecord, ProviderRecord, QuotaRecord,
     RecordError, SecretRecord, decode,
 };
-use weft_compose::{ActorName, AppName, HostName, ProviderName, RevisionRecord, SecretName, Trigger};
+use weft_compose::rollout::RolloutRecord;
+use weft_compose::token::TokenRecord;
+use weft_compose::{
+    ActorName, AppName, HostName, ProviderName, RevisionRecord, ScheduleRecord, SecretName, Trigger,
+};
 use weft_lattice::control::{ControlStore, Entry, Index, RANGE_LEN_MAX, ReadError, WatchError};
 
 /// How often a read of several pages is restarted because a change came in between; each takes milliseconds.
@@ -37,6 +43,22 @@ pub struct Desired {
     pub triggers: BTreeMap<String, Arc<Trigger>>,
     /// The hosts on which an actor is placed; an actor without an entry runs on every host.
     pub placements: BTreeMap<ActorName, Arc<BTreeSet<HostName>>>,
+    /// Those of them that an operator has made.
+    pub manual_placements: BTreeMap<ActorName, Arc<BTreeSet<HostName>>>,
+    /// The hosts that the planner has chosen, which hold for actors that no operator has placed.
+    pub plans: BTreeMap<ActorName, Arc<PlanRecord>>,
+    /// Hosts that get no more actors.
+    pub cordons: BTreeMap<HostName, Arc<CordonRecord>>,
+    /// Hosts that are gone.
+    pub gone: BTreeMap<HostName, Arc<GoneRecord>>,
+    /// The last rollout of each app.
+    pub rollouts: BTreeMap<AppName, Arc<RolloutRecord>>,
+    /// The revisions that are being rolled out.
+    pub canaries: BTreeMap<AppName, Arc<Canary>>,
+    /// The records that they are read from, by the number of the part.
+    pub canary_parts: BTreeMap<(AppName, u32), Arc<RevisionRecord>>,
+    /// Named tokens of the admin API.
+    pub tokens: BTreeMap<String, Arc<TokenRecord>>,
     /// Secrets, sealed.
     pub secrets: BTreeMap<SecretName, Arc<SecretRecord>>,
     /// Migrations of providers' data: in progress, or failed.
@@ -111,15 +133,36 @@ impl Desired {
                 let record = value
                     .map(|value| decode::<PlacementRecord>(key, value))
                     .transpose()?;
-                let hosts = self.placements.remove(&actor).unwrap_or_default();
+                let hosts = self.manual_placements.remove(&actor).unwrap_or_default();
                 let mut hosts = Arc::unwrap_or_clone(hosts);
                 match record {
                     Some(_) => hosts.insert(host),
                     None => hosts.remove(&host),
                 };
                 if !hosts.is_empty() {
-                    self.placements.insert(actor, Arc::new(hosts));
+                    self.manual_placements.insert(actor.clone(), Arc::new(hosts));
                 }
+                self.update_placement(actor);
+                Ok(())
+            }
+            Key::Plan(actor) => {
+                put(&mut self.plans, actor.clone(), key, value)?;
+                self.update_placement(actor);
+                Ok(())
+            }
+            Key::Cordon(host) => put(&mut self.cordons, host, key, value),
+            Key::Gone(host) => put(&mut self.gone, host, key, value),
+            Key::Token(name) => put(&mut self.tokens, name, key, value),
+            Key::Rollout(app) => put(&mut self.rollouts, app, key, value),
+            Key::Canary(app, part) => {
+                put(&mut self.canary_parts, (app.clone(), part), key, value)?;
+                let parts = self
+                    .canary_parts
+                    .range((app.clone(), 0)..=(app.clone(), u32::MAX));
+                match Canary::read(&parts.map(|(_, part)| &**part).collect::<Vec<_>>()) {
+                    Some(canary) => self.canaries.insert(app, Arc::new(canary)),
+                    None => self.canaries.remove(&app),
+                };
                 Ok(())
             }
             Key::Migration(name) => put(&mut self.migrations, name, key, value),
@@ -158,6 +201,44 @@ impl Desired {
         }
     }
 
+    fn update_placement(&mut self, actor: ActorName) {
+        let planned = || Some(Arc::new(self.plans.get(&actor)?.hosts.clone()));
+        match self.manual_placements.get(&actor).cloned().or_else(planned) {
+            Some(hosts) => self.placements.insert(actor, hosts),
+            None => self.placements.remove(&actor),
+        };
+    }
+
+    /// The planner's choices that hold: those for actors that no operator has placed.
+    pub(crate) fn plans_in_effect(&self) -> impl Iterator<Item = (&ActorName, &Arc<PlanRecord>)> {
+        self.plans
+            .iter()
+            .filter(|(actor, _)| !self.manual_placements.contains_key(*actor))
+    }
+
+    /// The schedules of all apps.
+    pub(crate) fn schedules(&self) -> impl Iterator<Item = &ScheduleRecord> + Clone {
+        self.triggers.values().filter_map(|trigger| match &**trigger {
+            Trigger::Schedule(schedule) => Some(schedule),
+            _ => None,
+        })
+    }
+
+    /// An actor of another app that is linked to a provider, or gets its events.
+    pub(crate) fn foreign_user(&self, provider: &ProviderName) -> Option<&ActorName> {
+        let links = self.links.values().flat_map(|links| links.iter());
+        let links = links
+            .filter(|link| matches!(&link.target, LinkTarget::Provider { name, .. } if name == provider));
+        let triggers = self
+            .triggers
+            .values()
+            .filter(|trigger| trigger.provider() == Some(provider));
+        let mut users = links
+            .map(|link| &link.actor)
+            .chain(triggers.map(|trigger| trigger.actor()));
+        users.find(|actor| actor.app_prefix() != provider.app_prefix())
+    }
+
     /// The part of the state that belongs to one namespace.
     pub(crate) fn of_namespace(&self, namespace: &str) -> Self {
         fn of<N: Ord + Clone, R: Clone>(
@@ -179,13 +260,17 @@ impl Desired {
                 trigger.actor().namespace() == namespace
             }),
             placements: of(&self.placements, |name, _| name.namespace() == namespace),
+            manual_placements: of(&self.manual_placements, |name, _| name.namespace() == namespace),
+            plans: of(&self.plans, |name, _| name.namespace() == namespace),
+            rollouts: of(&self.rollouts, |name, _| name.namespace() == namespace),
+            canaries: of(&self.canaries, |name, _| name.namespace() == namespace),
             secrets: of(&self.secrets, |name, _| name.namespace() == namespace),
             migrations: of(&self.migrations, |name, _| name.namespace() == namespace),
             homes: of(&self.homes, |name, _| name.namespace() == namespace),
             quotas: of(&self.quotas, |name, _| name == namespace),
             revisions: of(&self.revisions, |(app, ..), _| app.namespace() == namespace),
-            // These are reported as conditions of the host, which clients of one namespace don't see.
-            unreadable: BTreeMap::new(),
+            // The rest is about the whole lattice, which clients of one namespace don't see.
+            ..Self::default()
         }
     }
 
@@ -228,6 +313,15 @@ fn put<N: Ord, R: DeserializeOwned>(
     Ok(())
 }
 
+/// Whether records may have changed between two indexes. A burst of ticks must not keep them from being read.
+fn has_changed(control: &dyn ControlStore, from: Index, to: Index) -> bool {
+    let Ok(mut watch) = control.watch(from) else {
+        return from != to;
+    };
+    let mut is_journal = || matches!(watch.next().now_or_never(), Some(Ok(event)) if event.is_journal_only());
+    to < from || !(from.0..to.0).all(|_| is_journal())
+}
+
 /// The entries of the store whose keys start with one of `prefixes`, all at the same index.
 ///
 /// # Errors
@@ -242,7 +336,10 @@ pub(crate) async fn read_all(
             let mut after: Option<String> = None;
             loop {
                 let (page, index) = control.range(prefix, after.as_deref(), RANGE_LEN_MAX).await?;
-                if *read_at.get_or_insert(index) != index {
+                if read_at
+                    .replace(index)
+                    .is_some_and(|before| has_changed(control, before, index))
+                {
                     continue 'retry;
                 }
                 let is_last = page.len() < RANGE_LEN_MAX;

@@ -3,6 +3,8 @@
 //! The only module that knows all others. Start order: data folder, listeners (so that a port in use is reported at
 //! once), engine, control store, reconciler, apps, ready. Stop order: see [`Host::drain`].
 
+mod metrics;
+
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,7 +18,6 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use weft_control::Store;
 use weft_lattice::control::{ControlStore, Index, Replica};
-use weft_observability::metrics::{PoolState, StateReport};
 use weft_observability::{HostMetrics, Telemetry};
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::artifact::{Components, Residency};
@@ -31,7 +32,9 @@ use weft_runtime::memory::{MemoryReclaimer, guests};
 use weft_runtime::state::State;
 use weft_runtime::system::SystemFacts;
 
+use self::metrics::{observe, observe_certificates};
 use crate::admin::{self, AdminError, HostStatus};
+use crate::capacity::Utilization;
 use crate::command::ProviderProcesses;
 use crate::config::{Config, Deployment};
 use crate::data::DataDir;
@@ -40,10 +43,12 @@ use crate::ingress::busy::BusyThreads;
 use crate::ingress::forwarded::TrustedProxies;
 use crate::ingress::handler::Handler;
 use crate::ingress::invoke::GuestTasks;
+use crate::ingress::invoker::Invoker;
 use crate::ingress::listener::Ingress;
 use crate::ingress::tls::{Certificates, TlsError};
 use crate::ingress::triggers;
 use crate::ingress::workers::Workers;
+use crate::leader::Leader;
 use crate::logs::LogBuffer;
 use crate::mesh::service::HostService;
 use crate::mesh::{self, FetchFromHosts, FollowedReplica, JoinContext, JoinError, Mesh, OwnRecords};
@@ -239,6 +244,13 @@ impl Host {
             busy: busy.clone(),
             abort: shutdown.abort.clone(),
         };
+        let invoker = Invoker {
+            state: state.clone(),
+            tasks: tasks.clone(),
+            limits: config.ingress.clone(),
+            sampler: telemetry.sampler(),
+            slots: places.clone(),
+        };
         let triggers = Arc::new(triggers::Context {
             state: state.clone(),
             tasks: tasks.clone(),
@@ -268,6 +280,7 @@ impl Host {
             triggers,
             commands: commands.clone(),
             mesh: mesh.clone(),
+            invoker: invoker.clone(),
             vault: vault.clone(),
         });
         let reconciling = CancellationToken::new();
@@ -284,7 +297,21 @@ impl Host {
             metrics.clone(),
             progress.clone(),
             mesh.clone(),
+            invoker.clone(),
         );
+        let leader = Leader {
+            host: data.host_id().to_owned(),
+            deployer: deployer.clone(),
+            progress: progress.clone(),
+            mesh: mesh.clone(),
+            invoker: invoker.clone(),
+            runs: Arc::default(),
+        };
+        let utilization = Utilization::default();
+        let measure = utilization.clone().measure(places.clone(), cores());
+        shutdown
+            .servers
+            .spawn(shutdown.end.clone().run_until_cancelled_owned(measure));
         let migrator = Migrator {
             control: control.clone(),
             progress: progress.clone(),
@@ -309,6 +336,7 @@ impl Host {
         let handler = Arc::new(Handler {
             state: state.clone(),
             limits: config.ingress.clone(),
+            previews: config.preview_from.clone(),
             tasks,
             sampler: telemetry.sampler(),
             metrics: metrics.clone(),
@@ -334,6 +362,9 @@ impl Host {
             state,
             pool_slots: places.clone(),
             deployer: deployer.clone(),
+            leader,
+            utilization: utilization.clone(),
+            capacity_target: config.capacity_target,
             migrator,
             ingress: ingress.clone(),
             leaving: shutdown.leaving.clone(),
@@ -358,6 +389,7 @@ impl Host {
             let links = JoinContext {
                 service: Arc::new(HostService {
                     state: status.state.clone(),
+                    invoker,
                     tasks: handler.tasks.clone(),
                     limits: config.ingress.clone(),
                     drain: shutdown.drain.clone(),
@@ -370,6 +402,7 @@ impl Host {
                 progress: progress.clone(),
                 components: status.deployer.components().clone(),
                 provider_folder: data.providers(),
+                utilization,
                 http: format!("http://{}", status.http),
                 metrics: metrics.clone(),
             };
@@ -446,6 +479,10 @@ impl Host {
         }
         ingress.serve(http, None);
         if let Some(control) = &this.control {
+            let duties = this.status.leader.clone().run(this.shutdown.drain.clone());
+            this.shutdown
+                .servers
+                .spawn(panics::essential("the duties of the leader", duties));
             let (mut status, is_serving) = (control.status(), this.status.is_serving.clone());
             let joined = async move {
                 // A new controller has no records before it has joined the others.
@@ -698,66 +735,4 @@ fn loader(engine: &Arc<Engine>, data: &DataDir, metrics: &HostMetrics) -> Result
     let cache = cache.sharing(SharedCode::of_user());
     let linker = bindings::linker(engine).map_err(HostError::Link)?;
     Ok(Loader::new(engine.clone(), linker, cache, metrics.clone()))
-}
-
-fn observe(
-    metrics: &HostMetrics,
-    status: &Arc<HostStatus>,
-    active: Arc<AtomicU64>,
-    kept: ReusableSlots,
-    progress: watch::Receiver<Progress>,
-) {
-    metrics.observe_state(move || {
-        let progress = progress.borrow();
-        let count = |len: usize| len as u64;
-        StateReport {
-            desired_index: progress.desired.index.of_store().0,
-            applied_index: progress.applied.0,
-            actors: count(progress.desired.actors.len()),
-            providers: count(progress.desired.providers.len()),
-            links: count(progress.desired.links.values().map(|links| links.len()).sum()),
-            secrets: count(progress.desired.secrets.len()),
-            conditions: count(progress.all_conditions().len()),
-        }
-    });
-    let (guards, moves) = (status.deployer.clone(), status.migrator.migrations.clone());
-    metrics.observe_providers(move || guards.progress().provider_reports(), move || moves.keys());
-    let quotas = status.deployer.clone();
-    metrics.observe_quotas(move || {
-        quotas
-            .progress()
-            .quotas
-            .values()
-            .map(|quota| quota.report())
-            .collect()
-    });
-    metrics.observe_active_requests(move || active.load(Ordering::Relaxed));
-    let ingress = status.ingress.clone();
-    metrics.observe_connections(move || u64::from(ingress.connections()));
-    let components = status.deployer.components().clone();
-    metrics.observe_components_loaded(move || components.loaded_len() as u64);
-    let components = status.deployer.components().clone();
-    metrics.observe_pool(move || {
-        let engine = components.engine();
-        let pool = engine.wasmtime().pooling_allocator_metrics();
-        PoolState {
-            limit: engine.report().slots.map_or(0, u64::from),
-            live: pool.as_ref().map_or(0, |pool| pool.component_instances()),
-            warm_memories: pool
-                .as_ref()
-                .map_or(0, |pool| u64::from(pool.unused_warm_memories())),
-            warm_bytes: pool
-                .as_ref()
-                .map_or(0, |pool| pool.unused_memory_bytes_resident() as u64),
-            kept: u64::from(kept.used()),
-        }
-    });
-}
-
-fn observe_certificates(metrics: &HostMetrics, certificates: Arc<Certificates>) {
-    metrics.observe_certificates(move |tell| {
-        for (name, expires) in certificates.expiries() {
-            tell(&name, expires);
-        }
-    });
 }

@@ -5,6 +5,7 @@
 //! - [`host`]: the assembly and its stop order; the only module that knows all others.
 //! - [`ingress`]: HTTP requests, messages and key changes from outside.
 //! - [`deploy`], [`desired`], [`reconcile`]: the desired state is written, read and applied.
+//! - [`leader`]: what is done once per lattice. [`events`]: what has happened. [`capacity`]: how many hosts are needed.
 //! - [`secret`]: root keys and the values that they open. [`command`]: processes of external providers.
 //! - [`migration`]: copies the data of providers to other backends.
 //! - [`mesh`]: this host among the others of its lattice.
@@ -12,13 +13,16 @@
 //! - [`config`], [`data`], [`shutdown`], [`panics`]: the process around it.
 
 pub mod admin;
+mod capacity;
 pub mod command;
 pub mod config;
 pub mod data;
 pub mod deploy;
 pub mod desired;
+mod events;
 pub mod host;
 pub mod ingress;
+mod leader;
 pub mod logs;
 pub mod mesh;
 mod migration;

@@ -25,7 +25,7 @@ mod settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use weft_compose::{ActorName, HostName, ProviderName};
@@ -52,6 +52,8 @@ pub use self::settings::LatticeSettings;
 
 /// How long after joining a host knows the others: by then each has reported, and this host's previous run is gone.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
+/// How long a silent host is suspect before its own region reports it gone.
+const LOST_AFTER: Duration = Duration::from_secs(3);
 /// How often a new host checks whether others have reported.
 const KNOWN_LOOK: Duration = Duration::from_millis(20);
 
@@ -64,6 +66,22 @@ pub struct Member {
     pub standing: Standing,
     /// What it reports about itself.
     pub details: Details,
+    /// Since when it is suspect, while this host is not isolated.
+    suspect_since: Option<Instant>,
+}
+
+impl Member {
+    /// Whether it has been silent for as long as a host that is gone. Membership leaves the hosts of a lost region suspect,
+    /// as only a host of their own region can report them gone.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.suspect_since
+            .is_some_and(|since| since.elapsed() >= LOST_AFTER)
+    }
+
+    /// Whether it neither leaves nor is lost.
+    fn is_there(&self) -> bool {
+        self.standing != Standing::Leaving && !self.is_lost()
+    }
 }
 
 /// This host's connection to the lattice, and its view of the other hosts.
@@ -168,6 +186,38 @@ impl Mesh {
     /// All hosts that are not gone, including this one once it has joined.
     pub fn members(&self) -> Arc<Vec<Member>> {
         self.members.load_full()
+    }
+
+    /// The hosts that serve, by name. `None` while this host can't know: absence means nothing then.
+    pub(crate) fn serving_hosts(&self) -> Option<BTreeMap<HostName, Member>> {
+        let joined = self.joined.load_full()?;
+        if joined.is_isolated() || self.is_new() && !self.was_first() {
+            return None;
+        }
+        let mut members = Vec::clone(&self.members());
+        members.retain(|member| {
+            // Without an address for HTTP, its details have not arrived yet.
+            member.is_there() && member.details.refuses.is_none() && !member.details.http.is_empty()
+        });
+        // Of two runs of a host that was restarted, the live one counts.
+        members.sort_by_key(|member| member.standing == Standing::Alive);
+        let named = members
+            .into_iter()
+            .filter_map(|member| Some((member.host.name.parse().ok()?, member)));
+        Some(named.collect::<BTreeMap<_, _>>()).filter(|hosts| !hosts.is_empty())
+    }
+
+    /// Checks that all hosts know rollouts, and what came with them.
+    ///
+    /// # Errors
+    /// If not; the text says that a host does not know `feature`.
+    pub(crate) fn check_level(&self, feature: &str) -> Result<(), String> {
+        match self.older_host(details::KNOWS_ROLLOUTS) {
+            Some(old) => Err(format!(
+                "{old} runs a version that knows no {feature}: update it first"
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Waits until other hosts have reported, or would have if there were any: each reports once a second.

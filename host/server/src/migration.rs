@@ -365,6 +365,21 @@ impl Migrator {
             // Waits first, as the reason for the new pass may last.
             sleep(BACKOFF_MIN).await;
         }
+        if matches!(put.step, Step::Switched | Step::Failed) && put.step != record.step {
+            let host = put
+                .to
+                .host
+                .as_ref()
+                .map(|host| format!(" on {host}"))
+                .unwrap_or_default();
+            let message = format!(
+                "migration of {} to {}{host} ({})",
+                name.name(),
+                put.to.backend,
+                put.step
+            );
+            write = crate::events::with_event(write, "provider", Some(&name.app_name()), &message);
+        }
         self.control
             .commit(write.put(&migration_key, encode(&put)))
             .await?;

@@ -6,13 +6,17 @@
 //! changes. What it can't create becomes a condition with its reason, and is retried; everything else is served.
 //! [`migrations`] is this host's part in migrating a provider's data, [`placing`] decides which hosts get an actor's
 //! calls, [`conditions`] reports conditions, [`scope`] checks links into other apps, [`connections`] limits the
-//! connections of a namespace, and [`triggers`] selects the subscriptions and watches that run here.
+//! connections of a namespace, and [`triggers`] selects the subscriptions and watches that run here. [`rollouts`]
+//! loads new revisions beside the current ones, [`probes`] tries them, and [`snapshot`] links everything.
 
 mod conditions;
 mod connections;
 mod migrations;
 mod placing;
+mod probes;
+mod rollouts;
 mod scope;
+mod snapshot;
 mod triggers;
 
 use std::collections::{BTreeMap, HashMap};
@@ -22,7 +26,6 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use http::{HeaderName, HeaderValue, Method};
 use tokio::sync::watch;
 use tokio::task::JoinError;
 use tokio::time::timeout;
@@ -31,27 +34,25 @@ use weft_capabilities::{Backoff, error_chain};
 use weft_compose::capability::{LATTICE, OUTSIDE, is_single_host};
 use weft_compose::migration::BackendConfig;
 use weft_compose::record::{ActorRecord, ProviderRecord};
-use weft_compose::{ActorName, AppName, ProviderName, RouteRecord, Trigger};
+use weft_compose::{ActorName, AppName, ProviderName};
 use weft_http::HttpClient;
-use weft_lattice::control::{ControlStore, Index, ReadError};
+use weft_lattice::control::{ControlStore, Index, ReadError, Watch};
 use weft_observability::HostMetrics;
 use weft_runtime::actor::{Actor, ActorInfo};
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::artifact::Components;
-use weft_runtime::group::RemoteActor;
 use weft_runtime::instance::ReusableSlots;
-use weft_runtime::link::{LinkTable, Targets};
 use weft_runtime::provider::{Backend, Guard, MEMORY, Provider, ProviderError, SecretValues, data_path};
 use weft_runtime::quota::{Quota, Quotas};
-use weft_runtime::routes::{Route, Routes};
-use weft_runtime::state::{ActorState, Callee, State, indices, remote_indices};
+use weft_runtime::state::State;
 
 use self::placing::{PendingHosts, PlacementTracker};
-use self::scope::allowed_links;
+use self::probes::CanaryStatus;
+use self::rollouts::Rollouts;
 pub(crate) use self::scope::link_subject;
 use crate::command::ProviderProcesses;
-use crate::deploy::not_allowed;
 use crate::desired::Desired;
+use crate::ingress::invoker::Invoker;
 use crate::ingress::triggers::{Context, Triggers};
 use crate::mesh::{Mesh, ProviderLocation, ServedProvider, seconds_now, store_name};
 use crate::secret::Vault;
@@ -136,6 +137,8 @@ pub struct Progress {
     pub(crate) quotas: Arc<Quotas>,
     /// Actors that do not run yet on all hosts on which they are placed.
     pub(crate) pending_hosts: Arc<BTreeMap<ActorName, PendingHosts>>,
+    /// How the revisions that are being rolled out do here.
+    pub(crate) canaries: Arc<BTreeMap<AppName, Arc<CanaryStatus>>>,
     /// The processes of external providers on this host.
     pub(crate) commands: Option<Arc<ProviderProcesses>>,
     /// The lattice, whose faults are reported as conditions.
@@ -162,6 +165,8 @@ pub(crate) struct Reconciler {
     passes: BTreeMap<ProviderName, u64>,
     actors: BTreeMap<ActorName, (Arc<ActorRecord>, Arc<Actor>)>,
     placing: PlacementTracker,
+    rollouts: Rollouts,
+    invoker: Invoker,
     triggers: Triggers,
     quotas: Arc<Quotas>,
     commands: Option<Arc<ProviderProcesses>>,
@@ -193,6 +198,8 @@ pub(crate) struct Parts {
     pub mesh: Option<Arc<Mesh>>,
     /// Opens secrets.
     pub vault: Arc<Vault>,
+    /// Runs probes.
+    pub invoker: Invoker,
 }
 
 impl Reconciler {
@@ -211,6 +218,7 @@ impl Reconciler {
             commands,
             mesh,
             vault,
+            invoker,
         } = parts;
         let reconciler = Self {
             control,
@@ -228,6 +236,8 @@ impl Reconciler {
             passes: BTreeMap::new(),
             actors: BTreeMap::new(),
             placing: PlacementTracker::new(),
+            rollouts: Rollouts::default(),
+            invoker,
             triggers: Triggers::new(triggers),
             quotas: Arc::default(),
             commands,
@@ -269,10 +279,12 @@ impl Reconciler {
             let wait = async {
                 match changed {
                     Some(mut watch) if settled => tokio::select! {
-                        _ = watch.next() => {}
+                        () = next_change(&mut watch, &self.progress) => {}
                         () = self.secrets.files_changed() => {}
                     },
-                    Some(mut watch) => drop(tokio::time::timeout(retry, watch.next()).await),
+                    Some(mut watch) => {
+                        drop(tokio::time::timeout(retry, next_change(&mut watch, &self.progress)).await)
+                    }
                     None => tokio::time::sleep(retry).await,
                 }
             };
@@ -283,11 +295,13 @@ impl Reconciler {
                 () = stop.cancelled() => break,
                 () = wait => {}
                 () = self.triggers.closed() => {}
+                () = self.rollouts.expired() => {}
                 () = self.placing.changed(self.mesh.as_deref(), &displaced) => {}
             }
         }
         self.state.store(Arc::default());
         self.actors.clear();
+        self.rollouts = Rollouts::default();
         let open = self.providers.values().chain(&self.retiring);
         for (_, provider) in open.chain(self.targets.values()) {
             provider.close().await;
@@ -306,7 +320,8 @@ impl Reconciler {
                 reason: reason.clone(),
             });
         }
-        self.secrets.follow(&desired).await;
+        self.follow_rollouts(&desired);
+        self.secrets.follow(&desired, &self.rollouts.records()).await;
         self.quotas = Arc::new(Quota::follow(&self.quotas, &desired.quotas));
         self.open_providers(&desired, &mut found).await;
         self.check_connections(&mut found);
@@ -322,8 +337,10 @@ impl Reconciler {
         let asked = desired.apps.iter().map(|(name, app)| (name.clone(), app.reserve));
         self.pool_slots.reserve(&asked.collect());
         self.load_actors(&desired, &mut found).await;
+        self.load_canaries(&desired, &mut found).await;
         let state = self.snapshot(&desired, &mut found);
         let before = self.state.swap(Arc::new(state));
+        self.probe_canaries();
         self.run_triggers(&desired, &before, &mut found).await;
         let gone = self
             .providers
@@ -357,6 +374,7 @@ impl Reconciler {
             targets: Arc::new(self.targets.iter().map(guard).collect()),
             quotas: self.quotas.clone(),
             pending_hosts: Arc::new(self.placing.pending_hosts()),
+            canaries: Arc::new(self.rollouts.statuses()),
             commands: self.commands.clone(),
             mesh: self.mesh.as_ref().map(Arc::downgrade),
         });
@@ -586,7 +604,8 @@ impl Reconciler {
 
     async fn load_actors(&mut self, desired: &Desired, found: &mut Vec<NewCondition>) {
         for (name, record) in &desired.actors {
-            if !self.is_placed(desired, name) {
+            // One that is placed elsewhere is called here until it runs there, with the links of the new revision.
+            if !self.is_placed(desired, name) && !self.actors.contains_key(name) {
                 continue;
             }
             if self
@@ -607,7 +626,8 @@ impl Reconciler {
         }
         if let Some(mesh) = &self.mesh {
             let runs_here = |name: &ActorName| self.actors.contains_key(name);
-            self.placing.follow(desired, mesh, runs_here);
+            let before = self.progress.borrow().desired.clone();
+            self.placing.follow((&before, desired), mesh, runs_here);
         }
         let is_here = |name: &ActorName| {
             desired.actors.contains_key(name)
@@ -635,23 +655,6 @@ impl Reconciler {
         !self.is_placed(desired, actor) && self.placing.is_served(actor)
     }
 
-    /// The remote targets for actors that this host does not run, whether they are placed here or not.
-    fn remotes(&self, desired: &Desired) -> BTreeMap<ActorName, Arc<RemoteActor>> {
-        let Some(mesh) = &self.mesh else {
-            return BTreeMap::new();
-        };
-        let elsewhere = desired
-            .actors
-            .iter()
-            .filter(|(name, _)| !self.actors.contains_key(*name) || self.has_left(desired, name));
-        let remotes = elsewhere.map(|(name, record)| {
-            let metrics = self.metrics.actor(name.as_str());
-            let info = ActorInfo::new(name.clone(), record.limits.clone(), metrics);
-            (name.clone(), self.remote(mesh, record, info))
-        });
-        remotes.collect()
-    }
-
     async fn load(&self, record: &ActorRecord) -> Result<Actor, String> {
         let digest = record.component.parse().map_err(|error| error_chain(&error))?;
         let component = self
@@ -668,83 +671,6 @@ impl Reconciler {
             self.pool_slots.clone(),
             self.reusable_slots.clone(),
         ))
-    }
-
-    fn snapshot(&self, desired: &Desired, found: &mut Vec<NewCondition>) -> State {
-        let index = indices(self.actors.keys());
-        let remotes = self.remotes(desired);
-        let remote_index = remote_indices(remotes.keys());
-        let actors = self
-            .actors
-            .iter()
-            .filter(|(name, _)| !remote_index.contains_key(*name))
-            .map(|(name, (_, actor))| (name.clone(), (index[name], actor.component.clone())))
-            .collect();
-        let providers = self
-            .providers
-            .iter()
-            .map(|(name, (_, provider))| (name.clone(), provider.clone()))
-            .collect();
-        let targets = Targets {
-            http: &self.http,
-            providers: &providers,
-            actors: &actors,
-            remotes: &remote_index,
-            quotas: &self.quotas,
-        };
-        let states = self.actors.iter().map(|(name, (record, actor))| {
-            let (open, denied) = allowed_links(desired, name);
-            for link in &denied {
-                let target = link.target.name().unwrap_or_default();
-                let reason = not_allowed(name, target).to_string();
-                found.push(NewCondition::of(name.app_name(), link_subject(link), reason));
-            }
-            let (mut links, faults) = LinkTable::resolve(
-                name,
-                &actor.component.description,
-                record.config.clone(),
-                &open,
-                &targets,
-            );
-            links.deny(&denied);
-            let failed = |fault| NewCondition::of(name.app_name(), format!("links of {name}"), fault);
-            found.extend(faults.into_iter().map(failed));
-            links.secrets = self.secrets.of_actor(record);
-            let missing = links.secrets.values().filter_map(|value| value.as_ref().err());
-            let failed = |fault: &String| {
-                NewCondition::of(name.app_name(), format!("secrets of {name}"), fault.clone())
-            };
-            found.extend(missing.map(failed));
-            ActorState {
-                actor: actor.clone(),
-                links,
-                elsewhere: self
-                    .mesh
-                    .as_ref()
-                    .map(|mesh| self.remote(mesh, record, actor.info.clone())),
-                allow_from: record.allow_from.clone(),
-            }
-        });
-        let states = states.collect();
-        let here = index.into_iter().map(|(name, at)| (name, Callee::Local(at)));
-        let there = remote_index
-            .into_iter()
-            .map(|(name, at)| (name, Callee::Remote(at)));
-        let callees = here.chain(there).collect();
-        State::new(
-            states,
-            remotes.into_values().collect(),
-            routes(desired, &callees, found),
-        )
-    }
-
-    /// The remote target for an actor.
-    fn remote(&self, mesh: &Mesh, record: &ActorRecord, info: Arc<ActorInfo>) -> Arc<RemoteActor> {
-        Arc::new(RemoteActor {
-            hosts: mesh.group(record.name.namespace(), self.placing.hosts(&record.name)),
-            idempotent: record.idempotent.clone().into(),
-            info,
-        })
     }
 
     /// The conditions of this round. One that existed before keeps its start time.
@@ -776,48 +702,16 @@ fn is_same_store(mesh: Option<&Mesh>, a: &ProviderRecord, b: &ProviderRecord) ->
         && mesh.is_none_or(|mesh| mesh.home_of(a.host.as_ref()) == mesh.home_of(b.host.as_ref()))
 }
 
-fn routes(desired: &Desired, actors: &HashMap<ActorName, Callee>, found: &mut Vec<NewCondition>) -> Routes {
-    let routes = desired.triggers.values().filter_map(|trigger| match &**trigger {
-        Trigger::Route(route) => Some((route, &**trigger)),
-        _ => None,
-    });
-    let mut routes: Vec<(&RouteRecord, &Trigger)> = routes.collect();
-    // There is one record per claim, so a route with three methods has three.
-    routes.sort_by(|(a, _), (b, _)| {
-        (&a.host, &a.path, &a.headers, &a.methods).cmp(&(&b.host, &b.path, &b.headers, &b.methods))
-    });
-    routes.dedup();
-    let mut built = Vec::with_capacity(routes.len());
-    for (record, trigger) in routes {
-        match actors.get(&record.actor) {
-            Some(target) => match route(record, *target) {
-                Ok(route) => built.push(route),
-                Err(reason) => found.push(triggers::failed(trigger, reason)),
-            },
-            None => found.push(triggers::failed(
-                trigger,
-                format!("{} is not deployed", record.actor),
-            )),
-        }
+/// Waits until the desired state changes. Commits to the journal need no round, and count as applied at once.
+async fn next_change(watch: &mut Watch, progress: &watch::Sender<Progress>) {
+    while let Ok(event) = watch.next().await
+        && event.is_journal_only()
+    {
+        progress.send_modify(|progress| {
+            if progress.applied == progress.reconciled {
+                progress.applied = event.index.of_store();
+            }
+            progress.reconciled = event.index.of_store();
+        });
     }
-    Routes::new(built)
-}
-
-fn route(record: &RouteRecord, target: Callee) -> Result<Route, String> {
-    let methods = record.methods.iter().map(|method| method.parse::<Method>());
-    let headers = record.headers.iter().map(|(name, value)| {
-        let name = name.parse::<HeaderName>().map_err(|error| error.to_string())?;
-        let value = value.parse::<HeaderValue>().map_err(|error| error.to_string())?;
-        Ok((name, value))
-    });
-    Ok(Route {
-        host: record.host.clone(),
-        path: record.path.clone(),
-        methods: methods
-            .collect::<Result<_, _>>()
-            .map_err(|error| error.to_string())?,
-        headers: headers.collect::<Result<_, String>>()?,
-        strip_prefix: record.strip_prefix,
-        target,
-    })
 }

@@ -90,6 +90,8 @@ pub struct Call {
     pub interface: String,
     /// The function of that interface.
     pub function: String,
+    /// The revision of the target's app, if the caller has chosen one.
+    pub revision: Option<u64>,
     /// The arguments, as CBOR.
     pub body: Bytes,
     /// When the caller gives up.
@@ -356,7 +358,7 @@ impl Client {
         request.remaining_ms = remaining_ms;
         request.sent_ms = shared.clock.now_ms();
         // Revision 0 stands for whatever revision runs there.
-        request.revision = (row.revision != 0).then_some(row.revision);
+        request.revision = pending.revision.or((row.revision != 0).then_some(row.revision));
         // Several processes may share a subject that is not a host's, and each has its own clock.
         request.from = is_host.then(|| shared.address.clone());
         request.echo_ms = echo_ms.or_else(|| is_host.then(|| row.peer.take_echo()).flatten());
@@ -414,6 +416,7 @@ struct PendingCall {
     request: Request,
     deadline: Instant,
     idempotent: bool,
+    revision: Option<u64>,
     long_poll: bool,
 }
 
@@ -439,6 +442,7 @@ impl PendingCall {
             request,
             deadline: call.deadline,
             idempotent: call.idempotent,
+            revision: call.revision,
             long_poll: call.long_poll,
         };
         (pending, call.stream)

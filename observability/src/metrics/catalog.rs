@@ -72,6 +72,18 @@ catalog! {
         GUEST_LOG_LINES: Counter, count("{line}"), "weft.guest.log.lines", [WEFT_ACTOR, WEFT_LOG_DROPPED],
             "Lines that guests logged. Dropped lines exceeded the rate limit.";
     }
+    "Rollouts, placements and schedules" {
+        ROLLOUT_STEP: Gauge, count("{step}"), "weft.rollout.step", [WEFT_APP],
+            "Step of a rollout in progress, from 1; 0 while the new revision is probed. At most 256 rollouts have series.";
+        ROLLOUT_CALLS: Counter, count("{call}"), "weft.rollout.calls", [WEFT_APP, WEFT_OUTCOME],
+            "Calls that this host gave to the new revision of a rollout in progress: `ok`, `failed`.";
+        PLACEMENT_UNMET: Gauge, count("{actor}"), "weft.placement.unmet", [],
+            "Actors with fewer hosts than their placement wants. Each host reports the same number.";
+        SCHEDULE_RUNS: Counter, count("{run}"), "weft.schedule.runs", [WEFT_OUTCOME],
+            "Runs of schedules while this host led the controllers: `ok`, `failed`, `missed`.";
+        CAPACITY_HOSTS_WANTED: Gauge, count("{host}"), "weft.capacity.hosts.wanted", [WEFT_REGION],
+            "Hosts that a region needs for its utilization to be at `--capacity-target`. Each host reports all regions, and none while it is cut off.";
+    }
     "Capabilities and providers" {
         CAPABILITY_OPERATION_DURATION: Histogram, SECONDS, "weft.capability.operation.duration",
             [WEFT_ACTOR, WEFT_CAPABILITY, WEFT_OPERATION, WEFT_OUTCOME],

@@ -11,6 +11,7 @@ use super::actor::{self, ActorMetrics, SharedMeasures};
 use super::buckets::*;
 use super::catalog::*;
 use super::instrument::{Counter, Histogram};
+use super::lifecycle::LifecycleReport;
 use super::mesh::MeshReport;
 use super::nanos;
 use super::outcome::{CacheResult, CompileOutcome, Eviction};
@@ -103,6 +104,7 @@ struct Host {
     app_slots: Observer<dyn Fn() -> Vec<AppSlotsReport> + Send>,
     providers: Observer<dyn Fn() -> (Vec<ProviderReport>, u64) + Send>,
     processes: Observer<dyn Fn() -> Vec<ProcessReport> + Send>,
+    lifecycle: Observer<dyn Fn() -> LifecycleReport + Send>,
     quotas: Observer<dyn Fn() -> Vec<QuotaReport> + Send>,
     tasks: Observer<dyn Fn() -> u64 + Send>,
     connections: Observer<dyn Fn() -> u64 + Send>,
@@ -166,6 +168,7 @@ impl Default for HostMetrics {
             app_slots: Observer::default(),
             providers: Observer::default(),
             processes: Observer::default(),
+            lifecycle: Observer::default(),
             quotas: Observer::default(),
             tasks: Observer::default(),
             connections: Observer::default(),
@@ -303,6 +306,11 @@ impl HostMetrics {
     /// Registers the closure that lists the processes of external providers.
     pub fn observe_processes(&self, f: impl Fn() -> Vec<ProcessReport> + Send + 'static) {
         self.0.processes.set(Box::new(f));
+    }
+
+    /// Registers the closure that reports on rollouts, placements, schedules and capacity.
+    pub fn observe_lifecycle(&self, f: impl Fn() -> LifecycleReport + Send + 'static) {
+        self.0.lifecycle.set(Box::new(f));
     }
 
     /// Registers the closure that lists what quotas refused.
@@ -526,6 +534,9 @@ impl HostMetrics {
         }
         if let Some(processes) = host.processes.ask(|ask| ask()) {
             families.extend(provider::process_families(&processes, point));
+        }
+        if let Some(report) = host.lifecycle.ask(|ask| ask()) {
+            families.extend(report.families(point));
         }
         if let Some(quotas) = host.quotas.ask(|ask| ask()) {
             families.push(quota::family(&quotas, point));

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use http::HeaderValue;
 use weft_observability::metrics::{
-    AppSlotsReport, CacheResult, CallPath, CompileOutcome, ConnectionReport, Eviction, MeshReport,
-    MessageOutcome, ObjectBytes, Operation, OperationOutcome, PoolState, ProcessReport, ProviderReport,
-    QuotaReport, ShedReason, StateReport, names,
+    AppSlotsReport, CacheResult, CallPath, CompileOutcome, ConnectionReport, Eviction, LifecycleReport,
+    MeshReport, MessageOutcome, ObjectBytes, Operation, OperationOutcome, PoolState, ProcessReport,
+    ProviderReport, QuotaReport, RolloutReport, ShedReason, StateReport, names,
 };
 use weft_observability::test_collector::{SpanKind, TestCollector};
 use weft_observability::{InvocationRecord, LogFormat, Outcome, TraceContext, context_of, set_parent};
@@ -136,6 +136,16 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
             namespace: "press".into(),
             refused: [("messages", 0), ("object-bytes", 0)],
         }]
+    });
+    metrics.observe_lifecycle(|| LifecycleReport {
+        rollouts: vec![RolloutReport {
+            app: "default/shop".into(),
+            step: 1,
+            calls: [("ok", 9), ("failed", 1)],
+        }],
+        unmet_placements: 0,
+        schedule_runs: [("ok", 2), ("failed", 0), ("missed", 0)],
+        hosts_wanted: vec![("eu".into(), 3)],
     });
     metrics.observe_tasks(|| 5);
     metrics.observe_connections(|| 1);

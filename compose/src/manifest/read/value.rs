@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
+use std::str::FromStr;
 use std::time::Duration;
 
 use crate::allow::AllowPattern;
@@ -109,8 +110,32 @@ impl Reader {
         }
     }
 
+    /// A text with a grammar of its own.
+    pub(crate) fn parsed<T: FromStr<Err = String>>(&mut self, what: &str, node: &Node) -> Option<T> {
+        let parsed = self.text(what, node)?.parse();
+        self.checked(what, node, parsed)
+    }
+
+    /// The same for a key that may be missing.
+    pub(crate) fn parsed_field<T: FromStr<Err = String>>(
+        &mut self,
+        fields: &Fields<'_>,
+        key: &str,
+    ) -> Option<T> {
+        self.parsed(key, &fields.get(key)?.node)
+    }
+
+    /// Reports the error of `result` at `node`.
+    pub(crate) fn checked<T>(&mut self, what: &str, node: &Node, result: Result<T, String>) -> Option<T> {
+        let report = |error| {
+            self.faults
+                .push(node.span, || FaultKind::Found(format!("`{what}`: {error}")))
+        };
+        result.map_err(report).ok()
+    }
+
     /// A text on one line.
-    pub(super) fn line(&mut self, entry: &Entry, len_max: usize) -> Option<String> {
+    pub(crate) fn line(&mut self, entry: &Entry, len_max: usize) -> Option<String> {
         let text = self.lines(entry, len_max)?;
         let one_line = !text.contains('\n');
         if !one_line {
@@ -134,7 +159,7 @@ impl Reader {
     }
 
     /// Whether a text is short enough to be stored. If not, that is reported.
-    pub(super) fn fits(&mut self, what: &str, text: &str, max: usize, span: Span) -> bool {
+    pub(crate) fn fits(&mut self, what: &str, text: &str, max: usize, span: Span) -> bool {
         let len = text.len();
         if len > max {
             self.faults.push(span, || FaultKind::ValueTooLong {
@@ -147,7 +172,7 @@ impl Reader {
     }
 
     /// A part of a name.
-    pub(super) fn label(&mut self, node: &Node) -> Option<String> {
+    pub(crate) fn label(&mut self, node: &Node) -> Option<String> {
         let text = self.text("name", node)?;
         self.named(text, node.span, check_labels(&[text]))
             .map(|()| text.to_owned())
@@ -220,7 +245,7 @@ impl Reader {
         }
     }
 
-    pub(super) fn count(&mut self, entry: &Entry, range: &RangeInclusive<u64>) -> Option<u64> {
+    pub(crate) fn count(&mut self, entry: &Entry, range: &RangeInclusive<u64>) -> Option<u64> {
         let Value::Scalar { text, plain: true } = &entry.node.value else {
             self.wrong_type(&entry.key, "a whole number", &entry.node);
             return None;
@@ -234,7 +259,7 @@ impl Reader {
         self.in_range(entry, number?, range, u64::to_string)
     }
 
-    pub(super) fn duration(&mut self, entry: &Entry, range: &RangeInclusive<Duration>) -> Option<Duration> {
+    pub(crate) fn duration(&mut self, entry: &Entry, range: &RangeInclusive<Duration>) -> Option<Duration> {
         let text = self.text(&entry.key, &entry.node)?;
         // Records have whole milliseconds: a fraction would differ from the record at each deploy.
         let cut = |duration: Duration| Some(Duration::from_millis(u64::try_from(duration.as_millis()).ok()?));

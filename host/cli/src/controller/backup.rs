@@ -94,9 +94,17 @@ impl Needs {
                         host: record.host.map(|host| host.to_string()),
                     }));
                 }
-                Some(Key::Revision(app, revision, _)) => {
-                    let record = decode::<RevisionRecord>(key, value).ok();
-                    for component in record.into_iter().flat_map(|record| record.components) {
+                Some(Key::Revision(..) | Key::Canary(..)) => {
+                    let Ok(RevisionRecord {
+                        app,
+                        revision,
+                        components,
+                        ..
+                    }) = decode(key, value)
+                    else {
+                        continue;
+                    };
+                    for component in components {
                         needs.component(component, format!("{app} (revision {revision})"));
                     }
                 }

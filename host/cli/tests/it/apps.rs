@@ -18,6 +18,7 @@ mod postgres;
 mod quotas;
 mod refused;
 mod revisions;
+mod rollouts;
 mod scope;
 pub(crate) mod secrets;
 mod servers;

@@ -14,10 +14,14 @@ mod messages;
 mod moving;
 mod objects;
 mod operations;
+mod placement;
 mod processes;
 mod released;
+mod rollouts;
+mod schedules;
 mod secrets;
 mod stores;
+mod tokens;
 mod under_load;
 mod watches;
 
@@ -280,6 +284,7 @@ async fn callees_host_denies_calls_from_apps_without_allow_from() {
             trace: None,
             caller: caller.to_owned(),
             idempotent: false,
+            revision: None,
             long_poll: false,
             stream: None,
         };
@@ -348,6 +353,7 @@ routes:
             trace: None,
             caller: caller.to_owned(),
             idempotent: false,
+            revision: None,
             long_poll: false,
             stream: None,
         };

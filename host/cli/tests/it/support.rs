@@ -84,6 +84,11 @@ impl AppFile {
         self.0.path().join("app.yaml")
     }
 
+    /// The path as an argument of a command.
+    pub(crate) fn arg(&self) -> String {
+        self.path().display().to_string()
+    }
+
     /// Writes another file into the manifest's folder.
     pub(crate) fn beside(&self, name: &str, bytes: impl AsRef<[u8]>) -> PathBuf {
         let path = self.0.path().join(name);
@@ -264,6 +269,36 @@ impl Weft {
         run.await.unwrap().unwrap()
     }
 
+    /// Runs a command that must fail with the exit code `code`, and returns its stderr.
+    pub(crate) async fn cli_fails(&self, code: i32, args: &[&str]) -> String {
+        let output = self.try_cli(args).await;
+        let told = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{args:?}: {told}");
+        told
+    }
+
+    /// Repeats a command until its stdout has `text`, and returns that.
+    pub(crate) async fn cli_until(&self, args: &[&str], text: &str) -> String {
+        let started = std::time::Instant::now();
+        loop {
+            let told = String::from_utf8(self.try_cli(args).await.stdout).unwrap();
+            if told.contains(text) {
+                return told;
+            }
+            assert!(
+                started.elapsed() < WAIT_MAX,
+                "`{text}` is not in: {told}\n{}",
+                self.log()
+            );
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// The response to a GET of the admin API.
+    pub(crate) fn api(&self, path: &str) -> Value {
+        serde_json::from_str(&over_unix(&self.data.path().join("admin.sock"), path)).unwrap()
+    }
+
     /// Kills the host with SIGKILL and returns its data folder.
     pub(crate) fn kill(mut self) -> Arc<TempDir> {
         self.signal("-KILL");
@@ -355,6 +390,49 @@ impl Drop for Weft {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Runs `work` while each of `hosts` gets one GET of `path` after another. Returns its result, and the responses.
+pub(crate) async fn under_requests<T>(
+    hosts: &[Weft],
+    path: &str,
+    work: impl Future<Output = T>,
+) -> (T, Vec<Reply>) {
+    let is_over = std::cell::Cell::new(false);
+    let clients = hosts.iter().map(async |host| {
+        let mut replies = Vec::new();
+        while !is_over.get() {
+            replies.push(host.get(path).await);
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        replies
+    });
+    let work = async {
+        let result = work.await;
+        is_over.set(true);
+        result
+    };
+    let (replies, result) = tokio::join!(futures::future::join_all(clients), work);
+    (result, replies.into_iter().flatten().collect())
+}
+
+/// Asserts that each response is a 200.
+#[track_caller]
+pub(crate) fn assert_all_ok(replies: &[Reply]) {
+    let failed: Vec<_> = replies.iter().filter(|reply| reply.status != 200).collect();
+    assert!(
+        failed.is_empty(),
+        "{} of {} failed: {:?}",
+        failed.len(),
+        replies.len(),
+        failed.first()
+    );
+}
+
+/// Asserts that a text has a part.
+#[track_caller]
+pub(crate) fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "`{part}` is not in: {text}");
 }
 
 /// Polls until `holds` returns true.

@@ -114,6 +114,13 @@ impl PoolSlots {
         });
     }
 
+    /// The share of the slots for root calls that is in use, from 0 to 1.
+    pub fn utilization(&self) -> f64 {
+        let apps = self.0.apps.lock().unwrap_or_else(PoisonError::into_inner);
+        let used: f64 = apps.values().map(|app| f64::from(app.root.used())).sum();
+        used / f64::from(self.0.root_len)
+    }
+
     /// Reserved and used slots of each app, for root calls and for nested calls.
     pub fn report(&self) -> Vec<AppSlotsReport> {
         let apps = self.0.apps.lock().unwrap_or_else(PoisonError::into_inner);

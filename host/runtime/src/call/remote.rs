@@ -43,6 +43,7 @@ pub(super) async fn run<S: SerializableStep>(
         trace: trace.map(|trace| wire_trace(&trace)),
         caller: caller.actor.name.as_str().to_owned(),
         idempotent: callee.is_idempotent(interface, function),
+        revision: callee.revision,
         long_poll: false,
         stream: None,
     };

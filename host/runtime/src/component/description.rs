@@ -204,6 +204,19 @@ impl Description {
         self.imports.iter().any(|import| choice(&import.name))
     }
 
+    /// An exported function with its [position](Self::position). Versions of the interface match as they do for links.
+    pub fn export(&self, interface: &str, function: &str) -> Option<(usize, &Function)> {
+        let exact = self.exports.iter().find(|export| export.interface == interface);
+        let export = exact.or_else(|| {
+            let wanted: weft_compose::InterfacePattern = interface.parse().ok()?;
+            self.exports
+                .iter()
+                .find(|export| wanted.matches(&export.interface))
+        })?;
+        let found = export.functions.iter().find(|own| own.name == function)?;
+        Some((self.position(&export.interface, function)?, found))
+    }
+
     /// The position of an exported function among all exported functions: its index in
     /// [`LoadedComponent::functions`](super::LoadedComponent::functions).
     pub fn position(&self, interface: &str, function: &str) -> Option<usize> {

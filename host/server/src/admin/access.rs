@@ -10,15 +10,22 @@ use axum::extract::{FromRequestParts, Request, State};
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::{HeaderMap, StatusCode, request};
 use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use tokio::net::unix::UCred;
+use weft_compose::key;
+use weft_compose::record::decode;
+use weft_compose::token::{self, Role, TokenRecord};
+use weft_lattice::control::ControlStore;
+use weft_runtime::digest::Digest;
 
 use super::problem::Problem;
+use super::scope;
 
 /// Characters that are recorded of what a sender says about itself.
 const NOTE_LEN_MAX: usize = 64;
 
-/// The sender of a request, as records and logs name it: `uid:1000` or `token`. Never only text that it chose itself.
+/// The sender of a request, as records and logs name it: `uid:1000`, `token` or `token:NAME`. Never only text that it
+/// chose itself.
 #[derive(Debug, Clone)]
 pub(super) struct Sender(Arc<str>);
 
@@ -78,21 +85,25 @@ impl<S: Sync> FromRequestParts<S> for Sender {
 
 /// Checks requests that arrive over TCP.
 pub(super) struct Guard {
+    /// The token in the data folder, which is an admin.
     pub(super) token: String,
+    /// Has the named tokens. The reconciler's view of them is old while it compiles.
+    pub(super) control: Arc<dyn ControlStore>,
 }
 
-pub(super) async fn authorize(State(guard): State<Arc<Guard>>, mut request: Request, next: Next) -> Response {
-    match guard.check(request.headers()) {
-        Ok(()) => {
-            request.extensions_mut().insert(Some(Sender("token".into())));
-            next.run(request).await
-        }
-        Err(problem) => problem.into_response(),
-    }
+pub(super) async fn authorize(
+    State(guard): State<Arc<Guard>>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let (sender, role) = guard.check(request.headers()).await?;
+    scope::restrict(&mut request, &role)?;
+    request.extensions_mut().insert(Some(sender));
+    Ok(next.run(request).await)
 }
 
 impl Guard {
-    fn check(&self, headers: &HeaderMap) -> Result<(), Problem> {
+    async fn check(&self, headers: &HeaderMap) -> Result<(Sender, Role), Problem> {
         // A web page that rebinds its own name to this address still sends that name. Addresses can't be rebound.
         let host = headers
             .get(HOST)
@@ -116,15 +127,24 @@ impl Guard {
         let given = headers
             .get(AUTHORIZATION)
             .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-        if given.is_some_and(|given| equal_in_constant_time(given.as_bytes(), self.token.as_bytes())) {
-            Ok(())
-        } else {
-            Err(Problem::new(
-                StatusCode::UNAUTHORIZED,
-                "token",
-                "expected `Authorization: Bearer` with the token in the data folder's admin.token",
-            ))
+        self.identify(given).await.ok_or_else(|| {
+            let detail = "the token is missing, wrong or revoked: expected `Authorization: Bearer` with one of \
+                          `weft token create`, or the one in the data folder's admin.token";
+            Problem::new(StatusCode::UNAUTHORIZED, "token", detail)
+        })
+    }
+
+    async fn identify(&self, given: Option<&str>) -> Option<(Sender, Role)> {
+        let given = given?;
+        if equal_in_constant_time(given.as_bytes(), self.token.as_bytes()) {
+            return Some((Sender("token".into()), Role::Admin));
         }
+        let name = token::name_of(given)?;
+        let entry = self.control.get(&key::token(name)).await.ok()??;
+        let token: TokenRecord = decode(&entry.key, &entry.value).ok()?;
+        // The time that digests take to compare says nothing about secrets.
+        let is_valid = token.digest == Digest::of(given.as_bytes()).to_string();
+        is_valid.then(|| (Sender(format!("token:{name}").into()), token.role))
     }
 }
 
@@ -134,6 +154,8 @@ fn equal_in_constant_time(a: &[u8], b: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
 
     fn check(headers: &[(&'static str, &'static str)]) -> Option<StatusCode> {
@@ -142,9 +164,12 @@ mod tests {
             .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()))
             .collect();
         Guard {
+            control: Arc::new(weft_lattice::control::Replica::default()),
             token: "secret".to_owned(),
         }
         .check(&headers)
+        .now_or_never()
+        .unwrap()
         .err()
         .map(|problem| problem.status)
     }

@@ -194,6 +194,8 @@ async fn deploy_manifest(
         digests,
         dry_run,
         expect,
+        immediate,
+        paused,
         ..
     } = request;
     file.truncate(file.floor_char_boundary(FILE_LEN_MAX));
@@ -211,6 +213,13 @@ async fn deploy_manifest(
     })?;
     let manifest = parsed.map_err(|faults| Problem::faults(&faults, &text))?;
     scope.allows_app(&manifest)?;
+    let (app, desired) = (&manifest.app.value, admin.status.deployer.progress().desired);
+    let is_namesake = |other: &&AppName| other.app() == app.app() && scope.has(other.namespace());
+    let namesake = desired
+        .apps
+        .keys()
+        .find(is_namesake)
+        .filter(|_| !desired.apps.contains_key(app));
     let digests = digests
         .into_iter()
         .map(|(actor, digest)| Ok((actor, parse_digest(&digest)?)));
@@ -226,10 +235,16 @@ async fn deploy_manifest(
                 dry_run,
                 expect,
                 digest: None,
+                immediate,
+                paused,
             },
         )
         .await;
-    deployed.map_err(|error| Problem::of_change(&error, &text))
+    let mut deployed = deployed.map_err(|error| Problem::of_change(&error, &text))?;
+    deployed.warnings.extend(namesake.map(|other| {
+        format!("{app} is a second app: {other} stays deployed, with its triggers and its data")
+    }));
+    Ok(deployed)
 }
 
 /// Deletes an app.
@@ -244,7 +259,7 @@ pub(super) async fn delete_app(
         admin.refuse_when_draining()?;
         let name = AppName::new(&namespace, &app)
             .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "name", error.to_string()))?;
-        scope.allows(name.namespace())?;
+        scope.allows_name(name.as_str())?;
         let deleted = admin.status.deployer.delete_app(&name, &by).await;
         deleted.map_err(|error| Problem::of_change(&error, ""))
     };
@@ -264,7 +279,13 @@ pub(super) async fn put_link(
         let deployer = &admin.status.deployer;
         let desired = admin.progress(&scope).desired;
         let actor = scope.complete("actor", &request.actor, desired.actors.keys())?;
-        let target = target(&desired, &scope, &actor, &request.interface.interface, request.to)?;
+        let target = target(
+            &desired,
+            &scope.of_targets(),
+            &actor,
+            &request.interface.interface,
+            request.to,
+        )?;
         scope.allows_target(&target)?;
         let linked = deployer.put_link(&actor, &request.interface, target, &by).await;
         linked.map_err(|error| Problem::of_change(&error, ""))
@@ -374,7 +395,7 @@ fn provider_named(
     Ok(name)
 }
 
-fn parse_digest(text: &str) -> Result<Digest, Problem> {
+pub(super) fn parse_digest(text: &str) -> Result<Digest, Problem> {
     text.parse().map_err(|error: weft_runtime::digest::DigestError| {
         Problem::new(StatusCode::BAD_REQUEST, "digest", error.to_string())
     })

@@ -45,6 +45,10 @@ pub fn is_made_once(method: &Method, path: &str) -> bool {
         "/v1/quotas",
         "/v1/deploy",
         "/v1/rollback",
+        "/v1/rollouts",
+        "/v1/cordons",
+        "/v1/hosts",
+        "/v1/tokens",
     ]
     .contains(&path);
     is_plain || *method == Method::DELETE && path.starts_with("/v1/apps/")

@@ -70,7 +70,8 @@ pub(super) async fn forward_to_controller(
         return controllers(&mesh, request, next).await;
     }
     let is_component = path.starts_with("/v1/artifacts/");
-    if (is_component || path == "/v1/controller/records") && *request.method() == Method::GET {
+    let is_stored = ["/v1/controller/records", "/v1/events", "/v1/schedules"].contains(&path);
+    if (is_component || is_stored) && *request.method() == Method::GET {
         return of_a_controller(&mesh, request, next).await;
     }
     // Components are pushed to the controller, which deploys them. What is on this host's disk is handled here.
@@ -145,8 +146,8 @@ async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
     next.run(request).await
 }
 
-/// Answers what each controller knows, and what other hosts may lack: components, and the newest records. Without a
-/// controller, this host answers with what it has.
+/// Answers what each controller knows, and what other hosts may lack: components, the newest records, the journal.
+/// Without a controller, this host answers with what it has.
 async fn of_a_controller(mesh: &Mesh, mut request: Request, next: Next) -> Response {
     let is_passed_on = request.headers().contains_key(FORWARDED);
     let controller = match mesh.controllers() {
@@ -189,6 +190,7 @@ pub fn call(target: &str, caller: &str) -> Call {
         trace: None,
         caller: caller.to_owned(),
         idempotent: false,
+        revision: None,
         long_poll: false,
         stream: None,
     }

@@ -27,6 +27,8 @@ pub(super) async fn begin(
     let manifest = parse(&request.file, &request.manifest)
         .map_err(|faults| Problem::faults(&faults, &request.manifest))?;
     scope.allows_app(&manifest)?;
+    // Its end would take the providers back to the backends in its manifest.
+    super::rollouts::refuse_during_rollout(&admin, &manifest.app.value)?;
     let begun = admin
         .status
         .migrator

@@ -116,6 +116,12 @@ impl Problem {
     }
 }
 
+impl From<DeployError> for Problem {
+    fn from(error: DeployError) -> Self {
+        Self::of_change(&error, "")
+    }
+}
+
 impl From<&ArtifactError> for Problem {
     fn from(error: &ArtifactError) -> Self {
         let (status, code) = match error {

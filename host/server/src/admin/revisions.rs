@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::{Query, State};
 use weft_api::{self as api, ByName, ManifestQuery, RollBack};
-use weft_compose::AppName;
+use weft_compose::{AppName, Manifest};
 
 use super::Admin;
 use super::access::Sender;
 use super::changes::finish;
 use super::problem::{Checked, JsonBody, Problem};
 use super::scope::Scope;
-use crate::deploy::DeployOptions;
+use crate::deploy::{DeployError, DeployOptions};
+use crate::desired::Desired;
 
 pub(super) async fn list(
     State(admin): State<Admin>,
@@ -82,15 +83,21 @@ pub(super) async fn roll_back(
     let deployed = async {
         admin.refuse_when_draining()?;
         let app = named(&admin, &scope, &request.app)?;
+        if request.to.is_none() {
+            // It would skip the current revision, which is the one to go back to.
+            super::rollouts::refuse_during_rollout(&admin, &app)?;
+        }
         let deployer = &admin.status.deployer;
         let retained = deployer.retained(&app, request.to).await;
         let retained = retained.map_err(|error| Problem::of_change(&error, ""))?;
         scope.allows_app(&retained.manifest)?;
+        keep_shared_providers(&deployer.progress().desired, &retained.manifest)?;
         by = format!("{by}, rollback to revision {}", retained.revision);
         let options = DeployOptions {
             dry_run: request.dry_run,
-            expect: None,
+            immediate: true,
             digest: Some(retained.digest),
+            ..DeployOptions::default()
         };
         let deployed = deployer
             .deploy_stored(&retained.manifest, &BTreeMap::new(), &by, options)
@@ -99,6 +106,21 @@ pub(super) async fn roll_back(
     };
     let deployed = deployed.await;
     finish(&scope, &by, "rollback", deployed)
+}
+
+/// Refuses to go back to a revision without a provider that another app uses.
+fn keep_shared_providers(desired: &Desired, earlier: &Manifest) -> Result<(), DeployError> {
+    let own = desired
+        .providers
+        .keys()
+        .filter(|name| name.app_name() == earlier.app.value);
+    let mut removed = own.filter(|name| !earlier.providers.contains_key(name.name()));
+    match removed.find_map(|name| Some((name, desired.foreign_user(name)?))) {
+        Some((name, user)) => Err(DeployError::refused(format!(
+            "that revision has no provider {name}, which {user} uses: change that app first, or deploy a manifest with the provider"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn named(admin: &Admin, scope: &Scope, name: &str) -> Result<AppName, Problem> {

@@ -1,4 +1,4 @@
-//! Restricts clients to one namespace: which routes they may use, and what they see.
+//! Restricts clients to one namespace, one app, or reading: which routes they may use, and what they see.
 //!
 //! The host that receives a request decides whether it is restricted, and says so in a header, which is forwarded to
 //! the host that answers. A client that sets the header itself only sees less. Routes that are not listed here are
@@ -7,11 +7,12 @@
 use std::sync::Arc;
 
 use axum::extract::{FromRequestParts, Request};
-use axum::http::{HeaderMap, Method, StatusCode, request};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, request};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use weft_compose::Manifest;
 use weft_compose::record::LinkTarget;
+use weft_compose::token::Role;
 
 use super::Admin;
 use super::names;
@@ -22,9 +23,16 @@ use crate::reconcile::{Condition, Progress};
 /// The header that names the namespace.
 pub(crate) const NAMESPACE: &str = "weft-namespace";
 
-/// The namespace that a request is restricted to, if any.
+/// The header that names the only app that may be changed.
+const APP: &str = "weft-app";
+
+/// What a request is restricted to.
 #[derive(Debug, Clone)]
-pub(super) struct Scope(Option<Arc<str>>);
+pub(super) struct Scope {
+    namespace: Option<Arc<str>>,
+    /// `NAMESPACE/APP`.
+    app: Option<Arc<str>>,
+}
 
 impl<S: Sync> FromRequestParts<S> for Scope {
     type Rejection = Problem;
@@ -40,16 +48,53 @@ pub(super) async fn check(request: Request, next: Next) -> Response {
         Ok(scope) => scope,
         Err(problem) => return problem.into_response(),
     };
-    if let Some(namespace) = &scope.0
+    if let Some(namespace) = &scope.namespace
         && !is_open(request.method(), request.uri().path())
     {
         let detail = format!(
             "this concerns the whole lattice, and the sender has rights for the namespace `{namespace}` alone: it needs the \
-             rights of a host"
+             rights of a host, or a token with the role `admin`"
         );
         return denied(detail).into_response();
     }
     next.run(request).await
+}
+
+/// Restricts a request to what a token's role allows.
+///
+/// # Errors
+/// If that is nothing of what it asks for.
+pub(super) fn restrict(request: &mut Request, role: &Role) -> Result<(), Problem> {
+    let (reads, path) = (request.method() == Method::GET, request.uri().path());
+    // Not the stored records, which have passwords, nor components and tokens.
+    let of_lattice = [
+        "/v1/host",
+        "/v1/hosts",
+        "/v1/controllers",
+        "/v1/quotas",
+        "/v1/artifacts",
+        "/v1/capacity",
+    ];
+    let (namespace, app) = match role {
+        Role::Admin => return Ok(()),
+        Role::Reader if reads && (is_open(&Method::GET, path) || of_lattice.contains(&path)) => return Ok(()),
+        Role::Reader => {
+            return Err(denied(
+                "the token has the role `reader`: this needs a deployer or an admin".to_owned(),
+            ));
+        }
+        Role::NamespaceDeployer(namespace) => (namespace.as_str(), None),
+        Role::AppDeployer(app) => (app.namespace(), Some(app.as_str()).filter(|_| !reads)),
+    };
+    for (header, name) in [(NAMESPACE, namespace)]
+        .into_iter()
+        .chain(app.map(|app| (APP, app)))
+    {
+        let value =
+            HeaderValue::from_str(name).map_err(|_| denied(format!("the role `{role}` is invalid")))?;
+        request.headers_mut().insert(header, value);
+    }
+    Ok(())
 }
 
 /// Whether restricted clients may use a route: it concerns one namespace, or filters by it.
@@ -59,9 +104,12 @@ pub(super) fn is_open(method: &Method, path: &str) -> bool {
             "GET",
             "/v1/apps" | "/v1/actors" | "/v1/providers" | "/v1/links" | "/v1/subscriptions" | "/v1/watches"
             | "/v1/secrets" | "/v1/conditions" | "/v1/logs" | "/v1/openapi.json" | "/v1/revisions"
-            | "/v1/manifest",
+            | "/v1/manifest" | "/v1/rollouts" | "/v1/events" | "/v1/schedules",
         ) => true,
-        ("POST", "/v1/deploy" | "/v1/rollback" | "/v1/call" | "/v1/moves") => true,
+        (
+            "POST",
+            "/v1/deploy" | "/v1/rollback" | "/v1/call" | "/v1/moves" | "/v1/rollouts" | "/v1/schedules/run",
+        ) => true,
         ("PUT" | "DELETE", "/v1/links" | "/v1/placements" | "/v1/secrets") => true,
         ("DELETE", path) => path == "/v1/moves" || path.starts_with("/v1/apps/"),
         // Components belong to no namespace: a client that knows the digest has the bytes already.
@@ -76,21 +124,32 @@ fn denied(detail: String) -> Problem {
 
 impl Scope {
     pub(super) fn of(headers: &HeaderMap) -> Result<Self, Problem> {
-        let named = headers.get(NAMESPACE).map(|value| value.to_str());
-        match named.transpose() {
-            Ok(name) => Ok(Self(name.map(Arc::from))),
-            Err(_) => Err(denied(format!("the header {NAMESPACE} names no namespace"))),
+        let named = |header| match headers.get(header).map(HeaderValue::to_str).transpose() {
+            Ok(name) => Ok(name.map(Arc::from)),
+            Err(_) => Err(denied(format!("the header {header} has no valid name"))),
+        };
+        Ok(Self {
+            namespace: named(NAMESPACE)?,
+            app: named(APP)?,
+        })
+    }
+
+    /// The same for what an app may be linked to: anything in its namespace that allows it.
+    pub(super) fn of_targets(&self) -> Self {
+        Self {
+            app: None,
+            ..self.clone()
         }
     }
 
     /// The namespace that the request is restricted to, if any.
     pub(super) fn namespace(&self) -> Option<&str> {
-        self.0.as_deref()
+        self.namespace.as_deref()
     }
 
     /// Whether log lines of `actor` are visible; `None` means the host's own lines.
     pub(super) fn has_lines_of(&self, actor: Option<&str>) -> bool {
-        match (&self.0, actor) {
+        match (&self.namespace, actor) {
             (None, _) => true,
             (Some(own), Some(actor)) => actor.split('/').next() == Some(own),
             (Some(_), None) => false,
@@ -99,15 +158,29 @@ impl Scope {
 
     /// Whether objects in `namespace` are visible and may be changed.
     pub(super) fn has(&self, namespace: &str) -> bool {
-        self.0.as_deref().is_none_or(|own| own == namespace)
+        self.namespace.as_deref().is_none_or(|own| own == namespace)
     }
 
     /// # Errors
     /// The request is restricted to another namespace.
     pub(super) fn allows(&self, namespace: &str) -> Result<(), Problem> {
-        match self.0.as_deref() {
+        match self.namespace.as_deref() {
             Some(own) if own != namespace => Err(denied(format!(
                 "the sender has rights for the namespace `{own}` alone, and this is in `{namespace}`"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`Self::allows`], for the full name of an app or of one of its parts.
+    ///
+    /// # Errors
+    /// The request is restricted to another namespace or app.
+    pub(super) fn allows_name(&self, name: &str) -> Result<(), Problem> {
+        self.allows(name.split('/').next().unwrap_or_default())?;
+        match self.app.as_deref() {
+            Some(own) if !name.split('/').take(2).eq(own.split('/')) => Err(denied(format!(
+                "the sender may change the app `{own}` alone, and this is `{name}`"
             ))),
             _ => Ok(()),
         }
@@ -118,7 +191,7 @@ impl Scope {
     /// # Errors
     /// The app or one of its targets is in another namespace.
     pub(super) fn allows_app(&self, manifest: &Manifest) -> Result<(), Problem> {
-        self.allows(manifest.app.value.namespace())?;
+        self.allows_name(manifest.app.value.as_str())?;
         for link in manifest.actors.values().flat_map(|actor| actor.links.values()) {
             self.allows_target(&link.target.value)?;
         }
@@ -157,14 +230,16 @@ impl Scope {
         if let Some((namespace, _)) = text.split_once('/').filter(|_| text.split('/').count() == parts) {
             self.allows(namespace)?;
         }
-        names::complete(kind, text, known)
+        let name = names::complete(kind, text, known)?;
+        self.allows_name(&name.to_string())?;
+        Ok(name)
     }
 
     /// The visible ones of `conditions`.
     pub(super) fn conditions(&self, mut conditions: Vec<Condition>) -> Vec<Condition> {
         conditions.retain(|condition| match &condition.app {
             Some(app) => self.has(app.namespace()),
-            None => self.0.is_none(),
+            None => self.namespace.is_none(),
         });
         conditions
     }
@@ -182,7 +257,7 @@ impl Admin {
     /// This host's progress, with only the visible records and conditions.
     pub(super) fn progress(&self, scope: &Scope) -> Progress {
         let progress = self.status.deployer.progress();
-        match &scope.0 {
+        match &scope.namespace {
             None => progress,
             Some(namespace) => Progress {
                 desired: Arc::new(progress.desired.of_namespace(namespace)),
@@ -198,7 +273,10 @@ mod tests {
     use super::*;
 
     fn restricted() -> Scope {
-        Scope(Some("team".into()))
+        Scope {
+            namespace: Some("team".into()),
+            app: None,
+        }
     }
 
     #[test]

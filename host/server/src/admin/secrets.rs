@@ -109,7 +109,7 @@ pub(super) async fn put(
     };
     let put = async {
         admin.refuse_when_draining()?;
-        scope.allows(record.name.namespace())?;
+        scope.allows_name(record.name.as_str())?;
         // Otherwise, a value that was sealed to another lattice's key would only be noticed when it is used.
         let (vault, opening) = (admin.status.vault.clone(), record.clone());
         let opened =

@@ -48,6 +48,7 @@ pub(super) async fn hosts(
         conditions: len(&progress.all_conditions()),
         store: None,
         refuses_store: None,
+        cordoned: false,
     });
     let mut hosts = vec![own];
     if let Some(mesh) = &admin.status.mesh {
@@ -56,11 +57,29 @@ pub(super) async fn hosts(
         let others = members
             .iter()
             .filter(|member| Some(member.host.address.as_str()) != own.as_deref());
-        hosts.extend(others.map(other_host));
+        hosts.extend(others.filter(|member| !member.is_lost()).map(other_host));
         hosts.sort_by(|a, b| a.host.cmp(&b.host));
     }
-    hosts.retain(|host| filter.name.as_ref().is_none_or(|name| host.host == *name));
-    Ok(Json(api::Hosts { hosts }))
+    let is_named = |host: &String| filter.name.as_ref().is_none_or(|name| host == name);
+    hosts.retain(|host| is_named(&host.host));
+    let desired = &progress.desired;
+    for seen in hosts.iter_mut().filter_map(|host| host.seen.as_mut()) {
+        seen.cordoned = seen
+            .name
+            .parse()
+            .is_ok_and(|name| desired.cordons.contains_key(&name));
+    }
+    let gone = desired.gone.iter().map(|(name, record)| api::GoneHost {
+        host: name.to_string(),
+        version: record.version.clone(),
+        labels: record.labels.clone(),
+        since: record.since,
+        actors: texts(record.actors.iter()),
+    });
+    let gone = gone
+        .filter(|gone| is_named(&gone.host) && !hosts.iter().any(|host| host.host == gone.host))
+        .collect();
+    Ok(Json(api::Hosts { hosts, gone }))
 }
 
 /// Another host: what it reports about itself, and its state as seen by this host.
@@ -85,6 +104,7 @@ fn other_host(member: &Member) -> api::Host {
             conditions: details.conditions as u64,
             store: details.store,
             refuses_store: details.refuses,
+            cordoned: false,
         }),
         ..api::Host::default()
     }
@@ -159,6 +179,7 @@ pub(super) async fn actors(
             name: name.to_string(),
             revision: record.revision,
             placed_on: desired.placements.get(name).map(|hosts| texts(hosts.iter())),
+            planned: desired.plans.contains_key(name) && !desired.manual_placements.contains_key(name),
             applied_revision: running.map(|actor| actor.revision),
             component: record.component.clone(),
             component_bytes: running.map(|actor| actor.component.description.len as u64),
@@ -181,7 +202,7 @@ pub(super) async fn actors(
         }
     });
     Ok(Json(api::Actors {
-        index: desired.index.of_store().0,
+        index: progress.reconciled.0,
         actors: actors.collect(),
     }))
 }

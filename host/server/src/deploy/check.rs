@@ -15,6 +15,7 @@ use weft_runtime::component::description::Description;
 use weft_runtime::component::inspect::{Provision, provision};
 use weft_runtime::link::check::exports;
 
+use crate::ingress::invoker;
 use crate::ingress::triggers::missing_export;
 
 /// What the check knows about an actor of another app.
@@ -59,6 +60,17 @@ pub fn manifest<'a>(
         let Some(component) = components.get(name) else {
             continue;
         };
+        if let Some(lacks) = actor
+            .probe
+            .as_ref()
+            .and_then(|probe| invoker::missing_export(probe, component))
+        {
+            faults.push(actor.name.span, || {
+                FaultKind::Found(format!(
+                    "actor `{name}` exports {lacks}: change its `probe`; `weft inspect` lists what it exports"
+                ))
+            });
+        }
         let chooses = component.selects_links();
         for (key, link) in actor
             .links

@@ -34,6 +34,7 @@ impl Deployer {
         let (records, _) = planned(&*self.control, app, current).await?;
         let mut kept: Vec<_> = known.iter().filter_map(revision_of).collect();
         kept.dedup();
+        kept.retain(|revision| records.first().is_none_or(|(_, own)| own.revision != *revision));
         // Those of an app that was deleted count from 1 as well.
         let oldest = match records.first() {
             Some(_) => kept.iter().rev().nth(REVISIONS_MAX - 2).copied().unwrap_or(0),
@@ -120,7 +121,9 @@ impl Deployer {
         }
         let deployed = self.control.get(&key::app(app)).await?;
         let deployed = deployed.map(|entry| decode::<AppRecord>(&entry.key, &entry.value));
-        let current = deployed.transpose()?.map_or(u64::MAX, |app| app.revision);
+        let (current, previous) = deployed
+            .transpose()?
+            .map_or((u64::MAX, None), |app| (app.revision, app.previous));
         // A deploy that failed may have retained the current one.
         revisions.retain(|number, _| *number < current);
         let wanted = match revision {
@@ -129,7 +132,7 @@ impl Deployer {
             }
             Some(revision) => revision,
             None if revisions.is_empty() => return Err(missing("earlier revision")),
-            None => current - 1,
+            None => previous.unwrap_or(current - 1),
         };
         let found = revisions.get(&wanted);
         if found.is_none() && revision.is_none() {

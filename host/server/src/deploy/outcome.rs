@@ -1,6 +1,6 @@
 //! What a change is asked for, and what became of it.
 
-use weft_api::Changed;
+use weft_api::{Changed, StartedRollout};
 use weft_compose::deploy::{Change, CurrentApp};
 use weft_compose::{AppName, FaultKind, Faults};
 use weft_lattice::control::{CommitError, Index, ReadError};
@@ -23,6 +23,8 @@ pub(crate) struct Deployed {
     pub warnings: Vec<String>,
     /// More about a change that was only planned.
     pub planned: Option<Planned>,
+    /// The app and the revision whose rollout has begun.
+    pub rollout: Option<(AppName, u64)>,
 }
 
 /// What a plan says besides the summary.
@@ -44,6 +46,10 @@ pub(crate) struct DeployOptions {
     /// The sha256 of the manifest as it was first deployed, if this is a retained one. By it, a deploy of the same file is
     /// known to change nothing.
     pub digest: Option<String>,
+    /// Whether the revision takes over at once, without probes and steps.
+    pub immediate: bool,
+    /// Whether its rollout begins paused.
+    pub paused: bool,
 }
 
 /// The index of the app's last change. Each change of any of its records writes its own one.
@@ -60,6 +66,7 @@ impl From<Deployed> for Changed {
             conditions,
             warnings,
             planned,
+            rollout,
         } = deployed;
         let (app_index, difference) = match planned {
             Some(planned) => (Some(planned.app_index), Some(planned.difference)),
@@ -73,6 +80,10 @@ impl From<Deployed> for Changed {
             warnings,
             app_index,
             difference,
+            rollout: rollout.map(|(app, revision)| StartedRollout {
+                app: app.to_string(),
+                revision,
+            }),
         }
     }
 }
@@ -86,6 +97,7 @@ impl Deployed {
             conditions,
             warnings: change.warnings.clone(),
             planned: None,
+            rollout: change.rollout.clone(),
         }
     }
 }
@@ -133,6 +145,10 @@ pub enum DeployError {
 }
 
 impl DeployError {
+    pub(crate) fn refused(text: impl Into<String>) -> Self {
+        Self::Refused(FaultKind::Found(text.into()))
+    }
+
     pub(super) fn outdated(current: &CurrentApp) -> Self {
         let by = current.app.as_ref().map(|app| app.record.by.clone());
         Self::Outdated {

@@ -46,7 +46,7 @@ impl Deployer {
             what: format!("quota {namespace}"),
             details: Vec::new(),
         });
-        let index = self.commit(&change, by).await?;
+        let index = self.commit(&change, None, by).await?;
         tracing::info!(namespace, by, %index, "quota changed");
         Ok(self.wait_until_applied(index, &change).await)
     }

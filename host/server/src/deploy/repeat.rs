@@ -7,8 +7,12 @@
 use std::cell::Cell;
 use std::fmt;
 
+use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue};
-use weft_lattice::control::{CommandId, CommitError, Transaction};
+use weft_compose::key::{self, Key};
+use weft_compose::record::decode;
+use weft_compose::{AppName, RevisionRecord};
+use weft_lattice::control::{CommandId, CommitError, Index, Transaction};
 
 use super::{Deployed, Deployer, TRIES_MAX};
 
@@ -93,10 +97,23 @@ impl Deployer {
                         conditions,
                         warnings: Vec::new(),
                         planned: None,
+                        rollout: self.rollout_begun_at(index),
                     }));
                 }
             }
         }
         Ok(None)
+    }
+
+    /// The app and the revision whose rollout a recent commit has begun.
+    fn rollout_begun_at(&self, index: Index) -> Option<(AppName, u64)> {
+        let mut watch = self.control.watch(Index(index.0.checked_sub(1)?)).ok()?;
+        let event = watch.next().now_or_never()?.ok()?;
+        let part = event
+            .changes
+            .iter()
+            .find(|change| matches!(key::parse(&change.key), Some(Key::Canary(..))))?;
+        let part: RevisionRecord = decode(&part.key, part.value.as_ref()?).ok()?;
+        Some((part.app, part.revision))
     }
 }

@@ -91,7 +91,7 @@ impl Deployer {
             if change.is_empty() {
                 return Ok((change, index));
             }
-            match self.commit(&change, by).await {
+            match self.commit(&change, Some(&name.app_name()), by).await {
                 Ok(index) => {
                     tracing::info!(secret = %name, by, %index, summary = %change.summary, "changed a secret");
                     return Ok((change, index));

@@ -253,6 +253,15 @@ impl ResponseBody {
         }
     }
 
+    /// Has `broke_off` called if the body ends with an error.
+    pub(super) fn on_error(&mut self, broke_off: impl Fn() + Send + 'static) {
+        let inner = std::mem::take(&mut self.inner).map_err(move |error| {
+            broke_off();
+            error
+        });
+        self.inner = inner.boxed_unsync();
+    }
+
     /// A body from the host itself.
     pub fn full(bytes: Bytes) -> Self {
         Self::finished(Full::new(bytes).map_err(|never| match never {}).boxed_unsync())

@@ -38,6 +38,7 @@ pub(crate) async fn forward(
         caller: "http".to_owned(),
         // An actor need not keep what a method promises (RFC 9110, section 9.2.2).
         idempotent: false,
+        revision: remote.revision,
         long_poll: false,
         stream: None,
     };

@@ -38,6 +38,8 @@ impl TrustedProxies {
 #[derive(Debug, Clone)]
 pub struct Peer {
     trusted: bool,
+    ip: IpAddr,
+    proxies: TrustedProxies,
     address: HeaderValue,
     address_text: String,
     scheme: HeaderValue,
@@ -53,6 +55,8 @@ impl Peer {
         let value = HeaderValue::from_str(&address_text).unwrap_or(HeaderValue::from_static("unknown"));
         Self {
             trusted: proxies.trusts(address),
+            ip: address.to_canonical(),
+            proxies: proxies.clone(),
             address: value,
             address_text,
             scheme: HeaderValue::from_static(scheme),
@@ -66,6 +70,21 @@ impl Peer {
     /// The client's address, for people.
     pub fn address(&self) -> &str {
         &self.address_text
+    }
+
+    /// The address of the client behind all trusted proxies; `None` if one of them names none that is valid.
+    pub(super) fn client(&self, headers: &HeaderMap) -> Option<IpAddr> {
+        let lists = headers.get_all(X_FORWARDED_FOR).iter().rev();
+        let mut hops = lists.flat_map(|list| list.as_bytes().rsplit(|byte| *byte == b','));
+        let mut client = self.ip;
+        while self.proxies.trusts(client)
+            && let Some(hop) = hops.next()
+        {
+            let hop = str::from_utf8(hop).ok()?.trim();
+            let with_port = |_| hop.parse().map(|address: SocketAddr| address.ip());
+            client = hop.parse::<IpAddr>().or_else(with_port).ok()?.to_canonical();
+        }
+        Some(client)
     }
 
     /// Whether the client uses https, to this host or to the first proxy. Must be called after [`apply`](Self::apply).

@@ -1,6 +1,7 @@
 //! Handles a request, from its head to the head of its response.
 //!
-//! Owns what happens before an actor is called, in this order: refusals, the route, the forwarded headers, the trace.
+//! Owns what happens before an actor is called, in this order: refusals, the route, the revision, the forwarded headers,
+//! the trace.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use super::body::{RequestBody, ResponseBody, without_forbidden_content};
 use super::forward::forward;
 use super::forwarded::Peer;
 use super::invoke::{GuestTasks, answer};
+use super::revision::Choice;
 
 /// What all requests of a host share.
 pub struct Handler {
@@ -34,6 +36,8 @@ pub struct Handler {
     pub state: Arc<ArcSwap<State>>,
     /// Limits on clients.
     pub limits: IngressLimits,
+    /// Networks whose clients may name the revision that they get.
+    pub previews: Vec<ipnet::IpNet>,
     /// Runs guests after their response's head.
     pub tasks: GuestTasks,
     /// Decides which requests are traced.
@@ -65,7 +69,7 @@ impl Handler {
         let _active = Active::enter(&self.active);
         let state = self.state.load_full();
         let method = request.method().clone();
-        let (route, info) = match self.route(&state, &peer, &mut request) {
+        let (route, info, choice) = match self.route(&state, &peer, &mut request) {
             Ok(found) => found,
             Err(refusal) => {
                 self.metrics.request_rejected(refusal.code);
@@ -74,7 +78,10 @@ impl Handler {
             }
         };
         let started = Instant::now();
-        let response = self.call(&state, route, &peer, started, request).await;
+        let mut response = self.call(&state, route, &peer, started, request).await;
+        if let Some(choice) = choice {
+            choice.finish(&mut response);
+        }
         info.metrics
             .record_http(&method, response.status().as_u16(), started.elapsed());
         Ok(without_forbidden_content(&method, response))
@@ -86,7 +93,7 @@ impl Handler {
         state: &'a State,
         peer: &Peer,
         request: &mut Request<Incoming>,
-    ) -> Result<(&'a Route, &'a ActorInfo), Refusal> {
+    ) -> Result<(&'a Route, &'a ActorInfo, Option<Box<Choice<'a>>>), Refusal> {
         if request.method() == Method::CONNECT {
             return Err(refuse(
                 StatusCode::NOT_IMPLEMENTED,
@@ -117,10 +124,11 @@ impl Handler {
             "no-route",
             "no actor is routed here",
         ))?;
-        let info = match route.target {
-            Callee::Local(at) => &state.actor(at).actor.info,
-            Callee::Remote(at) => &state.remote(at).info,
-        };
+        let split = state.split(&state.info(route.target).name);
+        // Boxed, as few requests have one.
+        let choice = split.map(|split| Box::new(Choice::of(split, peer, &self.previews, request)));
+        let route = choice.as_ref().and_then(|choice| choice.route).unwrap_or(route);
+        let info = state.info(route.target);
         let announced = request
             .headers()
             .get(CONTENT_LENGTH)
@@ -132,7 +140,7 @@ impl Handler {
                 "the request's body is larger than this actor takes",
             ));
         }
-        Ok((route, info))
+        Ok((route, info, choice))
     }
 
     async fn call(

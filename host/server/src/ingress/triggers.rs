@@ -1,7 +1,7 @@
 //! Event triggers: from a message or a changed key to a call of the actor.
 //!
-//! Requests are served by [`handler`](super::handler), since they bring their own connection. Each other kind of
-//! trigger has a module here with its [`EventSource`], which [`run`] opens, reads and closes, and a line in the two
+//! Requests are served by [`handler`](super::handler), since they bring their own connection, and schedules by the
+//! leader. Each other kind of trigger has a module here with its [`EventSource`], which [`run`] opens, reads and closes, and a line in the two
 //! functions below.
 
 mod run;
@@ -25,7 +25,7 @@ pub(crate) fn listener(trigger: &Trigger, actor: &Actor, provider: &Provider) ->
         return Err(missing);
     }
     match trigger {
-        Trigger::Route(_) => Err("a route has no provider".to_owned()),
+        Trigger::Route(_) | Trigger::Schedule(_) => Err("it has no provider".to_owned()),
         Trigger::Subscription(record) => subscription::source(record, provider).map(Listener::new),
         Trigger::Watch(record) => watch::source(record, provider).map(Listener::new),
     }
@@ -43,6 +43,7 @@ pub(crate) fn missing_export(trigger: &Trigger, component: &Description) -> Opti
             subscription::handles(component),
             format!("no {}, so it can't handle messages", subscription::HANDLER),
         ),
+        Trigger::Schedule(schedule) => (false, super::invoker::missing_export(&schedule.call, component)?),
         Trigger::Watch(_) => {
             let [one, other] = watch::WATCHERS;
             (

@@ -33,11 +33,32 @@ impl HostService {
         invocation.hops = 0;
         let state = self.state.load_full();
         let mesh = self.mesh.clone();
-        let answered = match route(&state, &invocation.target) {
-            Ok(Some(remote)) => pass(remote.clone(), invocation).await,
-            Ok(None) => self.actor(invocation).await,
-            Err(failure) => Err(failure),
+        let name = invocation.target.parse::<ActorName>().ok();
+        let canary = name.as_ref().and_then(|name| {
+            let split = state.split(name)?;
+            Some((split, split.choose(name)?))
+        });
+        // Nor does a client choose the revision.
+        invocation.revision = canary.map(|(split, _)| split.revision);
+        let counted = canary.map(|(split, _)| split.stats.begin());
+        let callee = canary
+            .map(|(_, callee)| callee)
+            .or_else(|| state.callee(name.as_ref()?));
+        let answered = match callee.map(|callee| route(&state, callee)) {
+            Some(Some(remote)) => pass(remote.clone(), invocation).await,
+            Some(None) => self.actor(invocation).await,
+            None => {
+                let detail = format!(
+                    "no actor `{}` is deployed, as far as the responding host knows",
+                    invocation.target
+                );
+                Err(Failure::not_started(FailureKind::NotFound, detail))
+            }
         };
+        if let Some(counted) = counted {
+            // A malformed call is not the revision's fault.
+            counted.end(answered.as_ref().is_err_and(|failure| failure.may_have_started));
+        }
         mesh.fronts.count(answered.is_ok());
         answered
     }
@@ -119,20 +140,15 @@ impl HostService {
 }
 
 /// The hosts that a call is passed on to; `None` if it runs here.
-fn route<'s>(state: &'s State, target: &str) -> Result<Option<&'s Arc<RemoteActor>>, Failure> {
-    let unknown = || {
-        let detail = format!("no actor `{target}` is deployed, as far as the responding host knows");
-        Failure::not_started(FailureKind::NotFound, detail)
-    };
-    let name: ActorName = target.parse().map_err(|_| unknown())?;
-    let at = match state.callee(&name).ok_or_else(unknown)? {
+fn route(state: &State, callee: Callee) -> Option<&Arc<RemoteActor>> {
+    let at = match callee {
         Callee::Local(at) => at,
-        Callee::Remote(at) => return Ok(Some(state.remote(at))),
+        Callee::Remote(at) => return Some(state.remote(at)),
     };
     let here = state.actor(at);
     // Running it here is a preference: if even the queue is full, another host may have room.
     let elsewhere = here.elsewhere.as_ref();
-    Ok(elsewhere.filter(|there| here.actor.admission.is_full() && there.hosts.reach().is_some()))
+    elsewhere.filter(|there| here.actor.admission.is_full() && there.hosts.reach().is_some())
 }
 
 /// Passes a call on under its own id.
@@ -148,6 +164,7 @@ async fn pass(remote: Arc<RemoteActor>, invocation: Invocation) -> Result<Bytes,
     let (from, span) = traced(from, "actor.pass", &invocation.target, "pubsub");
     let call = Call {
         idempotent: remote.is_idempotent(&invocation.interface, &invocation.function),
+        revision: remote.revision,
         long_poll: false,
         target: invocation.target,
         interface: invocation.interface,

@@ -82,7 +82,11 @@ fn deployed(progress: &Progress) -> BTreeSet<ArtifactDigest> {
         .values()
         .filter_map(|app| app.before.as_ref());
     let before = before.flat_map(|before| before.components.values());
-    let replaced = progress.desired.revisions.values();
+    let replaced = progress
+        .desired
+        .revisions
+        .values()
+        .chain(progress.desired.canary_parts.values());
     let replaced = replaced.flat_map(|revision| &revision.components);
     let digests = run
         .chain(before)

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub(super) const KNOWS_CONTROLLERS: u32 = 1;
 /// The level of versions that know that each provider in files has a home of its own.
 pub(super) const KNOWS_HOMES: u32 = 2;
+/// The level of versions that know rollouts, planned placements, schedules and named tokens.
+pub(super) const KNOWS_ROLLOUTS: u32 = 3;
 
 /// The details of one host, as JSON. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +50,9 @@ pub struct Details {
     /// What its version can do: each level includes those before it. 0 is Weft 0.1.0.
     #[serde(default)]
     pub level: u32,
+    /// How busy it is, in percent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub utilization: Option<u8>,
     /// Providers whose files it has made, until the control store knows it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unrecorded_files: Vec<String>,

@@ -15,7 +15,6 @@ use weft_compose::record::{HomeRecord, ProviderRecord, VERSION, decode, encode, 
 use weft_compose::{HostName, MigrationRecord, ProviderName, key};
 use weft_control::Store;
 use weft_lattice::control::{ControlStore as _, Expected, Transaction};
-use weft_lattice::envelope::Standing;
 use weft_runtime::provider::data_path;
 
 use super::details::KNOWS_HOMES;
@@ -79,7 +78,7 @@ impl Mesh {
         others: &BTreeMap<HostName, usize>,
     ) -> Result<HostName, String> {
         let members = self.members();
-        let is_there = |member: &&Member| member.standing != Standing::Leaving;
+        let is_there = |member: &&Member| member.is_there();
         let chosen = match (&wanted.host, before) {
             (Some(host), _) if self.is_there(host) => host.clone(),
             (Some(host), _) => return Err(self.not_there(host)),
@@ -107,9 +106,7 @@ impl Mesh {
     /// Whether a host is there.
     pub(crate) fn is_there(&self, host: &HostName) -> bool {
         let members = self.members();
-        let mut there = members
-            .iter()
-            .filter(|member| member.standing != Standing::Leaving);
+        let mut there = members.iter().filter(|member| member.is_there());
         *host == self.name || there.any(|member| member.host.name == host.as_str())
     }
 
@@ -170,9 +167,7 @@ impl Mesh {
         let knows = joined.is_connected() && joined.since.elapsed() >= super::SETTLED_AFTER;
         knows.then(|| {
             let members = self.members();
-            let there = members
-                .iter()
-                .filter(|member| member.standing != Standing::Leaving);
+            let there = members.iter().filter(|member| member.is_there());
             there.map(|member| member.host.name.clone()).collect()
         })
     }

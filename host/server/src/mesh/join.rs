@@ -28,10 +28,11 @@ use weft_runtime::artifact::Components;
 use weft_runtime::group::{HOST_NAMESPACE, RemoteHost, View};
 
 use super::copies;
-use super::details::{Details, KNOWS_HOMES};
+use super::details::{Details, KNOWS_ROLLOUTS};
 use super::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HostService, HostServiceHandle};
 use super::{Member, Mesh, locality_of};
 use crate::admin;
+use crate::capacity::Utilization;
 use crate::desired::Desired;
 use crate::reconcile::Progress;
 
@@ -148,6 +149,11 @@ impl Joined {
         bulk.clone()
     }
 
+    /// Whether heartbeats of other hosts would not arrive.
+    pub(super) fn is_isolated(&self) -> bool {
+        !self.is_connected() || self.membership.stats().isolated
+    }
+
     /// Whether calls can be made at the moment, as far as is known.
     pub(super) fn is_connected(&self) -> bool {
         self.transports.iter().all(NatsTransport::is_connected)
@@ -186,6 +192,8 @@ pub struct JoinContext {
     pub provider_folder: PathBuf,
     /// The address at which it serves HTTP.
     pub http: String,
+    /// How busy it is.
+    pub utilization: Utilization,
     /// Receives the numbers of the mesh.
     pub metrics: HostMetrics,
 }
@@ -398,7 +406,8 @@ impl Mesh {
             home: controllers
                 .map(|status| status.home)
                 .filter(|home| !home.is_empty()),
-            level: KNOWS_HOMES,
+            level: KNOWS_ROLLOUTS,
+            utilization: Some(links.utilization.percent()),
             unrecorded_files: self.unrecorded_files(&progress.desired, &links.provider_folder),
         }
     }
@@ -464,9 +473,21 @@ impl Participant {
 
     /// Updates this host's view of the members.
     fn refresh(&mut self) {
+        let (before, is_isolated) = (self.mesh.members.load(), self.joined.is_isolated());
+        let suspects: BTreeMap<_, _> = before
+            .iter()
+            .filter_map(|member| Some((&member.host.address, member.suspect_since?)))
+            .collect();
         let members = self.joined.membership.members().into_iter().map(|member| {
             let details = Details::of(&member.details, member.address.host());
+            let since = || {
+                suspects
+                    .get(&member.address)
+                    .copied()
+                    .unwrap_or_else(std::time::Instant::now)
+            };
             Member {
+                suspect_since: (member.standing == Standing::Suspect && !is_isolated).then(since),
                 host: RemoteHost {
                     name: details.name.clone(),
                     address: member.address,
@@ -483,7 +504,6 @@ impl Participant {
         });
         let mut members: Vec<Member> = members.collect();
         members.sort_by(|a, b| (&a.host.name, &a.host.address).cmp(&(&b.host.name, &b.host.address)));
-        let before = self.mesh.members.load();
         let same = before.len() == members.len()
             && std::iter::zip(before.iter(), &members).all(|(a, b)| {
                 a.host == b.host

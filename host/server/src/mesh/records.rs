@@ -199,6 +199,7 @@ pub(super) fn records_call(mesh: &Mesh, function: &str, body: Bytes, wait: Durat
         trace: None,
         caller: mesh.name.to_string(),
         idempotent: true,
+        revision: None,
         long_poll: true,
         stream: None,
     }

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 use tracing::field::Empty;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
-use weft_compose::{ActorName, InterfacePattern};
+use weft_compose::ActorName;
 use weft_lattice::control::{ControlStore, Index, replica};
 use weft_lattice::envelope::{Failure, FailureKind, RecordsRequest};
 use weft_lattice::rpc::{CallOrigin, Invocation, Service};
@@ -24,7 +24,6 @@ use weft_remote::{BLOB_STORE, KEY_VALUE, MIGRATION, PARTS, SQL, WATCH};
 use weft_runtime::artifact::Components;
 use weft_runtime::call;
 use weft_runtime::call::remote::{failure_of, trace_of};
-use weft_runtime::component::description::Description;
 use weft_runtime::invocation::{Call, RemoteCall};
 use weft_runtime::state::{ActorIndex, ActorState, State};
 
@@ -36,6 +35,7 @@ use crate::deploy::not_allowed;
 use crate::ingress::IngressLimits;
 use crate::ingress::body::RequestBody;
 use crate::ingress::invoke::{GuestTasks, answer};
+use crate::ingress::invoker::{Invoker, Purpose, SCHEDULE};
 
 /// The target of calls to the host itself.
 pub const HOST_TARGET: &str = "_host/weft/host";
@@ -64,6 +64,8 @@ pub struct HostService {
     pub state: Arc<ArcSwap<State>>,
     /// Where guests run.
     pub tasks: GuestTasks,
+    /// Runs schedules.
+    pub invoker: Invoker,
     /// Limits on bodies.
     pub limits: IngressLimits,
     /// Cancelled when this host drains.
@@ -124,6 +126,7 @@ impl HostService {
             API => self.api(invocation).await,
             ADDRESS => self.address(),
             HTTP => self.http(invocation).await,
+            SCHEDULE => self.schedule(&invocation).await,
             KEY_VALUE | SQL | BLOB_STORE | PARTS | MIGRATION => self.provider(invocation).await,
             // A drain does not wait for a change that may not come.
             WATCH => match self.drain.run_until_cancelled(self.provider(invocation)).await {
@@ -196,17 +199,31 @@ impl HostService {
     }
 
     /// Finds the called actor, which must run here.
-    fn find(&self, state: &State, target: &str) -> Result<ActorIndex, Failure> {
+    fn find(&self, state: &State, invocation: &Invocation) -> Result<ActorIndex, Failure> {
+        let target = &invocation.target;
         let not_here = || {
             let detail = format!("`{target}` does not run on this host");
             Failure::not_started(FailureKind::NotFound, detail)
         };
-        state.find(target).ok_or_else(not_here)
+        state
+            .find_revision(target, invocation.revision)
+            .ok_or_else(not_here)
+    }
+
+    async fn schedule(&self, invocation: &Invocation) -> Result<Bytes, Failure> {
+        let state = self.state.load_full();
+        let at = self.find(&state, invocation)?;
+        let call = String::from_utf8_lossy(&invocation.body).parse();
+        let call = call.map_err(|error: String| Failure::not_started(FailureKind::Denied, error))?;
+        self.invoker
+            .call_here(state, at, &call, Purpose::Schedule)
+            .await
+            .map(Bytes::from)
     }
 
     async fn http(self: Arc<Self>, invocation: Invocation) -> Result<Bytes, Failure> {
         let state = self.state.load_full();
-        let at = self.find(&state, &invocation.target)?;
+        let at = self.find(&state, &invocation)?;
         let IncomingRequest {
             request,
             secure,
@@ -279,18 +296,16 @@ impl HostService {
     pub(super) async fn actor(self: Arc<Self>, invocation: Invocation) -> Result<Bytes, Failure> {
         let allowed = retry_while_denied(invocation.deadline, || {
             let state = self.state.load_full();
-            let at = self.find(&state, &invocation.target)?;
+            let at = self.find(&state, &invocation)?;
             may_call(state.actor(at), &invocation.caller)?;
             Ok((state, at))
         });
         let (state, at) = allowed.await?;
         let component = state.actor(at).actor.component.clone();
-        let position = position(
-            &component.description,
-            &invocation.interface,
-            &invocation.function,
-        );
-        let position = position.ok_or_else(|| {
+        let export = component
+            .description
+            .export(&invocation.interface, &invocation.function);
+        let (position, _) = export.ok_or_else(|| {
             let detail = format!(
                 "{} has no `{}` of {}",
                 invocation.target, invocation.function, invocation.interface
@@ -361,18 +376,6 @@ async fn retry_while_denied<T>(
             looked => return looked,
         }
     }
-}
-
-/// The position of a function among a component's exports. Interface versions match as they do for links.
-fn position(description: &Description, interface: &str, function: &str) -> Option<usize> {
-    description.position(interface, function).or_else(|| {
-        let wanted: InterfacePattern = interface.parse().ok()?;
-        let export = description
-            .exports
-            .iter()
-            .find(|export| wanted.matches(&export.interface))?;
-        description.position(&export.interface, function)
-    })
 }
 
 /// Starts the span of a remote call, if it is traced, and makes it the parent of the call's own spans.

@@ -12,6 +12,7 @@ use weft_compose::{Capability, HostName, Manifest, ProviderName, key, manifest};
 use weft_lattice::control::{CommitError, Entry, Expected, ReadError, Transaction};
 
 use super::Migrator;
+use crate::events::with_event;
 use crate::mesh::homes::home_record;
 
 /// How long to wait until this host has read what was written.
@@ -215,6 +216,8 @@ impl Migrator {
             .put(&app_key, app.value)
             .put(&provider_key, encode(&moved))
             .put(key::home(name), encode(&home_record(name, host)));
+        let message = format!("{} is on {host}, without its data", name.name());
+        let write = with_event(write, "provider", Some(&name.app_name()), &message);
         self.control.commit(write).await?;
         Ok(())
     }
@@ -367,6 +370,8 @@ impl Migrator {
         let write = Transaction::by(by)
             .expect(&migration_key, Expected::Modified(entry.modified))
             .put(&migration_key, encode(&failed));
+        let message = format!("migration of {} (cancelled)", name.name());
+        let write = with_event(write, "provider", Some(&name.app_name()), &message);
         self.control.commit(write).await?;
         Ok(())
     }

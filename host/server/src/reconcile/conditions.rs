@@ -23,6 +23,18 @@ impl Progress {
             reason,
             since,
         }));
+        if let Some(since) = self.desired.plans.values().map(|plan| plan.at).max()
+            && let Some(Err(reason)) = mesh
+                .as_ref()
+                .map(|mesh| mesh.check_level("`placement`, and runs every actor"))
+        {
+            conditions.push(Condition {
+                app: None,
+                subject: "placements".to_owned(),
+                reason,
+                since,
+            });
+        }
         conditions.extend(self.unplaced());
         conditions.extend(self.pending_hosts.iter().map(|(name, pending_hosts)| {
             let hosts: Vec<&str> = pending_hosts.hosts.iter().map(HostName::as_str).collect();
@@ -91,13 +103,26 @@ impl Progress {
         conditions
     }
 
-    /// Actors that run nowhere because none of the hosts is there that they are placed on.
+    /// Actors with fewer hosts than wanted, and those that run nowhere because none of their hosts is there.
     pub(crate) fn unplaced(&self) -> Vec<Condition> {
         let placements = &self.desired.placements;
         let Some(mesh) = self.mesh.as_ref().and_then(Weak::upgrade) else {
             return Vec::new();
         };
         let unplaced = mesh.unplaced(placements).into_iter();
+        let unplaced =
+            unplaced.filter(|(name, _)| placements.get(name).is_some_and(|hosts| !hosts.is_empty()));
+        let unmet = self.desired.plans_in_effect().filter_map(|(name, plan)| {
+            Some(Condition {
+                app: Some(name.app_name()),
+                subject: format!("placement of {name}"),
+                reason: format!(
+                    "{}: start or uncordon a host that fits, or change the placement",
+                    plan.unmet.as_ref()?
+                ),
+                since: plan.at,
+            })
+        });
         let conditions = unplaced.map(|(name, since)| {
             let hosts = placements.get(&name).into_iter().flat_map(|hosts| hosts.iter());
             let hosts: Vec<&str> = hosts.map(HostName::as_str).collect();
@@ -112,7 +137,7 @@ impl Progress {
                 since,
             }
         });
-        conditions.collect()
+        conditions.chain(unmet).collect()
     }
 
     /// The numbers of each provider that is open on this host, for metrics.

@@ -29,7 +29,7 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 const ASKED_MAX: usize = 64;
 
 /// Hosts by name; `None` for all hosts.
-type Hosts = Option<Arc<BTreeSet<HostName>>>;
+pub(super) type Hosts = Option<Arc<BTreeSet<HostName>>>;
 
 /// Where placed actors run, as far as this host knows.
 pub(super) struct PlacementTracker {
@@ -69,8 +69,13 @@ impl PlacementTracker {
         }
     }
 
-    /// Applies the current placements. `runs_here` says whether this host runs an actor.
-    pub(super) fn follow(&mut self, desired: &Desired, mesh: &Mesh, runs_here: impl Fn(&ActorName) -> bool) {
+    /// Applies the placements of `desired`, which follows `applied`. `runs_here` says whether this host runs an actor.
+    pub(super) fn follow(
+        &mut self,
+        (applied, desired): (&Desired, &Desired),
+        mesh: &Mesh,
+        runs_here: impl Fn(&ActorName) -> bool,
+    ) {
         let members = mesh.members();
         let there: BTreeSet<&str> = members
             .iter()
@@ -81,8 +86,13 @@ impl PlacementTracker {
         let mut has_more = false;
         let mut before = std::mem::take(&mut self.actors);
         for (actor, wanted) in &desired.placements {
+            if !desired.actors.contains_key(actor) {
+                // Only a revision that is being rolled out has it, and gets no calls before it runs everywhere.
+                continue;
+            }
             let placed = before.remove(actor).unwrap_or_else(|| TrackedActor {
-                hosts: None,
+                // A new actor ran nowhere before, any other one everywhere.
+                hosts: (!applied.actors.contains_key(actor)).then(|| wanted.clone()),
                 // For placements from before this host's start, it is not known where the actor ran before.
                 running: if self.has_read_placements {
                     BTreeSet::new()

@@ -10,10 +10,11 @@ use crate::desired::Desired;
 /// The links of an actor, and those of them that go to an app which does not allow the actor's own. These are replaced
 /// by removed links, so that no less specific link is used instead.
 pub(super) fn allowed_links<'d>(
-    desired: &'d Desired,
+    desired: &Desired,
     actor: &ActorName,
+    links: &'d [LinkRecord],
 ) -> (Cow<'d, [LinkRecord]>, Vec<&'d LinkRecord>) {
-    let (links, app) = (desired.links_of(actor), actor.app_name());
+    let app = actor.app_name();
     let is_denied = |link: &&LinkRecord| !desired.allows(&app, &link.target);
     let denied: Vec<_> = links.iter().filter(is_denied).collect();
     if denied.is_empty() {

@@ -43,8 +43,8 @@ impl OpenSecrets {
         }
     }
 
-    /// Opens and reads the secrets that `desired` uses, and drops all others.
-    pub(crate) async fn follow(&mut self, desired: &Desired) {
+    /// Opens and reads the secrets that `desired` and the actors of `other_revisions` use, and drops all others.
+    pub(crate) async fn follow(&mut self, desired: &Desired, other_revisions: &[&ActorRecord]) {
         let (mut names, mut sources) = (BTreeSet::new(), BTreeSet::new());
         let of_providers = desired
             .providers
@@ -56,7 +56,13 @@ impl OpenSecrets {
             let sources = sources_in(record.to.config.values());
             sources.map(move |source| (name.app_name(), source))
         });
-        let of_actors = desired.actors.iter().flat_map(|(name, record)| {
+        let actors = desired
+            .actors
+            .values()
+            .map(|record| &**record)
+            .chain(other_revisions.iter().copied());
+        let of_actors = actors.flat_map(|record| {
+            let name = &record.name;
             let sources = record.secrets.values().filter_map(|text| text.parse().ok());
             sources.map(move |source| (name.app_name(), source))
         });
@@ -293,11 +299,11 @@ mod tests {
                 ..Desired::default()
             }
         };
-        secrets.follow(&migration("checking")).await;
+        secrets.follow(&migration("checking"), &[]).await;
         let used = secrets.of_provider(&target).unwrap();
         assert_eq!(used.values().next().unwrap().reveal(), b"redis://new");
         // Nothing uses the new backend of a failed migration.
-        secrets.follow(&migration("failed")).await;
+        secrets.follow(&migration("failed"), &[]).await;
         assert!(secrets.of_provider(&target).is_err());
     }
 }

@@ -13,6 +13,7 @@ use super::Replica;
 use crate::backoff::Backoff;
 use crate::control::{
     ControlStore, Entry, Event, Index, Origin, Position, RANGE_LEN_MAX, ReadError, Relation, WatchError,
+    is_journal,
 };
 use crate::envelope::{EVENTS_MAX, EnvelopeError, Failure, Records, RecordsReply, RecordsRequest};
 
@@ -156,7 +157,11 @@ async fn changes(
     let mut until = deadline;
     while events.len() < EVENTS_MAX {
         match tokio::time::timeout_at(until, watch.next()).await {
-            Ok(Ok(event)) => {
+            Ok(Ok(mut event)) => {
+                // A copy gets each index, even if no change is left of it.
+                Arc::make_mut(&mut event)
+                    .changes
+                    .retain(|change| !is_journal(&change.key));
                 let changes = event.changes.iter();
                 let own =
                     changes.map(|change| change.key.len() + change.value.as_ref().map_or(0, Bytes::len));

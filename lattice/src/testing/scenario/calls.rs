@@ -258,6 +258,7 @@ async fn one_call(
         trace: None,
         caller: "default/sim/caller".to_owned(),
         idempotent,
+        revision: None,
         long_poll: false,
         stream: None,
     };

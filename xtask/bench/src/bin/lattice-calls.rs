@@ -118,6 +118,7 @@ impl Way {
                     // A caller of the same app, as another app would need permission.
                     caller: "default/far/caller".to_owned(),
                     idempotent: false,
+                    revision: None,
                     long_poll: false,
                     stream: None,
                 };

@@ -83,6 +83,11 @@ fn clients_of_one_namespace_are_denied_lattice_wide_routes() {
             "POST /v1/moves",
             "DELETE /v1/moves",
             "POST /v1/call",
+            "GET /v1/rollouts",
+            "POST /v1/rollouts",
+            "GET /v1/events",
+            "GET /v1/schedules",
+            "POST /v1/schedules/run",
         ]
     );
 }

@@ -10,7 +10,7 @@ use super::{Lattice, one};
 use crate::support::guests::HELLO;
 use crate::support::{Weft, empty, send};
 
-fn fresh() -> Arc<TempDir> {
+pub(super) fn fresh() -> Arc<TempDir> {
     Arc::new(tempfile::tempdir().unwrap())
 }
 
@@ -62,14 +62,14 @@ async fn wait_for_advice(host: &Weft, advice: &str) {
     panic!("nothing says `{advice}`: {told:?}\n{}", host.log());
 }
 
-async fn leader_of(host: &Weft) -> String {
+pub(super) async fn leader_of(host: &Weft) -> String {
     let (controllers, _) = controllers_of(host).await;
     let leader = controllers.into_iter().find(|(_, role)| role == "leader");
     leader.unwrap().0
 }
 
 /// A lattice of three controllers and another host.
-async fn three() -> Lattice {
+pub(super) async fn three() -> Lattice {
     let mut lattice = Lattice::of(1).await;
     lattice.deploy(&one("first", HELLO)).await;
     for name in ["h2", "h3"] {

@@ -46,6 +46,8 @@ routes:
         let told = String::from_utf8_lossy(&refused.stderr).into_owned();
         assert_eq!(refused.status.code(), Some(1), "{told}");
         assert!(told.contains("has the data of default/store/counts"), "{told}");
+        first.cli(&["drain", "h2", "--keep-data"]).await;
+        assert_eq!(first.api("/v1/providers")["providers"][0]["host"], "h2");
         // It can be repeated.
         for _ in 0..2 {
             let drained = first.cli(&["drain", "h2", "--move-data"]).await;

@@ -216,3 +216,27 @@ routes:
     lattice.settle().await;
     assert_eq!(lattice.hosts[0].get("/one/key").await.status, 404);
 }
+
+#[tokio::test]
+async fn an_app_is_deployed_and_a_host_restarted_as_the_page_says() {
+    let mut lattice = Lattice::of(1).await;
+    let url = lattice.nats.url();
+    lattice.hosts.push(Weft::host(&url, "eu-4", &[], fresh()));
+    lattice.wait_for_members(2).await;
+    let app = one("shop", HELLO);
+    lattice.deploy(&app).await;
+    let path = app.path();
+    app.write(
+        &std::fs::read_to_string(&path)
+            .unwrap()
+            .replace("{ component", "{ probe: /, component"),
+    );
+    let folder = path.parent().unwrap();
+    type_block(&blocks("Deploy and roll back")[0], &url, folder, folder);
+
+    let restart = blocks("Restart or upgrade hosts");
+    type_block(&restart[0], &url, folder, folder);
+    let data = lattice.hosts.remove(1).stop();
+    lattice.hosts.push(Weft::host(&url, "eu-4", &[], data));
+    type_block(&restart[1], &url, folder, folder);
+}

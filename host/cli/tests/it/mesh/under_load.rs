@@ -72,6 +72,7 @@ impl Caller {
             trace: None,
             caller: "default/calls/caller".to_owned(),
             idempotent: false,
+            revision: None,
             long_poll: false,
             stream: None,
         };

@@ -29,7 +29,7 @@ use weft_observability::{Sampler, TraceContext, context_of};
 use weft_runtime::actor::ActorInfo;
 use weft_runtime::call::{self, Step};
 use weft_runtime::invocation::{Call, CallError, ErrorKind};
-use weft_runtime::state::{ActorIndex, State};
+use weft_runtime::state::{ActorIndex, Callee, State};
 
 use crate::ingress::invoke::GuestTasks;
 
@@ -395,6 +395,9 @@ impl Context {
         mut removed: watch::Receiver<Removed>,
     ) -> Option<(Arc<State>, ActorIndex)> {
         let state = self.state.load_full();
+        if let Some(Callee::Local(at)) = state.split(actor).and_then(|split| split.choose_for_event(actor)) {
+            return Some((state, at));
+        }
         if let Some(at) = state.find(actor) {
             return Some((state, at));
         }
@@ -432,12 +435,23 @@ impl Context {
     {
         let call = Call::root(state.clone(), at, Instant::now(), trace);
         span.record("faas.invocation_id", tracing::field::display(call.id));
+        let name = &call.actor.name;
+        let split = state
+            .split(name)
+            .filter(|split| split.callees.get(name) == Some(&Callee::Local(at)));
+        let counted = split.map(|split| split.stats.begin());
         let run = call::run(call.clone(), function, step);
         let ended = self.tasks.run(&call, run).instrument(span.clone()).await;
         let failed = match &ended {
             Ok(output) => refused(output).then_some(ErrorKind::RefusedByGuest.as_str()),
             Err(error) => Some(error.kind.as_str()),
         };
+        // An event that got no slot is tried again.
+        if let Some(counted) =
+            counted.filter(|_| ended.as_ref().err().is_none_or(|error| error.may_have_started))
+        {
+            counted.end(failed.is_some());
+        }
         if let Some(kind) = failed {
             span.record("otel.status_code", "ERROR");
             span.record("error.type", kind);

@@ -8,6 +8,7 @@ use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance};
 use weft_capabilities::messaging::{Delivery, Guarantee, Message};
 use weft_compose::SubscriptionRecord;
+use weft_compose::fault::one_line;
 use weft_lattice::envelope::Trace;
 use weft_observability::metrics::MessageOutcome;
 use weft_observability::{TraceContext, set_parent};
@@ -94,7 +95,7 @@ async fn call(
     match retry_until_admitted(|| try_call(context, record, at, message)).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(text)) => {
-            let reason = plain(&text);
+            let reason = one_line(&text, REASON_LEN_MAX);
             let (state, at) = at;
             log_refused(&state.actor(at).actor.info, message, &reason);
             Err(reason)
@@ -156,12 +157,6 @@ fn process_span(
         set_parent(&span, parent);
     }
     span
-}
-
-/// A handler's error text without control characters, so that it can't forge a log line.
-fn plain(text: &str) -> String {
-    let visible = text.chars().map(|c| if c.is_control() { ' ' } else { c });
-    visible.take(REASON_LEN_MAX).collect()
 }
 
 fn log_refused(info: &ActorInfo, message: &Message, reason: &str) {

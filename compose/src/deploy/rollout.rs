@@ -1,0 +1,283 @@
+//! Which records a rollout writes.
+//!
+//! The records of the app stay those of the current revision until the new one is promoted, by an ordinary deploy of its
+//! manifest. So undoing a rollout restores nothing, and builds that know no rollouts serve the current revision. Only
+//! providers that are new are added at the start, as the new revision needs them.
+
+use std::collections::BTreeMap;
+
+use super::{Change, Claims, CurrentApp, desired, plan_revision};
+use crate::diff::Sign;
+use crate::fault::{Collector, Faults};
+use crate::key::{self, Key};
+use crate::manifest::{Manifest, parse};
+use crate::name::{ActorName, HostName, ProviderName};
+use crate::record::{ActorRecord, AppRecord, LinkRecord, VERSION, encode};
+use crate::revision::{RevisionRecord, manifest_of, parts_of};
+use crate::rollout::{Phase, RolloutRecord};
+
+/// The revision that is being rolled out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Canary {
+    /// Its number.
+    pub revision: u64,
+    /// Its manifest, with components by their digests.
+    pub manifest: Manifest,
+    /// The sha256 of the manifest as it was deployed.
+    pub digest: String,
+    /// Its actors with their links.
+    pub actors: BTreeMap<ActorName, (ActorRecord, Vec<LinkRecord>)>,
+}
+
+impl Canary {
+    /// Reads it from its records, in their order. `None` if one is missing, or if this build can't read the manifest.
+    #[must_use]
+    pub fn read(parts: &[&RevisionRecord]) -> Option<Self> {
+        let first = parts.first()?;
+        let manifest = parse(
+            "the manifest of the rollout",
+            &manifest_of(parts.iter().copied())?,
+        )
+        .ok()?;
+        let records = desired::actors(
+            &manifest,
+            &BTreeMap::new(),
+            &mut Collector::new(manifest.file.clone()),
+        );
+        let mut actors = BTreeMap::new();
+        for mut record in records.into_values() {
+            record.revision = first.revision;
+            actors.insert(record.name.clone(), (record, Vec::new()));
+        }
+        for link in desired::links(&manifest, &first.by).into_values() {
+            actors.get_mut(&link.actor)?.1.push(link);
+        }
+        Some(Self {
+            revision: first.revision,
+            manifest,
+            digest: first.digest.clone(),
+            actors,
+        })
+    }
+}
+
+/// Whether a planned deploy changes what a rollout can try: actors, or their links.
+#[must_use]
+pub fn changes_actors(deploy: &Change) -> bool {
+    let mut keys = deploy.puts.iter().map(|(key, _)| key).chain(&deploy.deletes);
+    keys.any(|key| key.starts_with(key::ACTORS) || key.starts_with(key::LINKS))
+}
+
+/// Turns the planned `deploy` of a manifest into the start of its rollout, which replaces one in progress. The change is
+/// empty if that one has the same manifest. The first revision of an app is deployed as planned.
+#[must_use]
+pub fn begin(
+    current: &CurrentApp,
+    (manifest, digests): (&Manifest, &BTreeMap<String, String>),
+    deploy: Change,
+    paused: bool,
+    (by, at): (&str, &str),
+) -> Change {
+    let Some(app) = &current.app else { return deploy };
+    let resolved = Manifest {
+        providers: manifest.providers.clone(),
+        ..manifest.resolved(digests)
+    };
+    let digest = desired::digest(&resolved);
+    if let Some(active) = current.active_rollout().filter(|active| active.digest == digest) {
+        return Change {
+            rollout: Some((current.name.clone(), active.revision)),
+            ..Change::default()
+        };
+    }
+    let mut change = Change {
+        summary: deploy.summary,
+        warnings: deploy.warnings,
+        rollout: Some((current.name.clone(), current.next_revision())),
+        ..Change::default()
+    };
+    delete_parts(current, &mut change);
+    let is_new = |name: &ProviderName| {
+        !current.providers.contains_key(&key::provider(name)) || current.is_of_rollout(name)
+    };
+    for (key, value) in deploy.puts {
+        match key::parse(&key) {
+            Some(Key::Provider(name)) if is_new(&name) => {
+                change.expects.push((key.clone(), current.providers.get(&key).map(|stored| stored.revision)));
+                change.puts.push((key, value));
+            }
+            Some(Key::Provider(name)) => change.warnings.push(format!(
+                "{name} changes at the end of the rollout, as both revisions share it: `--immediate` changes it at once"
+            )),
+            _ => {}
+        }
+    }
+    let is_left_over = |key: &String| matches!(key::parse(key), Some(Key::Provider(name)) if is_new(&name));
+    change
+        .deletes
+        .extend(deploy.deletes.into_iter().filter(is_left_over));
+
+    let next = AppRecord {
+        revision: current.next_revision(),
+        manifest: desired::digest(manifest),
+        by: by.to_owned(),
+        at: at.to_owned(),
+        ..app.record.clone()
+    };
+    let parts = parts_of(&next, &resolved);
+    for part in &parts {
+        let key = key::canary(&current.name, part.part);
+        change.deletes.retain(|deleted| *deleted != key);
+        change.puts.push((key, encode(part)));
+    }
+    let providers = manifest
+        .providers
+        .values()
+        .map(|provider| provider.name.value.clone());
+    let record = RolloutRecord {
+        v: VERSION,
+        revision: next.revision,
+        strategy: manifest.rollout.clone().unwrap_or_default(),
+        phase: Phase::Probing,
+        step: 0,
+        paused,
+        reason: None,
+        digest,
+        parts: parts.first().map_or(0, |part| part.parts),
+        providers: providers.filter(is_new).collect(),
+        by: next.by,
+        at: next.at,
+    };
+    let what = match current.active_rollout() {
+        Some(active) => format!("begins, in the place of revision {}", active.revision),
+        None => "begins".to_owned(),
+    };
+    write(current, &record, what, &mut change);
+    change
+}
+
+/// Writes the next state of the rollout in progress. `what` says what has changed.
+#[must_use]
+pub fn update(current: &CurrentApp, record: &RolloutRecord, what: String) -> Change {
+    let mut change = Change::default();
+    write(current, record, what, &mut change);
+    change
+}
+
+/// Plans the deploy that makes the revision of the rollout in progress the current one. `why` is for the summary.
+///
+/// # Errors
+/// As [`super::plan`].
+pub fn promote(
+    (current, foreign): (&CurrentApp, &Claims),
+    manifest: &Manifest,
+    homes: &BTreeMap<String, HostName>,
+    why: &str,
+) -> Result<Change, Faults> {
+    let Some(active) = current.active_rollout() else {
+        return Ok(Change::default());
+    };
+    let author = (active.by.as_str(), active.at.as_str());
+    let mut change = plan_revision(
+        active.revision,
+        manifest,
+        &BTreeMap::new(),
+        homes,
+        current,
+        foreign,
+        author,
+    )?;
+    // It was reported at the start.
+    change.summary.0.clear();
+    end(current, Phase::Promoted, why, &mut change);
+    Ok(change)
+}
+
+/// Undoes the rollout in progress. The providers that it added are deleted, unless they are `in_use`; their data stays.
+#[must_use]
+pub fn undo(
+    current: &CurrentApp,
+    phase: Phase,
+    reason: &str,
+    in_use: impl Fn(&ProviderName) -> bool,
+) -> Change {
+    let mut change = Change::default();
+    for (key, provider) in &current.providers {
+        if current.is_of_rollout(&provider.record.name) && !in_use(&provider.record.name) {
+            change.delete(key, provider.revision);
+        }
+    }
+    end(current, phase, reason, &mut change);
+    change
+}
+
+/// Adds the end of the rollout in progress to `change`, if there is one.
+pub fn end(current: &CurrentApp, phase: Phase, reason: &str, change: &mut Change) {
+    let Some(active) = current.active_rollout() else {
+        return;
+    };
+    let record = RolloutRecord {
+        phase,
+        paused: false,
+        reason: (phase != Phase::Promoted).then(|| reason.to_owned()),
+        ..active.clone()
+    };
+    delete_parts(current, change);
+    write(current, &record, format!("{phase}: {reason}"), change);
+}
+
+/// Adds the deletion of all records of rollouts to `change`.
+pub(super) fn delete(current: &CurrentApp, change: &mut Change) {
+    delete_parts(current, change);
+    if let Some(stored) = &current.rollout {
+        change.delete(&key::rollout(&current.name), stored.revision);
+    }
+}
+
+fn delete_parts(current: &CurrentApp, change: &mut Change) {
+    let parts = current.active_rollout().map_or(0, |active| active.parts);
+    change
+        .deletes
+        .extend((0..parts).map(|part| key::canary(&current.name, part)));
+}
+
+fn write(current: &CurrentApp, record: &RolloutRecord, what: String, change: &mut Change) {
+    let before = current.rollout.as_ref().map(|stored| stored.revision);
+    change.put(&key::rollout(&current.name), before, record);
+    let app_key = key::app(&current.name);
+    if let Some(app) = &current.app
+        && !change.puts.iter().any(|(key, _)| *key == app_key)
+    {
+        change.put(&app_key, Some(app.revision), &app.record);
+    }
+    change.summary.push(
+        Sign::Changed,
+        format!("rollout of revision {}", record.revision),
+        vec![what],
+    );
+}
+
+impl CurrentApp {
+    /// The rollout in progress.
+    #[must_use]
+    pub fn active_rollout(&self) -> Option<&RolloutRecord> {
+        self.rollout
+            .as_ref()
+            .map(|stored| &stored.record)
+            .filter(|record| record.is_active())
+    }
+
+    /// The number that the next revision gets.
+    #[must_use]
+    pub fn next_revision(&self) -> u64 {
+        let deployed = self.app.as_ref().map(|app| app.record.revision);
+        let tried = self.rollout.as_ref().map(|rollout| rollout.record.revision);
+        deployed.max(tried).unwrap_or_default() + 1
+    }
+
+    /// Whether only the revision that is being rolled out has a provider.
+    pub(super) fn is_of_rollout(&self, provider: &ProviderName) -> bool {
+        self.active_rollout()
+            .is_some_and(|active| active.providers.contains(provider))
+    }
+}

@@ -1,0 +1,135 @@
+//! Where actors run: the rules in a manifest, the hosts that were chosen by them, and what is recorded of hosts.
+//!
+//! [`planner`] chooses the hosts. Placements by an operator (`weft actor place`) overrule its choice.
+
+pub mod planner;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+use crate::manifest::HOST_LABEL_LEN_MAX;
+use crate::manifest::keys::{Object, Shape, optional};
+use crate::manifest::read::Reader;
+use crate::manifest::tree::Entry;
+use crate::manifest::write::{Keys, texts};
+use crate::name::{ActorName, HostName};
+use crate::record::known_version;
+
+/// The most hosts that are chosen for one actor: their names fit into one record.
+pub const HOSTS_MAX: usize = 900;
+const HOSTS: RangeInclusive<u64> = 1..=HOSTS_MAX as u64;
+
+/// The rules by which the hosts of an actor are chosen.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Placement {
+    /// How many hosts run it; `None` for all that fit.
+    pub hosts: Option<usize>,
+    /// The label over whose values they are spread evenly.
+    pub spread: Option<String>,
+    /// Labels that each of them must have.
+    pub host_labels: BTreeMap<String, String>,
+    /// Labels of the hosts that are chosen first.
+    pub prefer: BTreeMap<String, String>,
+}
+
+/// The hosts that were chosen for an actor.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlanRecord {
+    /// [`crate::record::VERSION`].
+    #[serde(deserialize_with = "known_version")]
+    pub v: u32,
+    /// The hosts.
+    pub hosts: BTreeSet<HostName>,
+    /// Why they are fewer than wanted, if so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmet: Option<String>,
+    /// When this was planned, in seconds since 1970.
+    pub at: u64,
+}
+
+/// An operator's order that a host gets no more actors.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CordonRecord {
+    /// [`crate::record::VERSION`].
+    #[serde(deserialize_with = "known_version")]
+    pub v: u32,
+    /// Whether the actors that it has get other hosts, too.
+    pub drain: bool,
+}
+
+/// A host that has left the lattice, or died.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GoneRecord {
+    /// [`crate::record::VERSION`].
+    #[serde(deserialize_with = "known_version")]
+    pub v: u32,
+    /// When it was missed, in seconds since 1970.
+    pub since: u64,
+    /// The version of Weft that it ran.
+    pub version: String,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// The first of the actors that were placed on it.
+    pub actors: Vec<ActorName>,
+}
+
+pub(crate) static KEYS: Object = Object {
+    place: "a placement",
+    keys: &[
+        optional(
+            "hosts",
+            "Number of hosts that run the actor. Default: all that have its `hostLabels`.",
+            Shape::Count(HOSTS),
+        ),
+        optional(
+            "spread",
+            "Label of hosts, such as `zone`, over whose values the hosts are spread evenly.",
+            Shape::Text {
+                len_max: HOST_LABEL_LEN_MAX,
+            },
+        ),
+        optional(
+            "hostLabels",
+            "Labels that a host must have to run the actor.",
+            Shape::Config,
+        ),
+        optional(
+            "prefer",
+            "Labels of the hosts that are chosen first.",
+            Shape::Config,
+        ),
+    ],
+};
+
+impl Placement {
+    /// `None` after a fault, and if there are no rules.
+    pub(crate) fn read(reader: &mut Reader, entry: &Entry) -> Option<Self> {
+        let fields = reader.object(entry.key_span, &entry.node, &KEYS)?;
+        let hosts = fields.get("hosts").and_then(|hosts| reader.count(hosts, &HOSTS));
+        let placement = Self {
+            hosts: hosts.and_then(|hosts| usize::try_from(hosts).ok()),
+            spread: fields
+                .get("spread")
+                .and_then(|label| reader.line(label, HOST_LABEL_LEN_MAX)),
+            host_labels: reader.host_labels(fields.get("hostLabels")),
+            prefer: reader.host_labels(fields.get("prefer")),
+        };
+        (placement != Self::default()).then_some(placement)
+    }
+
+    pub(crate) fn write(&self) -> Keys {
+        let mut keys = Keys::default();
+        if let Some(hosts) = self.hosts {
+            keys.plain("hosts", hosts);
+        }
+        if let Some(label) = &self.spread {
+            keys.text("spread", label);
+        }
+        keys.map("hostLabels", texts(&self.host_labels));
+        keys.map("prefer", texts(&self.prefer));
+        keys
+    }
+}

@@ -1,0 +1,257 @@
+//! Chooses the hosts of actors: a pure function of the rules, the hosts that are there, and the last choice.
+//!
+//! An actor stays on a host as long as that fits. It moves only to even out its spread, never for a preference or for
+//! load. A new host is, in this order, of the label value with the fewest of the actor's hosts, the most preferred, and the
+//! one with the fewest actors.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::{HOSTS_MAX, Placement};
+use crate::name::{ActorName, HostName};
+use crate::record::has_labels;
+
+/// The most hosts that an explanation names, and the most labels of each.
+const EXPLAINED_MAX: usize = 3;
+
+/// A host that is there.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Host {
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// Whether it keeps and gets actors.
+    pub state: HostState,
+}
+
+/// Whether a host keeps and gets actors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
+pub enum HostState {
+    /// It keeps its actors, and gets more.
+    Ready,
+    /// It has missed heartbeats. It keeps its actors.
+    Suspect,
+    /// It keeps its actors.
+    Cordoned,
+    /// It keeps only actors that would have no other host.
+    Drained,
+}
+
+/// An actor to be placed.
+#[derive(Debug, Clone, Copy)]
+pub struct Wanted<'a> {
+    /// Its name.
+    pub actor: &'a ActorName,
+    /// Its rules.
+    pub placement: &'a Placement,
+    /// The hosts and the `unmet` of the last choice, if there was one.
+    pub current: Option<(&'a BTreeSet<HostName>, Option<&'a str>)>,
+}
+
+/// A new choice for an actor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Choice {
+    /// The actor.
+    pub actor: ActorName,
+    /// Its hosts.
+    pub hosts: BTreeSet<HostName>,
+    /// Why they are fewer than wanted, if so.
+    pub unmet: Option<String>,
+}
+
+/// Whether so many hosts have vanished at once that they are more likely cut off than dead: more than a third.
+#[must_use]
+pub fn is_mass_failure(vanished: usize, left: usize) -> bool {
+    vanished * 3 > vanished + left
+}
+
+/// The choices that differ from the current ones. With `only_add`, hosts that are not there keep their actors, and
+/// nothing is moved between the others.
+#[must_use]
+pub fn plan(hosts: &BTreeMap<HostName, Host>, wanted: &[Wanted<'_>], only_add: bool) -> Vec<Choice> {
+    let numbers: HashMap<&HostName, usize> = hosts.keys().zip(0..).collect();
+    let hosts: Vec<_> = hosts.iter().collect();
+    let present = |wanted: &Wanted<'_>| -> Vec<usize> {
+        let names = wanted.current.iter().flat_map(|(names, _)| *names);
+        names.filter_map(|name| numbers.get(name).copied()).collect()
+    };
+    let present: Vec<_> = wanted.iter().map(present).collect();
+    let mut load = vec![0; hosts.len()];
+    present.iter().flatten().for_each(|host| load[*host] += 1);
+
+    let mut pools = HashMap::new();
+    let mut choices = Vec::new();
+    for (wanted, before) in wanted.iter().zip(&present) {
+        let rules = wanted.placement;
+        let pool = pools.entry(rules).or_insert_with(|| Pool::new(&hosts, rules));
+        before.iter().for_each(|host| load[*host] -= 1);
+        let mut chosen = pool.choose(before, &load, only_add);
+        let unmet = (chosen.len() < rules.hosts.unwrap_or(1)).then(|| pool.explain(&chosen));
+        // A suspect host may be dead, and is no reason to leave a drained one.
+        if chosen
+            .iter()
+            .all(|host| hosts[*host].1.state == HostState::Suspect)
+        {
+            chosen.extend(
+                before.iter().filter(|host| {
+                    pool.fits[**host].is_some() && hosts[**host].1.state == HostState::Drained
+                }),
+            );
+        }
+        chosen.iter().for_each(|host| load[*host] += 1);
+
+        let mut names: Vec<_> = chosen.iter().map(|host| hosts[*host].0).collect();
+        if let Some((current, _)) = wanted.current.filter(|_| only_add) {
+            let absent = current.iter().filter(|name| !numbers.contains_key(name));
+            names.extend(absent.take(HOSTS_MAX.saturating_sub(chosen.len())));
+        }
+        names.sort_unstable();
+        let is_same = wanted.current.is_some_and(|(current, reason)| {
+            reason == unmet.as_deref() && current.iter().eq(names.iter().copied())
+        });
+        if !is_same {
+            let (actor, hosts) = (wanted.actor.clone(), names.into_iter().cloned().collect());
+            choices.push(Choice { actor, hosts, unmet });
+        }
+    }
+    choices
+}
+
+/// The hosts as one set of rules sees them, each by its position. Actors with equal rules share it.
+struct Pool<'a> {
+    hosts: &'a [(&'a HostName, &'a Host)],
+    rules: &'a Placement,
+    /// For each host; `None` if it lacks a required label.
+    fits: Vec<Option<Fit>>,
+    /// The hosts that fit and get actors, by the value of the label to spread over.
+    domains: Vec<Vec<usize>>,
+    /// Hosts that get no actors, each with the number of rules that it fails: the closest first.
+    unfit: Vec<(usize, usize)>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Fit {
+    domain: usize,
+    /// How many preferred labels it has.
+    preferred: usize,
+}
+
+impl<'a> Pool<'a> {
+    fn new(hosts: &'a [(&'a HostName, &'a Host)], rules: &'a Placement) -> Self {
+        let (mut fits, mut domains, mut unfit) = (Vec::new(), Vec::<Vec<usize>>::new(), Vec::new());
+        let mut values = HashMap::new();
+        for (at, (_, host)) in hosts.iter().enumerate() {
+            let is_ready = host.state == HostState::Ready;
+            let fit = has_labels(&host.labels, &rules.host_labels).then(|| {
+                let value = rules.spread.as_ref().and_then(|label| host.labels.get(label));
+                let domain = *values.entry(value).or_insert(domains.len());
+                domains.resize_with(values.len(), Vec::new);
+                let preferred = rules.prefer.len() - missing(host, &rules.prefer).count();
+                Fit { domain, preferred }
+            });
+            match fit {
+                Some(fit) if is_ready => domains[fit.domain].push(at),
+                _ => unfit.push((
+                    missing(host, &rules.host_labels).count() + usize::from(!is_ready),
+                    at,
+                )),
+            }
+            fits.push(fit);
+        }
+        unfit.sort_unstable();
+        Self {
+            hosts,
+            rules,
+            fits,
+            domains,
+            unfit,
+        }
+    }
+
+    fn fit(&self, host: usize) -> Fit {
+        self.fits[host].unwrap_or_default()
+    }
+
+    /// The hosts of an actor that has those in `before`. `load` has the number of other actors on each host.
+    fn choose(&self, before: &[usize], load: &[usize], only_add: bool) -> BTreeSet<usize> {
+        let stays =
+            |host: &usize| self.fits[*host].is_some() && self.hosts[*host].1.state != HostState::Drained;
+        let mut chosen: BTreeSet<usize> = before.iter().copied().filter(stays).collect();
+        let Some(count) = self.rules.hosts else {
+            for host in self.domains.iter().flatten() {
+                if chosen.len() < HOSTS_MAX {
+                    chosen.insert(*host);
+                }
+            }
+            return chosen;
+        };
+        let mut in_domain = vec![0_usize; self.domains.len()];
+        chosen
+            .iter()
+            .for_each(|host| in_domain[self.fit(*host).domain] += 1);
+        // Each turn gets closer to the count, or adds a host to a domain that has two fewer than the fullest.
+        loop {
+            let rank = |host: &usize| {
+                let fit = self.fit(*host);
+                (in_domain[fit.domain], Reverse(fit.preferred), load[*host], *host)
+            };
+            if chosen.len() > count
+                && !only_add
+                && let Some(worst) = chosen.iter().copied().max_by_key(rank)
+            {
+                chosen.remove(&worst);
+                in_domain[self.fit(worst).domain] -= 1;
+                continue;
+            }
+            let fullest = in_domain.iter().copied().max().unwrap_or_default();
+            let needs_more = |has: usize| chosen.len() < count || !only_add && has + 1 < fullest;
+            let open = self
+                .domains
+                .iter()
+                .zip(&in_domain)
+                .filter(|(_, has)| needs_more(**has));
+            let free = open
+                .flat_map(|(hosts, _)| hosts)
+                .filter(|host| !chosen.contains(host));
+            let Some(best) = free.copied().min_by_key(rank) else {
+                return chosen;
+            };
+            chosen.insert(best);
+            in_domain[self.fit(best).domain] += 1;
+        }
+    }
+
+    /// Why an actor has no more hosts than `chosen`.
+    fn explain(&self, chosen: &BTreeSet<usize>) -> String {
+        let others = self.unfit.iter().filter(|(_, host)| !chosen.contains(host));
+        let named = others.take(EXPLAINED_MAX).map(|(_, host)| {
+            let (name, host) = self.hosts[*host];
+            let labels = missing(host, &self.rules.host_labels).take(EXPLAINED_MAX);
+            let labels = labels.map(|(key, wanted)| match host.labels.get(key) {
+                Some(value) => format!("has {key}={value} instead of {key}={wanted}"),
+                None => format!("lacks the label {key}={wanted}"),
+            });
+            let state = (host.state != HostState::Ready).then(|| format!("is {}", host.state));
+            format!("{name} {}", labels.chain(state).collect::<Vec<_>>().join(" and "))
+        });
+        let others = match named.collect::<Vec<_>>().join("; ") {
+            none if none.is_empty() => "there are no others".to_owned(),
+            named => format!("closest first: {named}"),
+        };
+        format!(
+            "{} of {} wanted hosts fit ({others})",
+            chosen.len(),
+            self.rules.hosts.unwrap_or(1)
+        )
+    }
+}
+
+/// Those of `labels` that a host does not have.
+fn missing<'a>(
+    host: &Host,
+    labels: &'a BTreeMap<String, String>,
+) -> impl Iterator<Item = (&'a String, &'a String)> {
+    labels
+        .iter()
+        .filter(|(key, value)| host.labels.get(*key) != Some(*value))
+}

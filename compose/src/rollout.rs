@@ -1,0 +1,409 @@
+//! Rollouts: a new revision of an app runs beside the current one, and gets a growing share of the calls.
+//!
+//! Owns the strategy in a manifest, the record of a rollout, and the verdict on its calls. Which records a rollout writes is
+//! in [`crate::deploy::rollout`].
+
+use std::fmt;
+use std::ops::{Add, RangeInclusive};
+use std::str::FromStr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::fault::{FaultKind, excerpt};
+use crate::limits::as_ms;
+use crate::manifest::keys::{Object, Shape, optional};
+use crate::manifest::read::Reader;
+use crate::manifest::tree::Entry;
+use crate::manifest::write::{Keys, Yaml};
+use crate::name::ProviderName;
+use crate::record::known_version;
+use crate::units::duration_text;
+
+/// The most steps: one for each percent.
+const STEPS_MAX: usize = 100;
+/// Hosts are asked for their counts twice a second.
+const EACH: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);
+const P99: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_hours(1);
+/// Bad calls that end a step early. Fewer are judged at its end, when more calls have been counted.
+const EARLY_VERDICT_MIN: u64 = 10;
+/// The share of calls that may be slower than the 99th percentile.
+const ABOVE_P99: Percent = Percent(100);
+
+/// A share from 0% to 100%, in hundredths of a percent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Percent(pub u16);
+
+impl Percent {
+    /// 100%.
+    pub const ALL: Self = Self(10_000);
+
+    fn is_exceeded_by(self, part: u64, whole: u64) -> bool {
+        u128::from(part) * u128::from(Self::ALL.0) > u128::from(whole) * u128::from(self.0)
+    }
+
+    /// The number before the percent sign.
+    #[must_use]
+    pub fn as_f64(self) -> f64 {
+        f64::from(self.0) / 100.0
+    }
+}
+
+impl FromStr for Percent {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        // Without the sign, 1 may mean 1% or all.
+        let number = text
+            .trim()
+            .strip_suffix('%')
+            .map(|number| number.trim_end().replace(',', "."));
+        let hundredths = number.and_then(|number| {
+            let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
+            let is_valid = !whole.is_empty() && fraction.len() <= 2;
+            format!("{whole}{fraction:0<2}").parse().ok().filter(|_| is_valid)
+        });
+        hundredths.map(Self).filter(|share| *share <= Self::ALL).ok_or_else(|| {
+            format!(
+                "`{}` is no percentage: expected 0% to 100% with the sign and at most two decimals, such as `10%` or `0.5%`",
+                excerpt(text)
+            )
+        })
+    }
+}
+
+impl fmt::Display for Percent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}%", self.as_f64())
+    }
+}
+
+/// What keeps an HTTP client with one revision.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Affinity {
+    /// A cookie that the host sets.
+    #[default]
+    Cookie,
+    /// The client's address.
+    Address,
+    /// The value of the header with this name, in lower case.
+    Header(String),
+}
+
+impl FromStr for Affinity {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let lower = text.trim().to_ascii_lowercase();
+        let is_name = |name: &&str| {
+            (1..=63).contains(&name.len())
+                && name
+                    .bytes()
+                    .all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
+        };
+        match (
+            lower.as_str(),
+            lower.strip_prefix("header:").map(str::trim).filter(is_name),
+        ) {
+            ("cookie", _) => Ok(Self::Cookie),
+            ("address", _) => Ok(Self::Address),
+            (_, Some(name)) => Ok(Self::Header(name.to_owned())),
+            _ => Err(format!(
+                "expected `cookie`, `address` or `header:NAME`, not `{}`",
+                excerpt(text)
+            )),
+        }
+    }
+}
+
+/// How a new revision takes over.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Strategy {
+    /// Its shares of the calls before it gets all, rising.
+    pub steps: Vec<Percent>,
+    /// The duration of each step.
+    #[serde(rename = "each_ms", with = "as_ms")]
+    pub each: Duration,
+    /// The share of its calls that may fail.
+    pub max_errors: Percent,
+    /// The time within which 99% of its calls must be answered, in milliseconds.
+    pub max_p99_ms: Option<u64>,
+    /// What keeps a client with one revision.
+    pub affinity: Affinity,
+}
+
+impl Default for Strategy {
+    fn default() -> Self {
+        Self {
+            steps: Vec::new(),
+            each: Duration::from_secs(30),
+            max_errors: Percent(100),
+            max_p99_ms: None,
+            affinity: Affinity::default(),
+        }
+    }
+}
+
+const PERCENT: Shape = Shape::Pattern {
+    pattern: "^[0-9]+([.,][0-9]{1,2})? *%$",
+    len_max: 16,
+    examples: &["1%", "0.5%"],
+};
+
+pub(crate) static KEYS: Object = Object {
+    place: "a rollout",
+    keys: &[
+        optional(
+            "steps",
+            "Shares of the calls that a new revision gets, one after the other, before it gets all. Default: none.",
+            Shape::List(&PERCENT),
+        ),
+        optional(
+            "each",
+            "Duration of each step. Default: 30s.",
+            Shape::Duration(EACH),
+        ),
+        optional(
+            "maxErrors",
+            "Share of the new revision's calls that may fail; above it the rollout is undone. Default: 1%.",
+            PERCENT,
+        ),
+        optional(
+            "maxP99",
+            "Time within which the new revision must answer 99% of its calls; above it the rollout is undone. Default: no limit.",
+            Shape::Duration(P99),
+        ),
+        optional(
+            "affinity",
+            "What keeps an HTTP client with one revision: `cookie`, `address` or `header:NAME`. Default: `cookie`.",
+            Shape::Text { len_max: 80 },
+        ),
+    ],
+};
+
+impl Strategy {
+    pub(crate) fn read(reader: &mut Reader, entry: &Entry) -> Option<Self> {
+        let fields = reader.object(entry.key_span, &entry.node, &KEYS)?;
+        let mut steps: Vec<Percent> = Vec::new();
+        for node in reader.items(fields.get("steps")) {
+            let Some(step) = reader.parsed("steps", node) else {
+                continue;
+            };
+            if steps.len() == STEPS_MAX || steps.last().is_some_and(|last| *last >= step) {
+                let text = format!("`steps` must rise and be at most {STEPS_MAX}, such as [1%, 10%, 50%]");
+                reader.faults.push(node.span, || FaultKind::Found(text));
+                break;
+            }
+            steps.push(step);
+        }
+        let defaults = Self::default();
+        let max_p99 = fields.get("maxP99").and_then(|time| reader.duration(time, &P99));
+        Some(Self {
+            steps,
+            each: fields
+                .get("each")
+                .and_then(|time| reader.duration(time, &EACH))
+                .unwrap_or(defaults.each),
+            max_errors: reader
+                .parsed_field(&fields, "maxErrors")
+                .unwrap_or(defaults.max_errors),
+            max_p99_ms: max_p99.and_then(|time| u64::try_from(time.as_millis()).ok()),
+            affinity: reader.parsed_field(&fields, "affinity").unwrap_or_default(),
+        })
+    }
+
+    pub(crate) fn write(&self) -> Keys {
+        let (mut keys, defaults) = (Keys::default(), Self::default());
+        keys.list("steps", self.steps.iter().map(|step| Yaml::Raw(step.to_string())));
+        if self.each != defaults.each {
+            keys.plain("each", duration_text(self.each));
+        }
+        if self.max_errors != defaults.max_errors {
+            keys.plain("maxErrors", self.max_errors);
+        }
+        if let Some(time) = self.max_p99() {
+            keys.plain("maxP99", duration_text(time));
+        }
+        match &self.affinity {
+            Affinity::Cookie => {}
+            Affinity::Address => keys.text("affinity", "address"),
+            Affinity::Header(name) => keys.text("affinity", &format!("header:{name}")),
+        }
+        keys
+    }
+
+    /// The time after which a call counts as slow.
+    #[must_use]
+    pub fn max_p99(&self) -> Option<Duration> {
+        self.max_p99_ms.map(Duration::from_millis)
+    }
+
+    /// Which bound the calls of a step exceed, if any.
+    #[must_use]
+    pub fn exceeded(&self, counts: Counts, step_is_over: bool) -> Option<String> {
+        let Counts { calls, errors, slow } = counts;
+        let exceeds = |bad, bound: Percent| {
+            (step_is_over || bad >= EARLY_VERDICT_MIN) && bound.is_exceeded_by(bad, calls)
+        };
+        if exceeds(errors, self.max_errors) {
+            return Some(format!(
+                "{errors} of {calls} calls failed, more than maxErrors ({})",
+                self.max_errors
+            ));
+        }
+        let bound = duration_text(self.max_p99().filter(|_| exceeds(slow, ABOVE_P99))?);
+        Some(format!(
+            "{slow} of {calls} calls took longer than maxP99 ({bound})"
+        ))
+    }
+}
+
+/// The calls of a new revision that have ended.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// All of them.
+    pub calls: u64,
+    /// Those that failed.
+    pub errors: u64,
+    /// Those that took longer than [`Strategy::max_p99`].
+    pub slow: u64,
+}
+
+impl Add for Counts {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            calls: self.calls.saturating_add(other.calls),
+            errors: self.errors.saturating_add(other.errors),
+            slow: self.slow.saturating_add(other.slow),
+        }
+    }
+}
+
+/// How far a rollout is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum Phase {
+    /// Hosts load and probe the new revision. It gets no calls.
+    Probing,
+    /// It gets the share of a step.
+    Progressing,
+    /// It has become the app's revision.
+    Promoted,
+    /// It was undone because of its probes or calls.
+    Failed,
+    /// It was undone by an operator, or by another deploy.
+    Aborted,
+}
+
+impl Phase {
+    /// Whether two revisions run.
+    #[must_use]
+    pub fn is_active(self) -> bool {
+        matches!(self, Self::Probing | Self::Progressing)
+    }
+}
+
+/// The last rollout of an app.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RolloutRecord {
+    /// [`crate::record::VERSION`].
+    #[serde(deserialize_with = "known_version")]
+    pub v: u32,
+    /// The number of the new revision. No other one gets it, even if this one fails.
+    pub revision: u64,
+    /// How it takes over.
+    pub strategy: Strategy,
+    /// How far it is.
+    pub phase: Phase,
+    /// The position of the current step.
+    pub step: usize,
+    /// Whether it stays where it is until an operator resumes it.
+    pub paused: bool,
+    /// Why it was undone.
+    pub reason: Option<String>,
+    /// Identifies the manifest with its components.
+    pub digest: String,
+    /// The number of records that the manifest is stored in.
+    pub parts: u32,
+    /// The providers that only the new revision has.
+    pub providers: Vec<ProviderName>,
+    /// Who deployed it.
+    pub by: String,
+    /// When, as in RFC 3339.
+    pub at: String,
+}
+
+impl RolloutRecord {
+    /// Whether two revisions run.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.phase.is_active()
+    }
+
+    /// The new revision's share of the calls.
+    #[must_use]
+    pub fn share(&self) -> Percent {
+        match self.phase {
+            Phase::Progressing => self.strategy.steps.get(self.step).copied().unwrap_or_default(),
+            Phase::Promoted => Percent::ALL,
+            Phase::Probing | Phase::Failed | Phase::Aborted => Percent(0),
+        }
+    }
+
+    /// The same at its next step; `None` after the last one.
+    #[must_use]
+    pub fn advanced(&self) -> Option<Self> {
+        let step = if self.phase == Phase::Probing {
+            0
+        } else {
+            self.step.saturating_add(1)
+        };
+        (step < self.strategy.steps.len()).then(|| Self {
+            phase: Phase::Progressing,
+            step,
+            ..self.clone()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_percentage_is_read_as_it_is_written() {
+        for share in (0..=Percent::ALL.0).map(Percent) {
+            assert_eq!(share.to_string().parse(), Ok(share));
+        }
+        assert_eq!(" 0,5 % ".parse(), Ok(Percent(50)));
+        for text in ["1", "0.1", "%", "101%", "-1%", "0.001%", "1e1%", "1.2.3%"] {
+            assert!(text.parse::<Percent>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn few_bad_calls_are_judged_at_the_end_of_a_step_and_many_at_once() {
+        let strategy = Strategy {
+            max_p99_ms: Some(200),
+            ..Strategy::default()
+        };
+        for (calls, errors, slow, is_over, bound) in [
+            (0, 0, 0, true, None),
+            (1_000, 10, 10, true, None),
+            (3, 1, 1, false, None),
+            (3, 1, 0, true, Some("maxErrors (1%)")),
+            (1_000, 11, 0, false, Some("maxErrors (1%)")),
+            (1_000, 0, 11, false, Some("maxP99 (200ms)")),
+        ] {
+            let verdict = strategy.exceeded(Counts { calls, errors, slow }, is_over);
+            assert_eq!(
+                verdict.as_deref().and_then(|text| text.rsplit("than ").next()),
+                bound
+            );
+        }
+    }
+}

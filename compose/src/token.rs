@@ -1,0 +1,83 @@
+//! Named tokens of the admin API, and their roles.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::fault::excerpt;
+use crate::name::{AppName, is_label};
+use crate::record::known_version;
+
+/// The secret of a token: `weft_`, its name, `_` and random digits.
+#[must_use]
+pub fn secret(name: &str, [high, low]: [u128; 2]) -> String {
+    format!("weft_{name}_{high:032x}{low:032x}")
+}
+
+/// The name of the token that a [`secret`] claims to be of.
+#[must_use]
+pub fn name_of(secret: &str) -> Option<&str> {
+    let (name, _) = secret.strip_prefix("weft_")?.split_once('_')?;
+    is_label(name).then_some(name)
+}
+
+/// A token. Its secret is stored nowhere.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenRecord {
+    /// [`crate::record::VERSION`].
+    #[serde(deserialize_with = "known_version")]
+    pub v: u32,
+    /// What it may do.
+    pub role: Role,
+    /// `sha256:` and the digest of its secret.
+    pub digest: String,
+    /// Who created it.
+    pub by: String,
+    /// When, as in RFC 3339.
+    pub at: String,
+}
+
+/// What a token may do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    /// Read the state of the lattice.
+    Reader,
+    /// Read and change a namespace.
+    NamespaceDeployer(String),
+    /// Change an app, and read its namespace.
+    AppDeployer(AppName),
+    /// Everything.
+    Admin,
+}
+
+impl FromStr for Role {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let lower = text.trim().to_ascii_lowercase();
+        let role = match (lower.as_str(), lower.strip_prefix("deployer:")) {
+            ("reader", _) => Some(Self::Reader),
+            ("admin", _) => Some(Self::Admin),
+            (_, Some(namespace)) if is_label(namespace) => {
+                Some(Self::NamespaceDeployer(namespace.to_owned()))
+            }
+            (_, app) => app.and_then(|app| app.parse().ok()).map(Self::AppDeployer),
+        };
+        role.ok_or_else(|| {
+            format!("`{}` is no role: expected `reader`, `deployer:NAMESPACE`, `deployer:NAMESPACE/APP` or `admin`", excerpt(text))
+        })
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Reader => f.write_str("reader"),
+            Self::NamespaceDeployer(namespace) => write!(f, "deployer:{namespace}"),
+            Self::AppDeployer(app) => write!(f, "deployer:{app}"),
+            Self::Admin => f.write_str("admin"),
+        }
+    }
+}

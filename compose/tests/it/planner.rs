@@ -1,0 +1,206 @@
+//! Properties of the planner, on random hosts, rules and earlier choices.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::prelude::*;
+use weft_compose::placement::Placement;
+use weft_compose::placement::planner::{Host, HostState, Wanted, is_mass_failure, plan};
+use weft_compose::record::has_labels;
+use weft_compose::{ActorName, HostName};
+
+#[derive(Debug, Clone)]
+struct World {
+    hosts: BTreeMap<HostName, Host>,
+    actors: BTreeMap<ActorName, Actor>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Actor {
+    rules: Placement,
+    hosts: BTreeSet<HostName>,
+    unmet: Option<String>,
+}
+
+impl World {
+    fn new(hosts: Vec<Host>, actors: Vec<Actor>) -> Self {
+        let names = (0..).map(|n| format!("default/app/a{n}").parse().unwrap());
+        Self {
+            hosts: (0..).map(name).zip(hosts).collect(),
+            actors: names.zip(actors).collect(),
+        }
+    }
+
+    /// Applies a plan, and returns the number of its choices.
+    fn plan(&mut self, only_add: bool) -> usize {
+        let wanted = self.actors.iter().map(|(actor, own)| Wanted {
+            actor,
+            placement: &own.rules,
+            current: Some((&own.hosts, own.unmet.as_deref())),
+        });
+        let choices = plan(&self.hosts, &wanted.collect::<Vec<_>>(), only_add);
+        for choice in choices.iter().cloned() {
+            let actor = self.actors.get_mut(&choice.actor).unwrap();
+            (actor.hosts, actor.unmet) = (choice.hosts, choice.unmet);
+        }
+        choices.len()
+    }
+}
+
+fn name(n: usize) -> HostName {
+    format!("h{n}").parse().unwrap()
+}
+
+fn labels(text: &str) -> BTreeMap<String, String> {
+    let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+    pairs
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
+}
+
+fn ready(text: &str) -> Host {
+    Host {
+        labels: labels(text),
+        state: HostState::Ready,
+    }
+}
+
+fn worlds(states: &'static [HostState]) -> impl Strategy<Value = World> {
+    let host = ("region=[ab] zone=[xyz]( disk=ssd)?", prop::sample::select(states));
+    let host = host.prop_map(|(text, state)| Host {
+        state,
+        ..ready(&text)
+    });
+    let before = prop::collection::btree_set((0..14_usize).prop_map(name), 0..6);
+    let rules = (
+        prop::option::weighted(0.9, 1..7_usize),
+        prop::option::of("zone"),
+        "(region=a)?",
+        "(disk=ssd)?",
+    );
+    let actor = (rules, before).prop_map(|((count, spread, needs, prefers), hosts)| Actor {
+        rules: Placement {
+            hosts: count,
+            spread,
+            host_labels: labels(&needs),
+            prefer: labels(&prefers),
+        },
+        hosts,
+        unmet: None,
+    });
+    (
+        prop::collection::vec(host, 0..12),
+        prop::collection::vec(actor, 1..8),
+    )
+        .prop_map(|(hosts, actors)| World::new(hosts, actors))
+}
+
+const READY: &[HostState] = &[HostState::Ready];
+const ANY: &[HostState] = &[
+    HostState::Ready,
+    HostState::Ready,
+    HostState::Suspect,
+    HostState::Cordoned,
+    HostState::Drained,
+];
+
+proptest! {
+    #[test]
+    fn the_plan_of_a_planned_state_is_empty(mut world in worlds(ANY), only_add: bool) {
+        world.plan(only_add);
+        prop_assert_eq!(world.plan(only_add), 0);
+    }
+
+    #[test]
+    fn actors_get_as_many_fitting_hosts_as_wanted_and_are_spread_evenly(mut world in worlds(READY)) {
+        world.plan(false);
+        for Actor { rules, hosts, unmet } in world.actors.values() {
+            let fits = |name: &&HostName| has_labels(&world.hosts[*name].labels, &rules.host_labels);
+            let fitting: BTreeSet<_> = world.hosts.keys().filter(fits).cloned().collect();
+            prop_assert!(hosts.is_subset(&fitting));
+            prop_assert_eq!(hosts.len(), fitting.len().min(rules.hosts.unwrap_or(usize::MAX)));
+            prop_assert_eq!(unmet.is_some(), hosts.len() < rules.hosts.unwrap_or(1));
+            let zone = |host: &HostName| &world.hosts[host].labels["zone"];
+            let beside = |host| hosts.iter().filter(|other| zone(other) == zone(host)).count();
+            for free in fitting.difference(hosts).filter(|_| rules.spread.is_some()) {
+                prop_assert!(hosts.iter().all(|host| beside(host) <= beside(free) + 1));
+            }
+        }
+    }
+
+    #[test]
+    fn a_lost_host_moves_only_what_ran_there(mut world in worlds(READY), lost in 0..12_usize, only_add: bool) {
+        world.plan(false);
+        let before = world.clone();
+        world.hosts.remove(&name(lost));
+        world.plan(only_add);
+        for (before, after) in before.actors.values().zip(world.actors.values()) {
+            prop_assert!(before.hosts.difference(&after.hosts).all(|host| !only_add && *host == name(lost)));
+            let ran_there = before.hosts.contains(&name(lost));
+            prop_assert!(after.hosts.difference(&before.hosts).count() <= usize::from(ran_there));
+        }
+    }
+
+    #[test]
+    fn only_ready_hosts_get_actors_and_drained_ones_keep_only_those_without_another(mut world in worlds(ANY)) {
+        let before = world.clone();
+        world.plan(false);
+        let is = |state| { let hosts = &world.hosts; move |host: &HostName| hosts[host].state == state };
+        for (before, after) in before.actors.values().zip(world.actors.values()) {
+            prop_assert!(after.hosts.difference(&before.hosts).all(is(HostState::Ready)));
+            if after.hosts.iter().any(is(HostState::Drained)) {
+                prop_assert!(!after.hosts.iter().any(is(HostState::Ready)));
+                prop_assert!(!after.hosts.iter().any(is(HostState::Cordoned)));
+            }
+        }
+    }
+}
+
+#[test]
+fn actors_are_shared_out_among_the_preferred_hosts() {
+    let rules = Placement {
+        hosts: Some(1),
+        prefer: labels("disk=ssd"),
+        ..Placement::default()
+    };
+    let mut world = World::new(
+        ["", "disk=ssd", "disk=ssd"].map(ready).into(),
+        vec![
+            Actor {
+                rules,
+                ..Actor::default()
+            };
+            4
+        ],
+    );
+    world.plan(false);
+    let chosen = world.actors.into_values().flat_map(|actor| actor.hosts);
+    assert_eq!(chosen.collect::<Vec<_>>(), [1, 2, 1, 2].map(name));
+}
+
+#[test]
+fn an_unmet_placement_names_the_closest_hosts_with_wanted_and_actual_values() {
+    let rules = Placement {
+        hosts: Some(2),
+        host_labels: labels("disk=ssd region=eu"),
+        ..Placement::default()
+    };
+    let hosts = ["region=us", "region=eu disk=hdd", "region=eu disk=ssd"].map(ready);
+    let mut world = World::new(
+        hosts.into(),
+        vec![Actor {
+            rules,
+            ..Actor::default()
+        }],
+    );
+    world.plan(false);
+    assert_eq!(
+        world.actors.pop_first().unwrap().1.unmet.unwrap(),
+        "1 of 2 wanted hosts fit (closest first: h1 has disk=hdd instead of disk=ssd; h0 lacks the label disk=ssd and has \
+         region=us instead of region=eu)"
+    );
+}
+
+#[test]
+fn a_mass_failure_is_more_than_a_third() {
+    assert!(!is_mass_failure(0, 0) && !is_mass_failure(1, 2) && is_mass_failure(2, 3));
+}

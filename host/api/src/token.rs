@@ -1,0 +1,51 @@
+//! Named tokens of the admin API.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A token, without its secret.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Token {
+    /// Its name, which events carry.
+    pub name: String,
+    /// `reader`, `deployer:NAMESPACE`, `deployer:NAMESPACE/APP` or `admin`.
+    pub role: String,
+    /// Who created it.
+    pub by: String,
+    /// When, as in RFC 3339.
+    pub at: String,
+}
+
+/// All named tokens.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Tokens {
+    /// Index of the control store that the list refers to.
+    pub index: u64,
+    /// The tokens, sorted by name.
+    pub tokens: Vec<Token>,
+}
+
+/// Creates a token. The client generates its secret: `weft_`, the name, `_`, and at least 128 random bits as text.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PutToken {
+    /// Its name: up to 32 lower-case letters, digits and inner hyphens.
+    pub name: String,
+    /// `reader`, `deployer:NAMESPACE`, `deployer:NAMESPACE/APP` or `admin`.
+    pub role: String,
+    /// Digest of its secret.
+    #[schemars(with = "crate::text::Digest")]
+    pub digest: String,
+    /// Name that the client gives itself; recorded after the authenticated sender.
+    pub by: Option<String>,
+}
+
+/// Revokes a token.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeleteToken {
+    /// Its name.
+    pub name: String,
+    /// Name that the client gives itself; recorded after the authenticated sender.
+    pub by: Option<String>,
+}

@@ -1,0 +1,71 @@
+//! Creates, lists and revokes named tokens. [`super::access`] checks them.
+
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use weft_api::{ByName, Changed, DeleteToken, PutToken, Token, Tokens};
+use weft_compose::record::VERSION;
+use weft_compose::token::TokenRecord;
+
+use super::Admin;
+use super::access::Sender;
+use super::changes::{finish, parse_digest};
+use super::problem::{Checked, JsonBody, Problem};
+use super::scope::Scope;
+
+type Answer<T> = Result<Json<T>, Problem>;
+
+pub(super) async fn list(
+    State(admin): State<Admin>,
+    Checked(Query(filter)): Checked<Query<ByName>>,
+) -> Json<Tokens> {
+    let desired = admin.status.deployer.progress().desired;
+    let wanted = desired
+        .tokens
+        .iter()
+        .filter(|(name, _)| filter.name.as_ref().is_none_or(|only| only == *name));
+    let tokens = wanted.map(|(name, record)| Token {
+        name: name.clone(),
+        role: record.role.to_string(),
+        by: record.by.clone(),
+        at: record.at.clone(),
+    });
+    Json(Tokens {
+        index: desired.index.of_store().0,
+        tokens: tokens.collect(),
+    })
+}
+
+pub(super) async fn put(
+    State(admin): State<Admin>,
+    scope: Scope,
+    sender: Sender,
+    JsonBody(request): JsonBody<PutToken>,
+) -> Answer<Changed> {
+    admin.refuse_when_draining()?;
+    let by = sender.with_note(request.by.as_deref());
+    let token = TokenRecord {
+        v: VERSION,
+        role: request
+            .role
+            .parse()
+            .map_err(|error: String| Problem::new(StatusCode::BAD_REQUEST, "role", error))?,
+        digest: parse_digest(&request.digest)?.to_string(),
+        by: by.clone(),
+        at: jiff::Timestamp::now().to_string(),
+    };
+    let changed = admin.status.deployer.put_token(&request.name, &token).await;
+    finish(&scope, &by, "token", changed.map_err(Into::into))
+}
+
+pub(super) async fn delete(
+    State(admin): State<Admin>,
+    scope: Scope,
+    sender: Sender,
+    JsonBody(request): JsonBody<DeleteToken>,
+) -> Answer<Changed> {
+    admin.refuse_when_draining()?;
+    let by = sender.with_note(request.by.as_deref());
+    let changed = admin.status.deployer.delete_token(&request.name, &by).await;
+    finish(&scope, &by, "revocation of a token", changed.map_err(Into::into))
+}

@@ -1,0 +1,153 @@
+//! How busy this host is, and how many hosts each region needs. Starting and stopping them is the platform's work.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use rustix::time::{ClockId, clock_gettime};
+use weft_api::RegionCapacity;
+use weft_compose::placement::Placement;
+use weft_runtime::admission::PoolSlots;
+
+use crate::admin::HostStatus;
+
+/// Utilization is the average of this many samples, one each second: autoscalers ask every 15 s or so.
+const SAMPLES: u32 = 10;
+/// It is rounded to a multiple of this, in percent, as each change is sent to all hosts.
+const STEP: f64 = 5.0;
+
+/// How busy this host is: its processors or its slots, whichever are used more. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct Utilization(Arc<AtomicU8>);
+
+impl Utilization {
+    pub(crate) fn percent(&self) -> u8 {
+        self.0.load(Relaxed)
+    }
+
+    /// Measures it for as long as this is polled.
+    pub(crate) async fn measure(self, slots: PoolSlots, cores: usize) {
+        let cpu_time = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
+        loop {
+            let (started, used, mut of_slots) = (Instant::now(), cpu_time(), 0.0);
+            for _ in 0..SAMPLES {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                of_slots += slots.utilization() / f64::from(SAMPLES);
+            }
+            let of_cpu = cpu_time()
+                .saturating_sub(used)
+                .div_duration_f64(started.elapsed())
+                / cores as f64;
+            let percent = (of_cpu.max(of_slots).min(1.0) * 100.0 / STEP).round() * STEP;
+            self.0.store(percent as u8, Relaxed);
+        }
+    }
+}
+
+/// A host, as far as capacity is concerned.
+struct Host {
+    region: String,
+    utilization: u8,
+    is_controller: bool,
+}
+
+/// The hosts that each region needs at a utilization of `target` percent. `None` while this host does not see the others.
+pub(crate) fn of_regions(status: &HostStatus, target: u8) -> Option<BTreeMap<String, RegionCapacity>> {
+    let Some(mesh) = &status.mesh else {
+        let own = Host {
+            region: "default".to_owned(),
+            utilization: status.utilization.percent(),
+            is_controller: true,
+        };
+        return Some(wanted([own], [], target));
+    };
+    let hosts = mesh.serving_hosts()?.into_values().map(|member| Host {
+        region: member.host.place.region,
+        // A host whose version does not report it counts as needed.
+        utilization: member.details.utilization.unwrap_or(target),
+        is_controller: member.host.controller,
+    });
+    let desired = status.deployer.progress().desired;
+    Some(wanted(
+        hosts,
+        desired
+            .actors
+            .values()
+            .filter_map(|actor| actor.placement.as_ref()),
+        target,
+    ))
+}
+
+fn wanted<'a>(
+    hosts: impl IntoIterator<Item = Host>,
+    placements: impl IntoIterator<Item = &'a Placement>,
+    target: u8,
+) -> BTreeMap<String, RegionCapacity> {
+    let mut regions = BTreeMap::<String, RegionCapacity>::new();
+    for host in hosts {
+        let region = regions.entry(host.region).or_default();
+        region.hosts += 1;
+        region.utilization_percent += u64::from(host.utilization);
+        region.minimum += u64::from(host.is_controller);
+    }
+    let present: Vec<String> = regions.keys().cloned().collect();
+    for placement in placements {
+        // Hosts that may be anywhere are shared out evenly.
+        let names = placement
+            .host_labels
+            .get("region")
+            .map_or(&present[..], std::slice::from_ref);
+        for name in names {
+            let region = regions.entry(name.clone()).or_default();
+            region.minimum = region
+                .minimum
+                .max(placement.hosts.unwrap_or(1).div_ceil(names.len()) as u64);
+        }
+    }
+    for region in regions.values_mut() {
+        region.minimum = region.minimum.max(1);
+        region.wanted = region
+            .utilization_percent
+            .div_ceil(target.max(1).into())
+            .max(region.minimum);
+        region.utilization_percent /= region.hosts.max(1);
+    }
+    regions
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_region_wants_hosts_for_its_load_its_placements_and_its_controllers() {
+        let hosts = [("busy", 90, false), ("idle", 10, false), ("voters", 0, true)].repeat(3);
+        let hosts = hosts
+            .into_iter()
+            .map(|(region, utilization, is_controller)| Host {
+                region: region.to_owned(),
+                utilization,
+                is_controller,
+            });
+        let pinned = Placement {
+            hosts: Some(2),
+            host_labels: [("region".to_owned(), "empty".to_owned())].into(),
+            ..Placement::default()
+        };
+        let regions = wanted(hosts, [&pinned], 70);
+        let found: Vec<_> = regions
+            .iter()
+            .map(|(name, region)| (name.as_str(), region.utilization_percent, region.wanted))
+            .collect();
+        assert_eq!(
+            found,
+            [
+                ("busy", 90, 4),
+                ("empty", 0, 2),
+                ("idle", 10, 1),
+                ("voters", 0, 3)
+            ]
+        );
+    }
+}

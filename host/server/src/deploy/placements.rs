@@ -1,0 +1,302 @@
+//! Changes of where actors run: placements by operators, the first plan of a deployed actor, and cordons of hosts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use weft_compose::deploy::{self, Change, CurrentApp};
+use weft_compose::diff::{Line, Sign};
+use weft_compose::placement::planner::{self, Choice, Host, HostState, Wanted};
+use weft_compose::placement::{CordonRecord, Placement, PlanRecord};
+use weft_compose::record::{VERSION, encode};
+use weft_compose::{ActorName, FaultKind, HostName, Manifest, key};
+use weft_lattice::control::ReadError;
+use weft_lattice::envelope::Standing;
+
+use super::{DeployError, Deployed, Deployer};
+use crate::desired::Desired;
+use crate::mesh::{Member, seconds_now};
+
+/// How long the command that places an actor waits until the host runs it. The component may come from another region.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The hosts that serve, as the planner sees them.
+pub(crate) fn hosts_to_plan(
+    serving: &BTreeMap<HostName, Member>,
+    desired: &Desired,
+) -> BTreeMap<HostName, Host> {
+    let hosts = serving.iter().map(|(name, member)| {
+        let state = match desired.cordons.get(name) {
+            Some(cordon) if cordon.drain => HostState::Drained,
+            Some(_) => HostState::Cordoned,
+            None if member.standing == Standing::Alive => HostState::Ready,
+            None => HostState::Suspect,
+        };
+        (
+            name.clone(),
+            Host {
+                labels: member.details.labels.clone(),
+                state,
+            },
+        )
+    });
+    hosts.collect()
+}
+
+/// The actors with a placement. A revision that is being rolled out runs where the current one does, except for its new
+/// actors.
+pub(crate) fn actors_to_plan(desired: &Desired) -> Vec<Wanted<'_>> {
+    let of_canaries = desired
+        .canaries
+        .values()
+        .flat_map(|canary| canary.actors.values());
+    let new = of_canaries
+        .map(|(record, _)| record)
+        .filter(|record| !desired.actors.contains_key(&record.name));
+    let all = desired.actors.values().map(|record| &**record).chain(new);
+    all.filter_map(|record| Some(wanted(desired, &record.name, record.placement.as_ref()?)))
+        .collect()
+}
+
+fn wanted<'a>(desired: &'a Desired, actor: &'a ActorName, placement: &'a Placement) -> Wanted<'a> {
+    let current = desired
+        .plans
+        .get(actor)
+        .map(|plan| (&plan.hosts, plan.unmet.as_deref()));
+    Wanted {
+        actor,
+        placement,
+        current,
+    }
+}
+
+/// The key and the record of a choice, and its line in a summary.
+pub(crate) fn plan_record(choice: Choice) -> (String, Vec<u8>, Line) {
+    let Choice { actor, hosts, unmet } = choice;
+    let names: Vec<_> = hosts.iter().map(HostName::as_str).collect();
+    let names = if names.is_empty() {
+        "no host".to_owned()
+    } else {
+        names.join(", ")
+    };
+    let line = Line {
+        sign: Sign::Changed,
+        what: format!("placement of {} on {names}", actor.name()),
+        details: unmet.iter().cloned().collect(),
+    };
+    let record = PlanRecord {
+        v: VERSION,
+        hosts,
+        unmet,
+        at: seconds_now(),
+    };
+    (key::plan(&actor), encode(&record), line)
+}
+
+impl Deployer {
+    /// Adds the hosts of actors whose placement is new to the deploy of `manifest`, so that they never run elsewhere.
+    ///
+    /// # Errors
+    /// If an actor that runs would be left without a host.
+    pub(super) fn add_plans(
+        &self,
+        manifest: &Manifest,
+        desired: &Desired,
+        change: &mut Change,
+    ) -> Result<(), DeployError> {
+        let Some(mesh) = self.mesh.as_ref().filter(|_| !change.is_empty()) else {
+            return Ok(());
+        };
+        let is_deferred = |name: &ActorName| change.rollout.is_some() && desired.actors.contains_key(name);
+        let mut changed = BTreeMap::new();
+        for actor in manifest.actors.values() {
+            let name = &actor.name.value;
+            if actor.placement.is_some() && desired.manual_placements.contains_key(name) {
+                change.warnings.push(format!(
+                    "{name} is placed by hand, which overrules its `placement` until `weft actor unplace`"
+                ));
+            }
+            let before = desired
+                .actors
+                .get(name)
+                .and_then(|record| record.placement.as_ref());
+            match &actor.placement {
+                Some(placement) if before != Some(placement) => {
+                    changed.insert(name, (placement, actor.name.span));
+                }
+                None if desired.plans.contains_key(name) && !is_deferred(name) => {
+                    change.deletes.push(key::plan(name))
+                }
+                _ => {}
+            }
+        }
+        if changed.is_empty() {
+            return Ok(());
+        }
+        let mut actors = actors_to_plan(desired);
+        actors.retain(|wanted| !changed.contains_key(wanted.actor));
+        actors.extend(
+            changed
+                .iter()
+                .map(|(name, (placement, _))| wanted(desired, name, placement)),
+        );
+        let hosts = hosts_to_plan(&mesh.serving_hosts().unwrap_or_default(), desired);
+        let is_uncertain = hosts.is_empty() || hosts.values().any(|host| host.state == HostState::Suspect);
+        for choice in planner::plan(&hosts, &actors, false) {
+            let Some((&name, (placement, span))) = changed.get_key_value(&choice.actor) else {
+                continue;
+            };
+            if let Some(label) = &placement.spread
+                && !hosts.values().any(|host| host.labels.contains_key(label))
+            {
+                change.warnings.push(format!(
+                    "{name} is spread over `{label}`, and no host has this label"
+                ));
+            }
+            let runs = desired.actors.contains_key(name)
+                && desired.placements.get(name).is_none_or(|hosts| !hosts.is_empty());
+            if runs && choice.hosts.is_empty() {
+                if is_uncertain {
+                    return Err(
+                        ReadError::Unavailable(format!("its leader hears no host that fits {name}")).into(),
+                    );
+                }
+                let text = format!(
+                    "{name} would run nowhere, as {}: start such a host first, or change its placement",
+                    choice.unmet.unwrap_or_default()
+                );
+                return Err(DeployError::Faults(
+                    manifest.fault(*span, FaultKind::Found(text)).into(),
+                ));
+            }
+            let (key, record, line) = plan_record(choice);
+            change
+                .summary
+                .0
+                .insert(change.summary.0.len().saturating_sub(1), line);
+            if !is_deferred(name) {
+                change.puts.push((key, record));
+            }
+        }
+        Ok(())
+    }
+
+    /// Places an actor on a host, or removes it from there if `placed` is false.
+    ///
+    /// # Errors
+    /// [`DeployError`]; nothing was changed.
+    pub(crate) async fn place(
+        &self,
+        actor: &ActorName,
+        host: &HostName,
+        placed: bool,
+        by: &str,
+    ) -> Result<Deployed, DeployError> {
+        let plan = |current: &CurrentApp, _: &deploy::Claims| {
+            let change = match placed {
+                true => deploy::place(current, actor, host, by),
+                false => deploy::unplace(current, actor, host),
+            };
+            change.map_err(DeployError::Refused)
+        };
+        let mut deployed = self.write(&actor.app_name(), by, plan).await?;
+        let mut progress = self.progress.clone();
+        let runs = progress.wait_for(|progress| !progress.pending_hosts.contains_key(actor));
+        if tokio::time::timeout(PLACEMENT_TIMEOUT, runs).await.is_err() {
+            let subject = format!("actor {actor}");
+            let conditions = self.progress().all_conditions().into_iter();
+            deployed
+                .conditions
+                .extend(conditions.filter(|condition| condition.subject == subject));
+        }
+        Ok(deployed)
+    }
+
+    /// Keeps the planner from choosing a host. With `drain`, it also replaces the host where it has chosen it.
+    ///
+    /// # Errors
+    /// [`DeployError`]; nothing was changed.
+    pub(crate) async fn cordon(
+        &self,
+        host: &HostName,
+        drain: bool,
+        by: &str,
+    ) -> Result<Deployed, DeployError> {
+        let desired = self.knowing(host).await?;
+        let mut change = Change::default();
+        if desired
+            .cordons
+            .get(host)
+            .is_none_or(|cordon| drain && !cordon.drain)
+        {
+            change
+                .puts
+                .push((key::cordon(host), encode(&CordonRecord { v: VERSION, drain })));
+            let what = if drain {
+                "cordoned, to be drained"
+            } else {
+                "cordoned"
+            };
+            change
+                .summary
+                .push(Sign::Changed, format!("host {host}"), vec![what.to_owned()]);
+        }
+        self.write_once(&change, desired.index, by).await
+    }
+
+    /// Lets the planner choose a host again.
+    ///
+    /// # Errors
+    /// [`DeployError`]; nothing was changed.
+    pub(crate) async fn uncordon(&self, host: &HostName, by: &str) -> Result<Deployed, DeployError> {
+        let desired = self.knowing(host).await?;
+        let mut change = Change::default();
+        if desired.cordons.contains_key(host) {
+            change.deletes.push(key::cordon(host));
+            change.summary.push(
+                Sign::Changed,
+                format!("host {host}"),
+                vec!["uncordoned".to_owned()],
+            );
+        }
+        let written = self.write_once(&change, desired.index, by).await?;
+        // The conditions are from before the planner has seen this.
+        Ok(Deployed {
+            conditions: Vec::new(),
+            ..written
+        })
+    }
+
+    /// Forgets a host that is gone, and its cordon.
+    ///
+    /// # Errors
+    /// [`DeployError`]; nothing was changed.
+    pub(crate) async fn forget_host(&self, host: &HostName, by: &str) -> Result<Deployed, DeployError> {
+        let desired = self.knowing(host).await?;
+        if !desired.gone.contains_key(host) {
+            return Err(DeployError::refused(format!(
+                "{host} is not listed as gone: drain and stop it first"
+            )));
+        }
+        let mut change = Change {
+            deletes: vec![key::gone(host), key::cordon(host)],
+            ..Change::default()
+        };
+        change
+            .summary
+            .push(Sign::Removed, format!("host {host}"), Vec::new());
+        self.write_once(&change, desired.index, by).await
+    }
+
+    /// The desired state, if `host` is there or has a record.
+    async fn knowing(&self, host: &HostName) -> Result<std::sync::Arc<Desired>, DeployError> {
+        let desired = self.desired().await?;
+        match &self.mesh {
+            _ if desired.gone.contains_key(host) || desired.cordons.contains_key(host) => Ok(desired),
+            Some(mesh) if mesh.is_there(host) => Ok(desired),
+            Some(mesh) => Err(DeployError::refused(mesh.not_there(host))),
+            None => Err(DeployError::refused(
+                "this host is in no lattice: it runs every actor",
+            )),
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Writes the steps and the end of rollouts, for the leader and for operators.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use weft_api::RolloutAction;
+use weft_compose::deploy::{Change, Claims, CurrentApp, rollout};
+use weft_compose::migration::Step;
+use weft_compose::rollout::{Phase, RolloutRecord};
+use weft_compose::{AppName, Manifest, TriggerKind};
+use weft_runtime::component::lazy::LazyComponent;
+
+use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
+use crate::desired::Desired;
+
+/// What happens to a rollout next.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Transition {
+    /// It goes on in this state.
+    Update(Box<RolloutRecord>),
+    /// Its revision becomes the current one.
+    Promote,
+    /// It is undone, and ends in this phase.
+    Undo(Phase),
+}
+
+/// Refuses a rollout whose end would take a provider back to the backend that its data is leaving.
+pub(super) fn refuse_during_migration(desired: &Desired, app: &AppName) -> Result<(), DeployError> {
+    let mut of_app = desired
+        .migrations
+        .iter()
+        .filter(|(name, _)| name.app_name() == *app);
+    match of_app.find(|(_, migration)| migration.step < Step::Switched) {
+        Some((name, _)) => Err(DeployError::refused(format!(
+            "the data of {name} is being migrated: wait for its end before a rollout, or deploy with --immediate"
+        ))),
+        None => Ok(()),
+    }
+}
+
+impl Deployer {
+    /// Whether a new revision takes over by a rollout: if its manifest asks for it, or if one of its actors does not start
+    /// here. Only a rollout can tell whether it would with its links.
+    ///
+    /// # Errors
+    /// If a host would ignore what the manifest asks for.
+    pub(super) async fn needs_rollout(
+        &self,
+        manifest: &Manifest,
+        components: &BTreeMap<String, Arc<LazyComponent>>,
+        desired: &Desired,
+        options: &DeployOptions,
+    ) -> Result<bool, DeployError> {
+        let is_asked_for = manifest.needs_rollout() || options.paused;
+        let has_schedules = manifest
+            .triggers
+            .iter()
+            .any(|declared| declared.trigger.kind() == TriggerKind::Schedule);
+        if let Some(mesh) = &self.mesh {
+            match mesh.check_level("rollouts, probes, placements or schedules") {
+                Err(reason) if is_asked_for || has_schedules => return Err(DeployError::refused(reason)),
+                Err(_) => return Ok(false),
+                Ok(()) => {}
+            }
+        }
+        if options.immediate || !desired.apps.contains_key(&manifest.app.value) {
+            return Ok(false);
+        }
+        if is_asked_for || options.dry_run {
+            return Ok(is_asked_for);
+        }
+        let mut tried = HashSet::new();
+        for (actor, component) in manifest.actors.values().zip(components.values()) {
+            let deployed = desired.actors.get(&actor.name.value);
+            let is_same = deployed.is_some_and(|record| {
+                record.limits == actor.limits && record.component == component.digest.to_string()
+            });
+            if !is_same
+                && tried.insert((component.digest, actor.limits.memory_bytes))
+                && self
+                    .invoker
+                    .fails_to_start(actor, component.clone(), &self.metrics)
+                    .await
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Does what an operator asks for with the rollout in progress.
+    ///
+    /// # Errors
+    /// [`DeployError`]; nothing was changed.
+    pub(crate) async fn change_rollout(
+        &self,
+        app: &AppName,
+        action: RolloutAction,
+        by: &str,
+    ) -> Result<Deployed, DeployError> {
+        let desired = self.desired().await?;
+        let Some(active) = desired.rollouts.get(app).filter(|record| record.is_active()) else {
+            return Err(DeployError::refused(format!(
+                "{app} has no rollout in progress: `weft get rollouts` shows how its last one ended"
+            )));
+        };
+        let paused = |paused| {
+            Transition::Update(Box::new(RolloutRecord {
+                paused,
+                ..RolloutRecord::clone(active)
+            }))
+        };
+        let (transition, why) = match action {
+            RolloutAction::Pause => (paused(true), format!("paused at {}", active.share())),
+            RolloutAction::Resume => (paused(false), format!("resumed at {}", active.share())),
+            RolloutAction::Promote => (Transition::Promote, format!("by {by}")),
+            RolloutAction::Abort => (Transition::Undo(Phase::Aborted), format!("by {by}")),
+        };
+        self.advance_rollout((app, active), &transition, &why, by).await
+    }
+
+    /// Changes a rollout, unless it has changed since it was `seen`. It can be undone at any step.
+    ///
+    /// # Errors
+    /// [`DeployError`]; nothing was changed.
+    pub(crate) async fn advance_rollout(
+        &self,
+        (app, seen): (&AppName, &RolloutRecord),
+        transition: &Transition,
+        why: &str,
+        by: &str,
+    ) -> Result<Deployed, DeployError> {
+        let desired = self.desired().await?;
+        let changed =
+            || DeployError::refused(format!("the rollout of {app} has changed meanwhile: try again"));
+        let check = |current: &CurrentApp| {
+            let is_seen = |active: &RolloutRecord| match transition {
+                Transition::Undo(_) => (active.revision, &active.at) == (seen.revision, &seen.at),
+                _ => active == seen,
+            };
+            current
+                .active_rollout()
+                .is_some_and(is_seen)
+                .then_some(())
+                .ok_or_else(changed)
+        };
+        match transition {
+            Transition::Update(next) if **next == *seen => {
+                self.write_once(&Change::default(), desired.index, by).await
+            }
+            Transition::Update(next) => {
+                self.write(app, by, |current, _| {
+                    check(current).map(|()| rollout::update(current, next, why.to_owned()))
+                })
+                .await
+            }
+            Transition::Undo(phase) => {
+                let in_use = |provider: &_| desired.foreign_user(provider).is_some();
+                self.write(app, by, |current, _| {
+                    check(current).map(|()| rollout::undo(current, *phase, why, in_use))
+                })
+                .await
+            }
+            Transition::Promote => {
+                let canary = desired
+                    .canaries
+                    .get(app)
+                    .filter(|canary| canary.revision == seen.revision);
+                let canary = canary.ok_or_else(changed)?;
+                let manifest = &canary.manifest;
+                // Other apps may have changed since the start.
+                let components = self.load(manifest, BTreeMap::new(), &BTreeMap::new()).await?;
+                self.check(manifest, &components, &desired).await?;
+                let homes = self.new_homes(manifest, &desired).await?;
+                let plan = |current: &CurrentApp, foreign: &Claims| {
+                    check(current)?;
+                    let change = rollout::promote((current, foreign), manifest, &homes, why);
+                    let mut change = with_digest(change.map_err(DeployError::Faults)?, app, &canary.digest)?;
+                    self.add_plans(manifest, &desired, &mut change)?;
+                    Ok(change)
+                };
+                self.write_new(app, by, true, plan).await
+            }
+        }
+    }
+}

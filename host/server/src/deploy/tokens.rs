@@ -1,0 +1,69 @@
+//! Named tokens of the admin API.
+
+use weft_compose::deploy::Change;
+use weft_compose::diff::Sign;
+use weft_compose::key;
+use weft_compose::name::is_label;
+use weft_compose::record::encode;
+use weft_compose::token::TokenRecord;
+
+use super::{DeployError, Deployed, Deployer};
+
+/// The most tokens: each host has all of them in memory.
+const TOKENS_MAX: usize = 10_000;
+/// The longest name, in bytes: a request that is passed on names its sender and its host in 64.
+const NAME_LEN_MAX: usize = 32;
+
+impl Deployer {
+    /// Creates a token.
+    ///
+    /// # Errors
+    /// [`DeployError`]; nothing was changed.
+    pub(crate) async fn put_token(&self, name: &str, token: &TokenRecord) -> Result<Deployed, DeployError> {
+        let refused = |text: String| Err(DeployError::refused(text));
+        if !is_label(name) || name.len() > NAME_LEN_MAX {
+            return refused(format!(
+                "a token's name is 1 to {NAME_LEN_MAX} lower-case letters, digits or inner hyphens"
+            ));
+        }
+        if let Some(mesh) = &self.mesh {
+            mesh.check_level("roles of tokens")
+                .map_err(DeployError::refused)?;
+        }
+        let desired = self.desired().await?;
+        if desired.tokens.contains_key(name) {
+            return refused(format!(
+                "the token `{name}` exists: revoke it first, or choose another name"
+            ));
+        }
+        if desired.tokens.len() >= TOKENS_MAX {
+            return refused(format!("there are {TOKENS_MAX} tokens: revoke one first"));
+        }
+        let mut change = Change::default();
+        change.expects.push((key::token(name), None));
+        change.puts.push((key::token(name), encode(token)));
+        change
+            .summary
+            .push(Sign::Added, format!("token {name}"), vec![token.role.to_string()]);
+        self.write_once(&change, desired.index, &token.by).await
+    }
+
+    /// Revokes a token.
+    ///
+    /// # Errors
+    /// [`DeployError`]; nothing was changed.
+    pub(crate) async fn delete_token(&self, name: &str, by: &str) -> Result<Deployed, DeployError> {
+        let desired = self.desired().await?;
+        if !desired.tokens.contains_key(name) {
+            return Err(DeployError::refused(
+                "no token has this name: `weft token list` lists them",
+            ));
+        }
+        let mut change = Change::default();
+        change.deletes.push(key::token(name));
+        change
+            .summary
+            .push(Sign::Removed, format!("token {name}"), Vec::new());
+        self.write_once(&change, desired.index, by).await
+    }
+}

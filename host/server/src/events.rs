@@ -1,0 +1,128 @@
+//! Events: who changed what, and what the lattice did by itself.
+//!
+//! An event is written in the transaction of its change, so there is none without the other. Owns their keys, and how many
+//! are retained.
+
+use jiff::Timestamp;
+use weft_compose::AppName;
+use weft_compose::diff::Diff;
+use weft_compose::fault::one_line;
+use weft_compose::journal::{EVENTS, EventRecord};
+use weft_compose::record::{VERSION, encode};
+use weft_lattice::control::{ControlStore, Entry, Index, OPS_MAX, RANGE_LEN_MAX, ReadError, Transaction};
+
+use crate::deploy::DeployError;
+use crate::mesh::seconds_now;
+
+/// The author of what the lattice does by itself.
+pub(crate) const BY_LATTICE: &str = "weft";
+/// How many events are retained: a megabyte or two on each controller, all of which a list reads.
+const EVENTS_MAX: usize = 5_000;
+/// The longest message, in characters.
+const MESSAGE_LEN_MAX: usize = 1_000;
+
+/// Adds an event to a transaction, whose sender is its author. One that is at a limit of the store goes without.
+pub(crate) fn with_event(
+    transaction: Transaction,
+    kind: &str,
+    app: Option<&AppName>,
+    message: &str,
+) -> Transaction {
+    let record = EventRecord {
+        v: VERSION,
+        at: seconds_now(),
+        by: transaction.by.clone(),
+        kind: kind.to_owned(),
+        app: app.cloned(),
+        message: one_line(message, MESSAGE_LEN_MAX),
+    };
+    let key = format!(
+        "{EVENTS}{:020}-{:08x}",
+        Timestamp::now().as_microsecond(),
+        rand::random::<u32>()
+    );
+    let mut transaction = transaction.put(key, encode(&record));
+    if transaction.check().is_err() {
+        transaction.ops.pop();
+    }
+    transaction
+}
+
+/// The same for the summary of a change. Its last line says what the change is about, and comes first.
+pub(crate) fn with_summary(transaction: Transaction, app: Option<&AppName>, summary: &Diff) -> Transaction {
+    let Some((main, rest)) = summary.0.split_last() else {
+        return transaction;
+    };
+    let lines: Vec<_> = [main].into_iter().chain(rest).map(ToString::to_string).collect();
+    let kind = main.what.split(' ').next().unwrap_or_default();
+    with_event(transaction, kind, app, &lines.join("; "))
+}
+
+/// Records what was done without a transaction. A failure is only logged, as it has been done anyway.
+pub(crate) async fn record(control: &dyn ControlStore, by: &str, kind: &str, message: &str) {
+    if let Err(error) = control
+        .commit(with_event(Transaction::by(by), kind, None, message))
+        .await
+    {
+        tracing::warn!(%error, event = message, "failed to record an event");
+    }
+}
+
+/// The entries of the journal below `prefix`, and an index up to which none is missing. The store may change meanwhile.
+pub(crate) async fn read(control: &dyn ControlStore, prefix: &str) -> Result<(Vec<Entry>, Index), ReadError> {
+    let (mut entries, index) = control.range(prefix, None, RANGE_LEN_MAX).await?;
+    while let Some(last) = entries.last() {
+        let (page, _) = control.range(prefix, Some(&last.key), RANGE_LEN_MAX).await?;
+        if page.is_empty() {
+            break;
+        }
+        entries.extend(page);
+    }
+    Ok((entries, index))
+}
+
+/// Deletes entries of the journal.
+pub(crate) async fn delete(control: &dyn ControlStore, entries: &[Entry]) -> Result<(), DeployError> {
+    for part in entries.chunks(OPS_MAX) {
+        let delete = |all: Transaction, entry: &Entry| all.delete(&entry.key);
+        control
+            .commit(part.iter().fold(Transaction::by(BY_LATTICE), delete))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Deletes the oldest events beyond [`EVENTS_MAX`].
+pub(crate) async fn trim(control: &dyn ControlStore) -> Result<(), DeployError> {
+    let (mut entries, _) = read(control, EVENTS).await?;
+    // Not by their keys: a clock may have been wrong.
+    entries.sort_by_key(|entry| entry.modified);
+    delete(control, &entries[..entries.len().saturating_sub(EVENTS_MAX)]).await
+}
+
+#[cfg(test)]
+mod tests {
+    use weft_compose::record::decode;
+    use weft_control::Store;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_newest_events_are_retained_and_are_no_records() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Store::open(&folder.path().join("control"), "h1").unwrap();
+        for batch in 0..7 {
+            let add = |all, _| with_event(all, "app", None, &batch.to_string());
+            // The last event does not fit, and must not fail the transaction.
+            store
+                .commit((0..=OPS_MAX).fold(Transaction::by("test"), add))
+                .await
+                .unwrap();
+        }
+        trim(&store).await.unwrap();
+        let (events, _) = read(&store, EVENTS).await.unwrap();
+        let oldest: EventRecord = decode("", &events[0].value).unwrap();
+        assert_eq!((events.len(), oldest.message.as_str()), (EVENTS_MAX, "2"));
+        assert_eq!(store.range("", None, 1).await.unwrap().0, []);
+    }
+}

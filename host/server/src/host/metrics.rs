@@ -1,0 +1,110 @@
+//! Connects the parts of a host to the metrics that are read at each collection.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tokio::sync::watch;
+use weft_compose::rollout::Phase;
+use weft_observability::HostMetrics;
+use weft_observability::metrics::{LifecycleReport, PoolState, RolloutReport, StateReport};
+use weft_runtime::instance::ReusableSlots;
+
+use crate::admin::HostStatus;
+use crate::capacity;
+use crate::ingress::tls::Certificates;
+use crate::reconcile::Progress;
+
+pub(super) fn observe(
+    metrics: &HostMetrics,
+    status: &Arc<HostStatus>,
+    active: Arc<AtomicU64>,
+    kept: ReusableSlots,
+    progress: watch::Receiver<Progress>,
+) {
+    metrics.observe_state(move || {
+        let progress = progress.borrow();
+        let count = |len: usize| len as u64;
+        StateReport {
+            desired_index: progress.reconciled.0,
+            applied_index: progress.applied.0,
+            actors: count(progress.desired.actors.len()),
+            providers: count(progress.desired.providers.len()),
+            links: count(progress.desired.links.values().map(|links| links.len()).sum()),
+            secrets: count(progress.desired.secrets.len()),
+            conditions: count(progress.all_conditions().len()),
+        }
+    });
+    let (guards, moves) = (status.deployer.clone(), status.migrator.migrations.clone());
+    metrics.observe_providers(move || guards.progress().provider_reports(), move || moves.keys());
+    let quotas = status.deployer.clone();
+    metrics.observe_quotas(move || {
+        quotas
+            .progress()
+            .quotas
+            .values()
+            .map(|quota| quota.report())
+            .collect()
+    });
+    let host = status.clone();
+    metrics.observe_lifecycle(move || lifecycle(&host));
+    metrics.observe_active_requests(move || active.load(Ordering::Relaxed));
+    let ingress = status.ingress.clone();
+    metrics.observe_connections(move || u64::from(ingress.connections()));
+    let components = status.deployer.components().clone();
+    metrics.observe_components_loaded(move || components.loaded_len() as u64);
+    let components = status.deployer.components().clone();
+    metrics.observe_pool(move || {
+        let engine = components.engine();
+        let pool = engine.wasmtime().pooling_allocator_metrics();
+        PoolState {
+            limit: engine.report().slots.map_or(0, u64::from),
+            live: pool.as_ref().map_or(0, |pool| pool.component_instances()),
+            warm_memories: pool
+                .as_ref()
+                .map_or(0, |pool| u64::from(pool.unused_warm_memories())),
+            warm_bytes: pool
+                .as_ref()
+                .map_or(0, |pool| pool.unused_memory_bytes_resident() as u64),
+            kept: u64::from(kept.used()),
+        }
+    });
+}
+
+pub(super) fn observe_certificates(metrics: &HostMetrics, certificates: Arc<Certificates>) {
+    metrics.observe_certificates(move |tell| {
+        for (name, expires) in certificates.expiries() {
+            tell(&name, expires);
+        }
+    });
+}
+
+fn lifecycle(status: &HostStatus) -> LifecycleReport {
+    let Progress {
+        desired, canaries, ..
+    } = status.deployer.progress();
+    let rollouts = canaries.iter().filter_map(|(app, canary)| {
+        let (record, counts) = (desired.rollouts.get(app)?, canary.stats.counts());
+        Some(RolloutReport {
+            app: app.as_str().into(),
+            step: record.step as u64 + u64::from(record.phase != Phase::Probing),
+            calls: [
+                ("ok", counts.calls.saturating_sub(counts.errors)),
+                ("failed", counts.errors),
+            ],
+        })
+    });
+    let regions = capacity::of_regions(status, status.capacity_target)
+        .into_iter()
+        .flatten();
+    LifecycleReport {
+        rollouts: rollouts.collect(),
+        unmet_placements: desired
+            .plans_in_effect()
+            .filter(|(_, plan)| plan.unmet.is_some())
+            .count() as u64,
+        schedule_runs: status.leader.runs.report(),
+        hosts_wanted: regions
+            .map(|(name, region)| (name.into(), region.wanted))
+            .collect(),
+    }
+}

@@ -1,0 +1,280 @@
+//! Calls that a host makes by itself: probes, and runs of schedules.
+//!
+//! Each is a root call like a request: admitted, measured, traced and bounded as one. Owns what counts as success: a status
+//! below 400 with a whole body, or a function's result that is no `err`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use http::Request;
+use http::header::{HOST, USER_AGENT};
+use http_body_util::BodyExt as _;
+use tracing::Instrument as _;
+use tracing::field::Empty;
+use wasmtime::component::{Val, wasm_wave};
+use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
+use weft_compose::call::ActorCall;
+use weft_compose::{ActorName, manifest};
+use weft_lattice::envelope::{Failure, FailureKind};
+use weft_lattice::rpc;
+use weft_observability::{HostMetrics, Sampler, context_of};
+use weft_runtime::actor::{Actor, ActorInfo};
+use weft_runtime::admission::PoolSlots;
+use weft_runtime::call::remote::failure_of;
+use weft_runtime::call::{self, ByValue};
+use weft_runtime::component::description::Description;
+use weft_runtime::component::lazy::LazyComponent;
+use weft_runtime::instance::ReusableSlots;
+use weft_runtime::invocation::{Call, CallError};
+use weft_runtime::link::LinkTable;
+use weft_runtime::routes::Routes;
+use weft_runtime::state::{ActorIndex, ActorState, Callee, State};
+
+use super::IngressLimits;
+use super::body::RequestBody;
+use super::invoke::{GuestTasks, answer};
+use crate::mesh::http::whole;
+
+/// The interface by which the leader has another host run a schedule. The body is the call, as a manifest writes it.
+pub(crate) const SCHEDULE: &str = "weft:host/schedule@1.0.0";
+/// The most characters of a failure that are reported: records and events have them.
+const DETAIL_LEN_MAX: usize = 300;
+/// How long the result of another host may take beyond the actor's timeout.
+const REPLY_WAIT: Duration = Duration::from_secs(1);
+
+/// Why an actor is called.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    Probe,
+    Schedule,
+}
+
+/// Calls actors.
+#[derive(Clone)]
+pub struct Invoker {
+    /// The current snapshot.
+    pub(crate) state: Arc<ArcSwap<State>>,
+    pub(crate) tasks: GuestTasks,
+    pub(crate) limits: IngressLimits,
+    pub(crate) sampler: Sampler,
+    pub(crate) slots: PoolSlots,
+}
+
+/// What a component lacks to answer `call`, as the end of a sentence that begins with "it exports".
+pub(crate) fn missing_export(call: &ActorCall, component: &Description) -> Option<String> {
+    match call {
+        ActorCall::Http { .. } => {
+            (!component.http).then(|| format!("no HTTP handler, so it can't answer `{call}`"))
+        }
+        ActorCall::Function { interface, function } => match component.export(interface, function) {
+            Some((_, found)) if found.signature.starts_with("func()") && found.types.is_some() => None,
+            Some((_, found)) => Some(format!(
+                "`{call}` as {}, and it must have no parameters",
+                found.signature
+            )),
+            None => Some(format!("no `{call}`")),
+        },
+    }
+}
+
+impl Invoker {
+    /// Runs a schedule on this host, or on one that has its actor. Returns a short text about the result.
+    pub(crate) async fn run_schedule(&self, actor: &ActorName, what: &ActorCall) -> Result<String, Failure> {
+        let state = self.state.load_full();
+        let canary = state
+            .split(actor)
+            .and_then(|split| Some((split.choose_for_event(actor)?, split.stats.begin())));
+        let (callee, counted) = canary.unzip();
+        let result = match callee.or_else(|| state.callee(actor)) {
+            None => Err(Failure::not_started(
+                FailureKind::NotFound,
+                format!("{actor} does not run"),
+            )),
+            Some(Callee::Local(at)) => self.call_here(state.clone(), at, what, Purpose::Schedule).await,
+            Some(Callee::Remote(at)) => {
+                let remote = state.remote(at);
+                let reach = remote.reach().map_err(|error| failed(&error))?;
+                let call = rpc::Call {
+                    target: actor.to_string(),
+                    interface: SCHEDULE.to_owned(),
+                    function: "run".to_owned(),
+                    revision: remote.revision,
+                    body: what.to_string().into(),
+                    deadline: tokio::time::Instant::now() + remote.limits().timeout + REPLY_WAIT,
+                    hops: 0,
+                    trace: None,
+                    caller: "schedule".to_owned(),
+                    idempotent: false,
+                    long_poll: false,
+                    stream: None,
+                };
+                let answer = reach.client.call(&reach.targets, call).await;
+                answer.map(|answer| plain(&String::from_utf8_lossy(&answer.body)))
+            }
+        };
+        // One that has not started is tried again.
+        if let Some(counted) = counted.filter(|_| {
+            result
+                .as_ref()
+                .err()
+                .is_none_or(|failure| failure.may_have_started)
+        }) {
+            counted.end(result.is_err());
+        }
+        result
+    }
+
+    /// Calls an actor on this host. Returns a short text about the result.
+    pub(crate) async fn call_here(
+        &self,
+        state: Arc<State>,
+        at: ActorIndex,
+        what: &ActorCall,
+        purpose: Purpose,
+    ) -> Result<String, Failure> {
+        let (name, trigger) = match purpose {
+            Purpose::Probe => ("probe", "other"),
+            Purpose::Schedule => ("schedule", "timer"),
+        };
+        let span = match self.sampler.decide(None) {
+            false => tracing::Span::none(),
+            true => tracing::info_span!(
+                target: "weft",
+                "actor.trigger",
+                otel.name = name,
+                otel.status_code = Empty,
+                faas.trigger = trigger,
+                faas.invocation_id = Empty,
+                weft.actor = state.actor(at).actor.info.name.as_str(),
+            ),
+        };
+        let call = Call::root(state, at, Instant::now(), context_of(&span));
+        span.record("faas.invocation_id", tracing::field::display(call.id));
+        let result = async {
+            match what {
+                ActorCall::Http { method, path } => self.request(&call, (method, path), name).await,
+                ActorCall::Function { interface, function } => {
+                    self.function(&call, interface, function).await
+                }
+            }
+        };
+        let result = result.instrument(span.clone()).await;
+        if result.is_err() {
+            span.record("otel.status_code", "ERROR");
+        }
+        result
+    }
+
+    async fn request(
+        &self,
+        call: &Arc<Call>,
+        (method, path): (&str, &str),
+        agent: &str,
+    ) -> Result<String, Failure> {
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(HOST, "localhost");
+        let request = request.header(USER_AGENT, format!("weft-{agent}"));
+        let body = RequestBody::of_host(whole(Bytes::new()), call.actor.clone(), &self.limits);
+        let request = request.body(body).map_err(|error| refused(&error.to_string()))?;
+        let response = answer(&self.tasks, call, Scheme::Http, request).await;
+        let (head, mut body) = response.map_err(|error| failed(&error))?.into_parts();
+        // A guest is ended if its response is dropped.
+        let read = async {
+            while body.frame().await.transpose().ok()?.is_some() {}
+            Some(())
+        };
+        let status = format!("status {}", head.status.as_u16());
+        match tokio::time::timeout_at(call.deadline.into(), read).await {
+            Ok(Some(())) if head.status.as_u16() < 400 => Ok(status),
+            Ok(Some(())) => Err(refused(&status)),
+            Ok(None) | Err(_) => Err(refused(&format!("{status}, with a body that was not finished"))),
+        }
+    }
+
+    async fn function(&self, call: &Arc<Call>, interface: &str, function: &str) -> Result<String, Failure> {
+        let found = call
+            .target()
+            .actor
+            .component
+            .description
+            .export(interface, function);
+        let (position, export) = found.ok_or_else(|| refused(&format!("it exports no `{function}`")))?;
+        let step = ByValue {
+            params: Vec::new(),
+            has_result: export.signature != "func()",
+        };
+        match self
+            .tasks
+            .run(call, call::run(call.clone(), position, step))
+            .await
+        {
+            Ok(Some(error @ Val::Result(Err(_)))) => Err(refused(&format!(
+                "it returned {}",
+                wasm_wave::to_string(&error).unwrap_or_default()
+            ))),
+            Ok(_) => Ok("it returned".to_owned()),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
+    /// Makes an instance of an actor, and drops it.
+    pub(crate) async fn instantiate(&self, state: Arc<State>, at: ActorIndex) -> Result<(), Failure> {
+        // Loading is not the actor's time.
+        let loaded = state.actor(at).actor.component.get().await;
+        let _loaded = loaded.map_err(|error| failed(&error.into()))?;
+        let call = Call::root(state, at, Instant::now(), None);
+        let made = self.tasks.run(&call, call::instantiate(call.clone())).await;
+        made.map_err(|error| failed(&error))
+    }
+
+    /// Whether an actor that is not deployed yet fails when it is instantiated, with its limits and without links.
+    pub(crate) async fn fails_to_start(
+        &self,
+        actor: &manifest::Actor,
+        component: Arc<LazyComponent>,
+        metrics: &HostMetrics,
+    ) -> bool {
+        let name = &actor.name.value;
+        let info = ActorInfo::new(name.clone(), actor.limits.clone(), metrics.actor(name.as_str()));
+        let actor = ActorState {
+            actor: Arc::new(Actor::new(
+                info,
+                0,
+                component,
+                self.slots.clone(),
+                ReusableSlots::of_pool(0),
+            )),
+            links: LinkTable::default(),
+            elsewhere: None,
+            allow_from: Vec::new(),
+        };
+        let state = Arc::new(State::new(vec![actor], Vec::new(), Routes::default()));
+        let Some(at) = state.find(name) else { return false };
+        let made = self.instantiate(state, at).await;
+        made.is_err_and(|failure| failure.may_have_started)
+    }
+}
+
+fn failed(error: &CallError) -> Failure {
+    let detail = match &error.source {
+        Some(source) => plain(&format!("{}: {}", error.kind, source.root_cause())),
+        None => error.kind.to_string(),
+    };
+    Failure {
+        detail,
+        ..failure_of(error)
+    }
+}
+
+fn refused(detail: &str) -> Failure {
+    Failure::started(FailureKind::RefusedByGuest, plain(detail))
+}
+
+/// The start of a guest's text, in one line.
+fn plain(text: &str) -> String {
+    weft_compose::fault::one_line(text, DETAIL_LEN_MAX)
+}

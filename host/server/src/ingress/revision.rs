@@ -1,0 +1,95 @@
+//! Chooses the revision for a request during a rollout, and keeps a client with it.
+
+use http::header::{COOKIE, SET_COOKIE};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use ipnet::IpNet;
+use weft_compose::rollout::Affinity;
+use weft_runtime::rollout::{CanaryCall, Split};
+use weft_runtime::routes::Route;
+
+use super::body::ResponseBody;
+use super::forwarded::Peer;
+
+/// The header by which a client in a preview network names a revision.
+const REVISION: HeaderName = HeaderName::from_static("weft-revision");
+/// The cookie with a client's random number, up to its value.
+const COOKIE_START: &str = "weft-rollout=";
+
+/// What was chosen for a request.
+pub(super) struct Choice<'s> {
+    /// The route of the new revision, if that gets the request.
+    pub(super) route: Option<&'s Route>,
+    split: &'s Split,
+    counted: Option<CanaryCall<'s>>,
+    /// What is added to the response.
+    header: Option<(HeaderName, HeaderValue)>,
+}
+
+impl<'s> Choice<'s> {
+    /// Chooses. Clients in the networks `previews` may do so themselves; their requests don't count for the rollout.
+    pub(super) fn of<B>(split: &'s Split, peer: &Peer, previews: &[IpNet], request: &Request<B>) -> Self {
+        let headers = request.headers();
+        let may_preview = || {
+            peer.client(headers)
+                .is_some_and(|client| previews.iter().any(|net| net.contains(&client)))
+        };
+        let named = headers
+            .get(REVISION)
+            .and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        let route = split.routes.find(request);
+        if let Some(named) = named.filter(|_| may_preview()) {
+            let route = route.filter(|_| named == split.revision);
+            return Self {
+                route,
+                split,
+                counted: None,
+                header: route.map(|_| (REVISION, named.into())),
+            };
+        }
+        let mut header = None;
+        let is_taken = match (&split.affinity, cookie(headers)) {
+            _ if split.share.0 == 0 => false,
+            (Affinity::Header(name), _) => split.takes(headers.get(name).map(HeaderValue::as_bytes)),
+            (Affinity::Address, _) => {
+                let client = peer.client(headers).map(|client| client.to_string());
+                split.takes(client.as_ref().map(String::as_bytes))
+            }
+            (Affinity::Cookie, Some(client)) => split.takes(Some(client)),
+            (Affinity::Cookie, None) => {
+                let client = format!("{:08x}", rand::random::<u32>());
+                let value =
+                    HeaderValue::try_from(format!("{COOKIE_START}{client}; Path=/; HttpOnly; SameSite=Lax"));
+                header = value.ok().map(|value| (SET_COOKIE, value));
+                split.takes(Some(client.as_bytes()))
+            }
+        };
+        let route = route.filter(|_| is_taken);
+        Self {
+            route,
+            split,
+            counted: route.map(|_| split.stats.begin()),
+            header,
+        }
+    }
+
+    /// Counts the response, and adds what the client has to know.
+    pub(super) fn finish(self, response: &mut Response<ResponseBody>) {
+        if let Some(counted) = self.counted {
+            let (failed, stats) = (response.status().is_server_error(), self.split.stats.clone());
+            counted.end(failed);
+            if !failed {
+                response.body_mut().on_error(move || stats.broke_off());
+            }
+        }
+        if let Some((name, value)) = self.header {
+            // It fails if the guest has filled the map.
+            let _ = response.headers_mut().try_append(name, value);
+        }
+    }
+}
+
+fn cookie(headers: &HeaderMap) -> Option<&[u8]> {
+    let lines = headers.get_all(COOKIE).iter();
+    let mut cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(COOKIE_START.as_bytes()))
+}

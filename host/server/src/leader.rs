@@ -1,0 +1,94 @@
+//! What is done once per lattice, by the controller that leads or by a host that is in no lattice.
+//!
+//! Each duty is a loop that runs on every controller, and acts only while that leads. What it has to remember is in the
+//! control store, and each write compares what it read: so another controller can take over at any moment.
+
+mod hosts;
+mod placements;
+pub(crate) mod rollouts;
+pub(crate) mod schedules;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use weft_capabilities::error_chain;
+
+use self::schedules::RunCounts;
+use crate::deploy::{DeployError, Deployer};
+use crate::desired::Desired;
+use crate::events;
+use crate::ingress::invoker::Invoker;
+use crate::mesh::Mesh;
+use crate::reconcile::Progress;
+
+/// How often a duty looks at what notifies nobody: the lead, other hosts, and the clock.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How often old events are deleted, at most.
+const TRIM_INTERVAL: Duration = Duration::from_secs(60);
+/// Requests to other hosts, and commits, that one duty makes at once. Commits share their sync.
+const AT_ONCE: usize = 32;
+
+/// The duties of the leader.
+#[derive(Clone)]
+pub(crate) struct Leader {
+    /// This host's name.
+    pub(crate) host: String,
+    pub(crate) deployer: Deployer,
+    pub(crate) progress: watch::Receiver<Progress>,
+    pub(crate) mesh: Option<Arc<Mesh>>,
+    pub(crate) invoker: Invoker,
+    pub(crate) runs: Arc<RunCounts>,
+}
+
+impl Leader {
+    /// Runs all duties until `stop`.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let duties = async {
+            tokio::join!(
+                self.place_actors(),
+                self.drive_rollouts(),
+                self.tick_schedules(),
+                self.trim_events()
+            )
+        };
+        stop.run_until_cancelled(duties).await;
+    }
+
+    fn leads(&self) -> bool {
+        self.mesh.as_ref().is_none_or(|mesh| mesh.leads())
+    }
+
+    /// The desired state that this host has applied, once `has_work` finds something in it.
+    async fn wait_for(&self, has_work: impl Fn(&Desired) -> bool) -> Arc<Desired> {
+        let mut progress = self.progress.clone();
+        let found = progress
+            .wait_for(|progress| progress.rounds > 0 && has_work(&progress.desired))
+            .await
+            .map(|progress| progress.desired.clone());
+        match found {
+            Ok(desired) => desired,
+            // The host stops.
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    async fn trim_events(&self) {
+        let mut progress = self.progress.clone();
+        while progress.changed().await.is_ok() {
+            sleep(TRIM_INTERVAL).await;
+            if self.leads() {
+                logged("delete old events", events::trim(self.deployer.control()).await);
+            }
+        }
+    }
+}
+
+/// Logs the failure of what is tried again.
+fn logged<T>(act: &str, result: Result<T, DeployError>) -> Option<T> {
+    result
+        .inspect_err(|error| tracing::warn!(error = error_chain(error), "failed to {act}: retrying"))
+        .ok()
+}

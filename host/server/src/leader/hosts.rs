@@ -1,0 +1,148 @@
+//! Notices hosts that have gone, and records them until they are back or forgotten.
+//!
+//! Each controller remembers the hosts that it saw, since the one that goes may be the leader.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use weft_compose::deploy::Change;
+use weft_compose::diff::Sign;
+use weft_compose::placement::GoneRecord;
+use weft_compose::placement::planner::is_mass_failure;
+use weft_compose::record::{VERSION, encode};
+use weft_compose::{HostName, key};
+
+use crate::desired::Desired;
+use crate::mesh::{Details, Member, seconds_now};
+
+/// Hosts that go within this time have gone at once. One that is cut off for longer is taken for dead.
+const RECENT: Duration = Duration::from_mins(5);
+/// How long a host that is gone is listed.
+const LISTED_FOR: Duration = Duration::from_hours(24);
+/// The most actors that the record of a host names, so that it fits into a value.
+const ACTORS_MAX: usize = 200;
+
+/// The hosts that this controller has seen.
+#[derive(Default)]
+pub(super) struct HostTracker {
+    /// `None` before the first look.
+    present: Option<BTreeMap<HostName, Member>>,
+    /// Those that have gone recently: since when, and their records until the control store has them.
+    missed: BTreeMap<HostName, (Instant, Option<GoneRecord>)>,
+}
+
+impl HostTracker {
+    /// Compares the hosts that are `serving` with those of the last look.
+    pub(super) fn observe(&mut self, serving: &BTreeMap<HostName, Member>, desired: &Desired) {
+        let before: BTreeMap<HostName, Details> = match self.present.replace(serving.clone()) {
+            Some(before) => before
+                .into_iter()
+                .map(|(name, member)| (name, member.details))
+                .collect(),
+            // Hosts that were chosen have been there.
+            None => desired
+                .plans
+                .values()
+                .flat_map(|plan| &plan.hosts)
+                .map(|name| (name.clone(), Details::default()))
+                .collect(),
+        };
+        for (name, details) in before.into_iter().filter(|(name, _)| !serving.contains_key(name)) {
+            let placed = desired
+                .placements
+                .iter()
+                .filter(|(_, hosts)| hosts.contains(&name));
+            let record = GoneRecord {
+                v: VERSION,
+                since: seconds_now(),
+                version: details.version,
+                labels: details.labels,
+                actors: placed.map(|(actor, _)| actor.clone()).take(ACTORS_MAX).collect(),
+            };
+            self.missed.insert(name, (Instant::now(), Some(record)));
+        }
+        self.missed.retain(|name, (since, record)| {
+            record.take_if(|_| desired.gone.contains_key(name));
+            !serving.contains_key(name) && since.elapsed() < RECENT
+        });
+    }
+
+    /// Whether so many hosts have gone at once that they may only be cut off.
+    pub(super) fn is_mass_failure(&self) -> bool {
+        is_mass_failure(self.missed.len(), self.present.as_ref().map_or(0, BTreeMap::len))
+    }
+
+    /// Notes that the record of a host was written, so that it stays forgotten once it is deleted.
+    pub(super) fn recorded(&mut self, host: &HostName) {
+        if let Some((_, record)) = self.missed.get_mut(host) {
+            *record = None;
+        }
+    }
+
+    /// The changes that bring the records of hosts up to date.
+    pub(super) fn changes(&self, desired: &Desired) -> Vec<(HostName, Change)> {
+        let mut changes = Vec::new();
+        let mut add = |host: &HostName, what: &str, mut change: Change| {
+            change
+                .summary
+                .push(Sign::Changed, format!("host {host}"), vec![what.to_owned()]);
+            changes.push((host.clone(), change));
+        };
+        for (host, (_, record)) in &self.missed {
+            if let Some(record) = record.as_ref().filter(|_| !desired.gone.contains_key(host)) {
+                add(
+                    host,
+                    "gone",
+                    Change {
+                        puts: vec![(key::gone(host), encode(record))],
+                        ..Change::default()
+                    },
+                );
+            }
+        }
+        for (host, record) in &desired.gone {
+            let deleting = |deletes| Change {
+                deletes,
+                ..Change::default()
+            };
+            if self
+                .present
+                .as_ref()
+                .is_some_and(|present| present.contains_key(host))
+            {
+                add(host, "back", deleting(vec![key::gone(host)]));
+            } else if seconds_now().saturating_sub(record.since) > LISTED_FOR.as_secs() {
+                add(
+                    host,
+                    "forgotten, as it is gone for a day",
+                    deleting(vec![key::gone(host), key::cordon(host)]),
+                );
+            }
+        }
+        changes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_forgotten_with_its_cordon_after_a_day() {
+        let mut desired = Desired::default();
+        for (name, hours) in [("old", 25), ("recent", 23)] {
+            let record = GoneRecord {
+                v: VERSION,
+                since: seconds_now() - hours * 3_600,
+                version: String::new(),
+                labels: BTreeMap::new(),
+                actors: Vec::new(),
+            };
+            desired.gone.insert(name.parse().unwrap(), record.into());
+        }
+        let changes = HostTracker::default().changes(&desired).into_iter();
+        let deleted: Vec<_> = changes.flat_map(|(_, change)| change.deletes).collect();
+        assert_eq!(deleted, ["gone/old", "cordon/old"]);
+    }
+}

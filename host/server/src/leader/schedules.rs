@@ -1,0 +1,242 @@
+//! Runs the ticks of schedules.
+//!
+//! A tick is claimed in the control store before its call is sent, by a write that compares the last claim. So it runs at
+//! most once, whichever controllers believe that they lead, and however their clocks differ.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use futures::future::join_all;
+use jiff::Timestamp;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+use weft_capabilities::Backoff;
+use weft_compose::journal::{Outcome, RUNS, RunRecord, TICKS, TickRecord};
+use weft_compose::record::{VERSION, decode, encode};
+use weft_compose::{ScheduleName, ScheduleRecord};
+use weft_lattice::control::{CommitError, Expected, Transaction};
+
+use super::{AT_ONCE, Leader, POLL_INTERVAL, logged};
+use crate::deploy::DeployError;
+use crate::desired::Desired;
+use crate::events::{self, BY_LATTICE, with_event};
+
+/// Bounds the runs that wait for a host or a slot; admission bounds those that have one. Further ticks are claimed later.
+static RUNNING: Semaphore = Semaphore::const_new(10_000);
+/// How long a call that has not started is sent again: longer than it takes to replace a dead host.
+const START_MAX: Duration = Duration::from_secs(20);
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(2);
+
+/// The runs that this host has made, for metrics.
+#[derive(Default)]
+pub(crate) struct RunCounts([AtomicU64; 4]);
+
+impl RunCounts {
+    fn count(&self, outcome: Outcome) {
+        self.0[outcome as usize].fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn report(&self) -> [(&'static str, u64); 3] {
+        [Outcome::Ok, Outcome::Failed, Outcome::Missed]
+            .map(|outcome| (outcome.into(), self.0[outcome as usize].load(Relaxed)))
+    }
+}
+
+/// The schedules, each with the time at which it has to be looked at again.
+type Agenda = BTreeMap<ScheduleName, (ScheduleRecord, Timestamp)>;
+
+impl Leader {
+    pub(super) async fn tick_schedules(&self) {
+        let (mut agenda, mut read_at) = (Agenda::new(), None);
+        loop {
+            let desired = self
+                .wait_for(|desired| !agenda.is_empty() || read_at != Some(desired.index))
+                .await;
+            if self.leads() {
+                if read_at != Some(desired.index) {
+                    read_at = logged("read the schedules", self.update(&mut agenda, &desired).await)
+                        .map(|()| desired.index);
+                }
+                let now = Timestamp::now();
+                let mut due: Vec<_> = agenda.values_mut().filter(|(_, next)| *next <= now).collect();
+                for batch in due.chunks_mut(AT_ONCE) {
+                    let ticked = join_all(batch.iter().map(|entry| self.tick(&entry.0))).await;
+                    for (entry, next) in batch.iter_mut().zip(ticked) {
+                        entry.1 = logged("claim a tick", next).unwrap_or(now);
+                    }
+                }
+            }
+            let now = Timestamp::now();
+            let waits = agenda
+                .values()
+                .filter_map(|(_, next)| Duration::try_from(next.duration_since(now)).ok());
+            let wait = waits.fold(POLL_INTERVAL, Duration::min);
+            sleep(wait).await;
+        }
+    }
+
+    /// Brings the agenda up to date, and deletes what is recorded of schedules that are not deployed.
+    async fn update(&self, agenda: &mut Agenda, desired: &Desired) -> Result<(), DeployError> {
+        let mut before = std::mem::take(agenda);
+        for schedule in desired.schedules() {
+            let same = before
+                .remove(&schedule.name)
+                .filter(|(known, _)| known == schedule);
+            agenda.insert(
+                schedule.name.clone(),
+                same.unwrap_or_else(|| (schedule.clone(), Timestamp::MIN)),
+            );
+        }
+        let control = self.deployer.control();
+        for prefix in [TICKS, RUNS] {
+            let (mut entries, _) = events::read(control, prefix).await?;
+            // Newer ones may be of a schedule that this host has not applied yet.
+            entries.retain(|entry| {
+                let name = entry.key[prefix.len()..].parse::<ScheduleName>();
+                entry.modified <= desired.index && name.is_ok_and(|name| !agenda.contains_key(&name))
+            });
+            events::delete(control, &entries).await?;
+        }
+        Ok(())
+    }
+
+    /// Claims and starts the tick that is due, if there is one. Returns the time of the next one.
+    async fn tick(&self, schedule: &ScheduleRecord) -> Result<Timestamp, DeployError> {
+        let (control, now) = (self.deployer.control(), Timestamp::now());
+        let timetable = schedule.timetable().map_err(DeployError::refused)?;
+        let next = |last| timetable.after(last).unwrap_or(Timestamp::MAX);
+        let Ok(permit) = RUNNING.try_acquire() else {
+            return Ok(now);
+        };
+        let (key, times) = (
+            format!("{TICKS}{}", schedule.name),
+            format!("{} {}", schedule.every, schedule.timezone),
+        );
+        let entry = control.get(&key).await?;
+        let claim = |at: Timestamp| {
+            let expected = entry
+                .as_ref()
+                .map_or(Expected::Absent, |entry| Expected::Modified(entry.modified));
+            let record = TickRecord {
+                v: VERSION,
+                claimed: at.as_second(),
+                times: times.clone(),
+            };
+            Transaction::by(BY_LATTICE)
+                .expect(&key, expected)
+                .put(&key, encode(&record))
+        };
+        let last = entry
+            .as_ref()
+            .map(|entry| decode::<TickRecord>(&key, &entry.value))
+            .transpose()?;
+        let Some(last) = last
+            .filter(|last| last.times == times)
+            .and_then(|last| Timestamp::from_second(last.claimed).ok())
+        else {
+            // A new schedule has missed nothing.
+            control.commit(claim(now)).await?;
+            return Ok(next(now));
+        };
+        let Some(tick) = timetable.due(last, now) else {
+            return Ok(next(last));
+        };
+        let had_failed = self
+            .last_run(&schedule.name)
+            .await?
+            .is_some_and(|run| run.outcome == Outcome::Failed);
+        let (outcome, detail) = match tick.runs {
+            true => (Outcome::Started, String::new()),
+            false => (Outcome::Missed, "no controller led at that time".to_owned()),
+        };
+        let run = RunRecord {
+            v: VERSION,
+            at: tick.at.as_second(),
+            outcome,
+            detail,
+        };
+        let write = with_run(claim(tick.at), schedule, &run, !tick.runs);
+        // The task is not cancelled between the claim and the call, and a drain waits for it.
+        let (this, schedule, (claimed, result)) =
+            (self.clone(), schedule.clone(), tokio::sync::oneshot::channel());
+        self.invoker.tasks.tracker.spawn(async move {
+            let (control, _permit) = (this.deployer.control(), permit);
+            let committed = match control.commit(write.clone()).await {
+                Err(CommitError::Unconfirmed) => control.commit(write).await,
+                committed => committed,
+            };
+            let is_claimed = committed.is_ok();
+            let _ = claimed.send(committed);
+            if is_claimed && tick.runs {
+                // A schedule that keeps failing must not push all other events out.
+                let is_news = |outcome| (outcome == Outcome::Failed) != had_failed;
+                let run = this.run_schedule(&schedule, tick.at, BY_LATTICE, is_news);
+                this.invoker.tasks.abort.run_until_cancelled(run).await;
+            } else if is_claimed {
+                this.runs.count(Outcome::Missed);
+            }
+        });
+        result.await.unwrap_or(Err(CommitError::Closed))?;
+        Ok(next(tick.at))
+    }
+
+    /// The last run of a schedule, if this host is a controller.
+    pub(crate) async fn last_run(&self, name: &ScheduleName) -> Result<Option<RunRecord>, DeployError> {
+        let entry = self.deployer.control().get(&format!("{RUNS}{name}")).await?;
+        Ok(entry.map(|entry| decode(&entry.key, &entry.value)).transpose()?)
+    }
+
+    /// Makes the call of a schedule that was due `at`, and records its result: with an event if the outcome `is_news`.
+    pub(crate) async fn run_schedule(
+        &self,
+        schedule: &ScheduleRecord,
+        at: Timestamp,
+        by: &str,
+        is_news: impl FnOnce(Outcome) -> bool,
+    ) -> RunRecord {
+        let (started, mut backoff) = (Instant::now(), Backoff::new(RETRY_MIN, RETRY_MAX));
+        let (outcome, detail) = loop {
+            match self.invoker.run_schedule(&schedule.actor, &schedule.call).await {
+                Ok(detail) => break (Outcome::Ok, detail),
+                Err(failure) if failure.may_have_started || started.elapsed() >= START_MAX => {
+                    break (Outcome::Failed, failure.detail);
+                }
+                Err(_) => sleep(backoff.next_pause()).await,
+            }
+        };
+        self.runs.count(outcome);
+        let (name, actor) = (schedule.name.as_str(), schedule.actor.as_str());
+        match outcome {
+            Outcome::Ok => tracing::debug!(schedule = name, actor, %at, detail, "a schedule ran"),
+            _ => tracing::warn!(schedule = name, actor, %at, detail, "a schedule failed"),
+        }
+        let run = RunRecord {
+            v: VERSION,
+            at: at.as_second(),
+            outcome,
+            detail,
+        };
+        let write = with_run(Transaction::by(by), schedule, &run, is_news(outcome));
+        if let Err(error) = self.deployer.control().commit(write).await {
+            tracing::warn!(schedule = name, %error, "failed to record the result of a schedule");
+        }
+        run
+    }
+}
+
+fn with_run(write: Transaction, schedule: &ScheduleRecord, run: &RunRecord, has_event: bool) -> Transaction {
+    let name = &schedule.name;
+    let write = write.put(format!("{RUNS}{name}"), encode(run));
+    if !has_event {
+        return write;
+    }
+    let message = format!(
+        "run of schedule {} ({}: {})",
+        name.name(),
+        <&str>::from(run.outcome),
+        run.detail
+    );
+    with_event(write, "schedule", Some(&name.app_name()), &message)
+}

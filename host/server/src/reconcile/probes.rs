@@ -1,0 +1,132 @@
+//! Probes the actors of a new revision on this host, and reports how the revision does here.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use weft_api::RolloutHost;
+use weft_capabilities::Backoff;
+use weft_compose::ActorRecord;
+use weft_compose::deploy::rollout::Canary;
+use weft_compose::rollout::Strategy;
+use weft_lattice::envelope::FailureKind;
+use weft_runtime::rollout::CanaryStats;
+
+use crate::ingress::invoker::{Invoker, Purpose};
+
+/// How often a probe may fail, within some seconds: a provider that is new may have to connect first.
+const FAILURES_MAX: usize = 5;
+/// The first pause after a probe that did not pass; it doubles up to [`RETRY_MAX`].
+const RETRY_MIN: Duration = Duration::from_millis(200);
+const RETRY_MAX: Duration = Duration::from_secs(2);
+
+/// How a new revision does on this host.
+#[derive(Debug)]
+pub(crate) struct CanaryStatus {
+    /// Its calls.
+    pub(crate) stats: Arc<CanaryStats>,
+    probes: Mutex<Probes>,
+}
+
+#[derive(Debug, Default)]
+struct Probes {
+    waiting: Option<String>,
+    failed: Option<String>,
+    /// A secret or a provider that it lacks. Failed probes are not its fault then.
+    missing: Option<String>,
+}
+
+impl CanaryStatus {
+    pub(super) fn new(strategy: &Strategy) -> Arc<Self> {
+        Arc::new(Self {
+            stats: CanaryStats::new(strategy.max_p99()),
+            probes: Mutex::default(),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Probes> {
+        self.probes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_waiting(&self, reason: String) {
+        self.lock().waiting = Some(reason);
+    }
+
+    pub(super) fn set_missing(&self, missing: Option<String>) {
+        self.lock().missing = missing;
+    }
+
+    /// The report of this host, whose name is `host`.
+    pub(crate) fn report(&self, host: &str) -> RolloutHost {
+        let (probes, counts) = (self.lock(), self.stats.counts());
+        RolloutHost {
+            host: host.to_owned(),
+            waiting: probes.waiting.clone(),
+            failed: probes.failed.clone(),
+            calls: counts.calls,
+            errors: counts.errors,
+            slow: counts.slow,
+            running: self.stats.running(),
+        }
+    }
+}
+
+/// Probes each actor that runs here until it passes or has failed. The leader ends a rollout that waits for too long.
+pub(super) async fn probe(invoker: Invoker, canary: Arc<Canary>, status: Arc<CanaryStatus>) {
+    for (record, _) in canary.actors.values() {
+        if let Err(reason) = probe_actor(&invoker, canary.revision, record, &status).await {
+            tracing::warn!(
+                actor = record.name.as_str(),
+                revision = canary.revision,
+                reason,
+                "a probe failed"
+            );
+            *status.lock() = Probes {
+                failed: Some(reason),
+                ..Probes::default()
+            };
+            return;
+        }
+    }
+    status.stats.set_ready();
+    status.lock().waiting = None;
+}
+
+async fn probe_actor(
+    invoker: &Invoker,
+    revision: u64,
+    record: &ActorRecord,
+    status: &CanaryStatus,
+) -> Result<(), String> {
+    let (mut backoff, mut failures) = (Backoff::new(RETRY_MIN, RETRY_MAX), 0);
+    let name = record.name.name();
+    loop {
+        let state = invoker.state.load_full();
+        let Some(at) = state.find_revision(record.name.as_str(), Some(revision)) else {
+            return Ok(());
+        };
+        let (probed, what) = match &record.probe {
+            Some(call) => (
+                invoker.call_here(state, at, call, Purpose::Probe).await.map(drop),
+                format!("failed its probe `{call}`"),
+            ),
+            None => (
+                invoker.instantiate(state, at).await,
+                "can't be instantiated".to_owned(),
+            ),
+        };
+        let Err(failure) = probed else { return Ok(()) };
+        let missing = status.lock().missing.clone();
+        // An actor that it calls may still be loading on another host.
+        let is_early = matches!(
+            failure.kind,
+            FailureKind::Overloaded | FailureKind::Unavailable | FailureKind::NotFound
+        );
+        failures += usize::from(missing.is_none() && !is_early);
+        let reason = format!("{name} {what}: {}", missing.unwrap_or(failure.detail));
+        if failures == FAILURES_MAX {
+            return Err(reason);
+        }
+        status.set_waiting(reason);
+        tokio::time::sleep(backoff.next_pause()).await;
+    }
+}

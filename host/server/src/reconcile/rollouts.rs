@@ -1,0 +1,230 @@
+//! This host's part in rollouts: it loads the new revision beside the current one, and has it probed.
+//!
+//! Hosts learn of the end of a rollout at different moments, and calls that have begun go on. So the revision that has
+//! ended stays for a while, for calls of other hosts that name it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use weft_compose::deploy::rollout::Canary;
+use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord};
+use weft_runtime::actor::Actor;
+
+use super::placing::Hosts;
+use super::probes::{CanaryStatus, probe};
+use super::{NewCondition, Reconciler};
+use crate::desired::Desired;
+
+/// How long a revision that has ended stays beyond the longest timeout of its actors: by then all hosts know of its end.
+const ENDED_GRACE: Duration = Duration::from_secs(5);
+/// The most ended revisions of one app that stay, as each holds its components.
+const ENDED_MAX: usize = 8;
+
+/// The revisions that run beside the current ones.
+#[derive(Default)]
+pub(super) struct Rollouts {
+    pub(super) canaries: BTreeMap<AppName, RunningCanary>,
+    /// Each with the time until which it stays, oldest first.
+    pub(super) ended: Vec<(Instant, SideRevision)>,
+}
+
+/// A revision that is being rolled out.
+pub(super) struct RunningCanary {
+    pub(super) canary: Arc<Canary>,
+    pub(super) revision: SideRevision,
+    pub(super) status: Arc<CanaryStatus>,
+    /// Whether all its actors that are placed here are loaded.
+    is_loaded: bool,
+    probes: Option<AbortOnDropHandle<()>>,
+}
+
+/// A revision of an app that is not the current one.
+pub(super) struct SideRevision {
+    pub(super) app: AppName,
+    pub(super) number: u64,
+    pub(super) actors: BTreeMap<ActorName, SideActor>,
+}
+
+pub(super) struct SideActor {
+    pub(super) record: ActorRecord,
+    pub(super) links: Vec<LinkRecord>,
+    /// The hosts that get its calls.
+    pub(super) hosts: Hosts,
+    /// `None` if it does not run here.
+    pub(super) loaded: Option<Arc<Actor>>,
+}
+
+impl Rollouts {
+    /// The records of their actors.
+    pub(super) fn records(&self) -> Vec<&ActorRecord> {
+        let canaries = self.canaries.values().map(|running| &running.revision);
+        let all = canaries.chain(self.ended.iter().map(|(_, revision)| revision));
+        all.flat_map(|revision| revision.actors.values())
+            .map(|actor| &actor.record)
+            .collect()
+    }
+
+    pub(super) fn statuses(&self) -> BTreeMap<AppName, Arc<CanaryStatus>> {
+        self.canaries
+            .iter()
+            .map(|(app, running)| (app.clone(), running.status.clone()))
+            .collect()
+    }
+
+    /// Waits until the time of an ended revision is over.
+    pub(super) async fn expired(&self) {
+        match self.ended.iter().map(|(until, _)| *until).min() {
+            Some(until) => tokio::time::sleep_until(until).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn retain(&mut self, revision: SideRevision) {
+        let mut of_app = (0..self.ended.len()).filter(|at| self.ended[*at].1.app == revision.app);
+        if let Some(oldest) = of_app.nth_back(ENDED_MAX - 1) {
+            self.ended.remove(oldest);
+        }
+        let longest = revision
+            .actors
+            .values()
+            .map(|actor| actor.record.limits.timeout)
+            .max();
+        self.ended.push((
+            Instant::now() + longest.unwrap_or_default() + ENDED_GRACE,
+            revision,
+        ));
+    }
+}
+
+impl Reconciler {
+    /// Notes which rollouts have begun and ended. Must be called before the current actors are replaced.
+    pub(super) fn follow_rollouts(&mut self, desired: &Desired) {
+        let now = Instant::now();
+        self.rollouts
+            .ended
+            .retain(|(until, revision)| *until > now && desired.rollouts.contains_key(&revision.app));
+        let ended = self.rollouts.canaries.extract_if(.., |app, running| {
+            desired.canaries.get(app) != Some(&running.canary)
+        });
+        for (app, running) in ended.collect::<Vec<_>>() {
+            let Some(current) = desired.apps.get(&app).filter(|_| self.mesh.is_some()) else {
+                continue;
+            };
+            if let Some(replaced) = self
+                .applied_revision(&app)
+                .filter(|applied| applied.number != current.revision)
+            {
+                self.rollouts.retain(replaced);
+            }
+            if running.revision.number != current.revision {
+                self.rollouts.retain(running.revision);
+            }
+        }
+        for (app, canary) in &desired.canaries {
+            let Some(record) = desired.rollouts.get(app) else {
+                continue;
+            };
+            let actors = canary.actors.iter().map(|(name, (record, links))| {
+                (
+                    name.clone(),
+                    SideActor {
+                        record: record.clone(),
+                        links: links.clone(),
+                        hosts: None,
+                        loaded: None,
+                    },
+                )
+            });
+            self.rollouts
+                .canaries
+                .entry(app.clone())
+                .or_insert_with(|| RunningCanary {
+                    canary: canary.clone(),
+                    revision: SideRevision {
+                        app: app.clone(),
+                        number: canary.revision,
+                        actors: actors.collect(),
+                    },
+                    status: CanaryStatus::new(&record.strategy),
+                    is_loaded: false,
+                    probes: None,
+                });
+        }
+    }
+
+    /// The revision of an app that the last round has applied.
+    fn applied_revision(&self, app: &AppName) -> Option<SideRevision> {
+        let applied = self.progress.borrow().desired.clone();
+        let of_app = applied.actors.iter().filter(|(name, _)| name.app_name() == *app);
+        let actors = of_app.map(|(name, record)| {
+            let actor = SideActor {
+                record: ActorRecord::clone(record),
+                links: applied.links_of(name).to_vec(),
+                hosts: self.placing.hosts(name),
+                loaded: self.actors.get(name).map(|(_, actor)| actor.clone()),
+            };
+            (name.clone(), actor)
+        });
+        Some(SideRevision {
+            app: app.clone(),
+            number: applied.apps.get(app)?.revision,
+            actors: actors.collect(),
+        })
+    }
+
+    /// Loads the actors of new revisions wherever the current ones run.
+    pub(super) async fn load_canaries(&mut self, desired: &Desired, found: &mut Vec<NewCondition>) {
+        let mut canaries = std::mem::take(&mut self.rollouts.canaries);
+        for (app, running) in &mut canaries {
+            running.is_loaded = true;
+            for (name, actor) in &mut running.revision.actors {
+                actor.hosts = match desired.actors.contains_key(name) {
+                    true => self.placing.hosts(name),
+                    false => desired.placements.get(name).cloned(),
+                };
+                if !self.actors.contains_key(name) && !self.is_placed(desired, name) {
+                    actor.loaded = None;
+                } else if actor.loaded.is_none() {
+                    match self.load(&actor.record).await {
+                        Ok(loaded) => {
+                            actor.loaded = Some(Arc::new(loaded));
+                            // It may have been placed here after the others were probed.
+                            running.probes = None;
+                        }
+                        Err(reason) => {
+                            running.is_loaded = false;
+                            running.probes = None;
+                            running.status.set_waiting(format!("{}: {reason}", name.name()));
+                            let subject = format!("actor {name} in revision {}", running.canary.revision);
+                            found.push(NewCondition::of(app.clone(), subject, reason));
+                        }
+                    }
+                }
+            }
+        }
+        self.rollouts.canaries = canaries;
+    }
+
+    /// Starts the probes of new revisions. The current snapshot must have them.
+    pub(super) fn probe_canaries(&mut self) {
+        for running in self
+            .rollouts
+            .canaries
+            .values_mut()
+            .filter(|running| running.is_loaded)
+        {
+            running.probes.get_or_insert_with(|| {
+                running.status.set_waiting("its probes are running".to_owned());
+                let probes = probe(
+                    self.invoker.clone(),
+                    running.canary.clone(),
+                    running.status.clone(),
+                );
+                AbortOnDropHandle::new(self.invoker.tasks.shared.spawn(probes))
+            });
+        }
+    }
+}

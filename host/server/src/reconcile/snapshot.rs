@@ -1,0 +1,338 @@
+//! Builds a snapshot of what the reconciler has opened and loaded: links, routes, and the revisions of rollouts.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use http::{HeaderName, HeaderValue, Method};
+use weft_compose::rollout::Phase;
+use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord, LinkTarget, RouteRecord, Trigger};
+use weft_runtime::actor::{Actor, ActorInfo};
+use weft_runtime::group::RemoteActor;
+use weft_runtime::link::{LinkTable, Targets};
+use weft_runtime::rollout::Split;
+use weft_runtime::routes::{Route, Routes};
+use weft_runtime::state::{ActorState, Callee, State, indices, remote_indices};
+
+use super::placing::Hosts;
+use super::rollouts::SideRevision;
+use super::scope::allowed_links;
+use super::{NewCondition, Reconciler, link_subject, triggers};
+use crate::deploy::not_allowed;
+use crate::desired::Desired;
+
+impl Reconciler {
+    pub(super) fn snapshot(&self, desired: &Desired, found: &mut Vec<NewCondition>) -> State {
+        let remote = |record: &ActorRecord, here: Option<&Actor>| {
+            let name = &record.name;
+            self.remote(
+                record,
+                here,
+                self.placing.hosts(name),
+                revision_to_name(desired, &name.app_name()),
+            )
+        };
+        let elsewhere = desired
+            .actors
+            .iter()
+            .filter(|(name, _)| !self.actors.contains_key(*name) || self.has_left(desired, name));
+        let remotes: BTreeMap<_, _> = elsewhere
+            .filter_map(|(name, record)| Some((name, remote(record, None)?)))
+            .collect();
+        let (index, remote_index) = (
+            indices(self.actors.keys()),
+            remote_indices(remotes.keys().copied()),
+        );
+        let actors = self
+            .actors
+            .iter()
+            .filter(|(name, _)| !remote_index.contains_key(*name))
+            .map(|(name, (_, actor))| (name.clone(), (index[name], actor.component.clone())))
+            .collect();
+        let providers = self
+            .providers
+            .iter()
+            .map(|(name, (_, provider))| (name.clone(), provider.clone()))
+            .collect();
+        let targets = Targets {
+            http: &self.http,
+            providers: &providers,
+            actors: &actors,
+            remotes: &remote_index,
+            quotas: &self.quotas,
+        };
+        let states = self.actors.iter().map(|(name, (record, actor))| ActorState {
+            elsewhere: remote(record, Some(actor)),
+            ..self.linked(desired, (record, desired.links_of(name)), actor, &targets, found)
+        });
+        let states = states.collect();
+        let routes = routes(
+            desired.triggers.values().map(|trigger| &**trigger),
+            &callees(&targets),
+            found,
+        );
+        let mut state = State::new(states, remotes.into_values().collect(), routes);
+        self.add_rollouts(&mut state, desired, &targets, found);
+        state
+    }
+
+    /// Adds the revisions that are being rolled out, and those that have just ended.
+    fn add_rollouts(
+        &self,
+        state: &mut State,
+        desired: &Desired,
+        current: &Targets<'_>,
+        found: &mut Vec<NewCondition>,
+    ) {
+        for (app, record) in &desired.apps {
+            // Other hosts may know of a rollout before this one does.
+            if self.mesh.is_some() || desired.rollouts.contains_key(app) {
+                state.revisions_mut(app).current = record.revision;
+            }
+        }
+        for (_, revision) in &self.rollouts.ended {
+            // What it lacks has been removed on purpose.
+            self.add_revision(state, desired, revision, current, &mut Vec::new());
+        }
+        for (app, running) in &self.rollouts.canaries {
+            let Some(record) = desired.rollouts.get(app) else {
+                continue;
+            };
+            let mut faults = Vec::new();
+            let callees = self.add_revision(state, desired, &running.revision, current, &mut faults);
+            let declared = || {
+                running
+                    .canary
+                    .manifest
+                    .triggers
+                    .iter()
+                    .map(|declared| &declared.trigger)
+            };
+            let changed = desired
+                .triggers
+                .values()
+                .map(|trigger| &**trigger)
+                .filter(|trigger| {
+                    !matches!(trigger, Trigger::Route(_))
+                        && callees.contains_key(trigger.actor())
+                        && !declared().any(|own| own == *trigger)
+                });
+            let split = Split {
+                revision: record.revision,
+                share: record.share(),
+                affinity: record.strategy.affinity.clone(),
+                routes: routes(declared(), &callees, &mut faults),
+                changed_triggers: changed.map(|trigger| trigger.actor().clone()).collect(),
+                callees,
+                stats: running.status.stats.clone(),
+            };
+            state.set_split(app, split);
+            running
+                .status
+                .set_missing(faults.first().map(|fault| fault.reason.clone()));
+            found.extend(faults.into_iter().map(|fault| NewCondition {
+                subject: format!("{} in revision {}", fault.subject, record.revision),
+                ..fault
+            }));
+        }
+    }
+
+    /// Adds the actors of a revision, linked to each other and to the `current` ones of other apps. Returns them.
+    fn add_revision(
+        &self,
+        state: &mut State,
+        desired: &Desired,
+        revision: &SideRevision,
+        current: &Targets<'_>,
+        found: &mut Vec<NewCondition>,
+    ) -> HashMap<ActorName, Callee> {
+        let here = || {
+            revision
+                .actors
+                .values()
+                .filter_map(|own| Some((own, own.loaded.as_ref()?)))
+        };
+        let index = state.next_indices(here().map(|(own, _)| &own.record.name));
+        let (mut actors, mut remotes) = (HashMap::new(), HashMap::new());
+        for (name, own) in &revision.actors {
+            if let Some(actor) = own.loaded.as_ref().filter(|_| !self.has_left(desired, name)) {
+                actors.insert(name.clone(), (index[name], actor.component.clone()));
+            } else if let Some(remote) =
+                self.remote(&own.record, None, own.hosts.clone(), Some(revision.number))
+            {
+                remotes.insert(name.clone(), state.add_remote(remote));
+            }
+        }
+        let callees = callees(&Targets {
+            actors: &actors,
+            remotes: &remotes,
+            ..*current
+        });
+        for link in revision.actors.values().flat_map(|own| &own.links) {
+            if let LinkTarget::Actor { name } = &link.target
+                && name.app_name() != revision.app
+            {
+                actors.extend(
+                    current
+                        .actors
+                        .get(name)
+                        .map(|actor| (name.clone(), actor.clone())),
+                );
+                remotes.extend(current.remotes.get(name).map(|at| (name.clone(), *at)));
+            }
+        }
+        let targets = Targets {
+            actors: &actors,
+            remotes: &remotes,
+            ..*current
+        };
+        let states = here().map(|(own, actor)| ActorState {
+            elsewhere: self.remote(&own.record, Some(actor), own.hosts.clone(), Some(revision.number)),
+            ..self.linked(desired, (&own.record, &own.links), actor, &targets, found)
+        });
+        state.add_actors(states.collect());
+        state
+            .revisions_mut(&revision.app)
+            .others
+            .insert(revision.number, index);
+        callees
+    }
+
+    /// An actor with its links and secrets.
+    fn linked(
+        &self,
+        desired: &Desired,
+        (record, links): (&ActorRecord, &[LinkRecord]),
+        actor: &Arc<Actor>,
+        targets: &Targets<'_>,
+        found: &mut Vec<NewCondition>,
+    ) -> ActorState {
+        let name = &record.name;
+        let failed = |subject, reason| NewCondition::of(name.app_name(), subject, reason);
+        let (open, denied) = allowed_links(desired, name, links);
+        for link in &denied {
+            let target = link.target.name().unwrap_or_default();
+            found.push(failed(link_subject(link), not_allowed(name, target).to_string()));
+        }
+        let (mut links, faults) = LinkTable::resolve(
+            name,
+            &actor.component.description,
+            record.config.clone(),
+            &open,
+            targets,
+        );
+        links.deny(&denied);
+        found.extend(
+            faults
+                .into_iter()
+                .map(|fault| failed(format!("links of {name}"), fault)),
+        );
+        links.secrets = self.secrets.of_actor(record);
+        let missing = links.secrets.values().filter_map(|value| value.as_ref().err());
+        found.extend(missing.map(|fault| failed(format!("secrets of {name}"), fault.clone())));
+        ActorState {
+            actor: actor.clone(),
+            links,
+            elsewhere: None,
+            allow_from: record.allow_from.clone(),
+        }
+    }
+
+    /// An actor on other hosts; `None` outside of a lattice. `here` is the same one on this host.
+    fn remote(
+        &self,
+        record: &ActorRecord,
+        here: Option<&Actor>,
+        hosts: Hosts,
+        revision: Option<u64>,
+    ) -> Option<Arc<RemoteActor>> {
+        let name = &record.name;
+        let info = || {
+            ActorInfo::new(
+                name.clone(),
+                record.limits.clone(),
+                self.metrics.actor(name.as_str()),
+            )
+        };
+        Some(Arc::new(RemoteActor {
+            hosts: self.mesh.as_ref()?.group(name.namespace(), hosts),
+            idempotent: record.idempotent.clone().into(),
+            info: here.map_or_else(info, |actor| actor.info.clone()),
+            revision,
+        }))
+    }
+}
+
+/// The current revision of an app, if calls to other hosts must name it: those may be a moment ahead or behind at the end
+/// of a rollout. Each has both revisions then, which is not so after a deploy without a rollout.
+fn revision_to_name(desired: &Desired, app: &AppName) -> Option<u64> {
+    let (rollout, current) = (desired.rollouts.get(app)?, desired.apps.get(app)?.revision);
+    let is_named = match rollout.phase {
+        Phase::Probing => rollout.strategy.steps.is_empty() || rollout.paused,
+        Phase::Progressing => true,
+        Phase::Promoted => rollout.revision == current,
+        Phase::Failed | Phase::Aborted => false,
+    };
+    is_named.then_some(current)
+}
+
+fn callees(targets: &Targets<'_>) -> HashMap<ActorName, Callee> {
+    let here = targets
+        .actors
+        .iter()
+        .map(|(name, (at, _))| (name.clone(), Callee::Local(*at)));
+    let there = targets
+        .remotes
+        .iter()
+        .map(|(name, at)| (name.clone(), Callee::Remote(*at)));
+    here.chain(there).collect()
+}
+
+fn routes<'t>(
+    triggers: impl Iterator<Item = &'t Trigger>,
+    actors: &HashMap<ActorName, Callee>,
+    found: &mut Vec<NewCondition>,
+) -> Routes {
+    let routes = triggers.filter_map(|trigger| match trigger {
+        Trigger::Route(route) => Some((route, trigger)),
+        _ => None,
+    });
+    let mut routes: Vec<(&RouteRecord, &Trigger)> = routes.collect();
+    // There is one record per claim, so a route with three methods has three.
+    routes.sort_by(|(a, _), (b, _)| {
+        (&a.host, &a.path, &a.headers, &a.methods).cmp(&(&b.host, &b.path, &b.headers, &b.methods))
+    });
+    routes.dedup();
+    let mut built = Vec::with_capacity(routes.len());
+    for (record, trigger) in routes {
+        match actors.get(&record.actor) {
+            Some(target) => match route(record, *target) {
+                Ok(route) => built.push(route),
+                Err(reason) => found.push(triggers::failed(trigger, reason)),
+            },
+            None => found.push(triggers::failed(
+                trigger,
+                format!("{} is not deployed", record.actor),
+            )),
+        }
+    }
+    Routes::new(built)
+}
+
+fn route(record: &RouteRecord, target: Callee) -> Result<Route, String> {
+    let methods = record.methods.iter().map(|method| method.parse::<Method>());
+    let headers = record.headers.iter().map(|(name, value)| {
+        let name = name.parse::<HeaderName>().map_err(|error| error.to_string())?;
+        let value = value.parse::<HeaderValue>().map_err(|error| error.to_string())?;
+        Ok((name, value))
+    });
+    Ok(Route {
+        host: record.host.clone(),
+        path: record.path.clone(),
+        methods: methods
+            .collect::<Result<_, _>>()
+            .map_err(|error| error.to_string())?,
+        headers: headers.collect::<Result<_, String>>()?,
+        strip_prefix: record.strip_prefix,
+        target,
+    })
+}
