@@ -13,6 +13,7 @@ mod hostile;
 mod http;
 mod in_process;
 mod lattice;
+mod placement;
 mod probe;
 mod process;
 mod shop;
@@ -75,6 +76,8 @@ enum Part {
     Lattice,
     /// Changes of what is deployed, with one controller and with three
     Commits,
+    /// The planner, and a new component on its way to ten hosts
+    Placement,
 }
 
 impl Part {
@@ -160,6 +163,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Compile => compile::measure(&subjects, &mut rows),
             Part::Lattice => lattice::measure(&subjects, &mut rows),
             Part::Commits => commits::measure(&subjects, &mut rows),
+            Part::Placement => placement::measure(&subjects, &mut rows),
         };
         let name = part.to_possible_value().map(|value| value.get_name().to_owned());
         raw.insert(name.unwrap_or_default(), result?);
@@ -176,7 +180,9 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
 fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Subjects> {
     let (nats, wasmtime, wrk) = {
         let cache = Cache::open()?;
-        let between_hosts = parts.contains(&Part::Lattice) || parts.contains(&Part::Commits);
+        let between_hosts = parts.contains(&Part::Lattice)
+            || parts.contains(&Part::Commits)
+            || parts.contains(&Part::Placement);
         let nats = between_hosts.then(|| setup::nats::ensure(&cache)).transpose()?;
         let beside_wasmtime = parts.iter().any(|part| part.beside_wasmtime());
         let wasmtime = beside_wasmtime
@@ -234,7 +240,7 @@ fn build(project: &Project, parts: &[Part]) -> anyhow::Result<PathBuf> {
     }
     if parts
         .iter()
-        .any(|part| part.in_process() || *part == Part::Density)
+        .any(|part| part.in_process() || matches!(part, Part::Density | Part::Placement))
     {
         programs.push("weft-bench");
     }

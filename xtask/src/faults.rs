@@ -5,6 +5,8 @@
 //! (`failures`), every host that works gets requests, and a client makes one change after another (`trial`). A row of the
 //! table says what these noticed. `docs/performance.md` explains the columns. To add a failure, add a function and a line in
 //! `failures`.
+//!
+//! A second table has bad releases, drains and lost regions (`releases`), each in a lattice of its own (`site`).
 
 #![expect(clippy::print_stdout, reason = "the table is this command's result")]
 
@@ -13,6 +15,8 @@ mod disk;
 mod failures;
 mod line;
 mod load;
+mod releases;
+mod site;
 mod testbed;
 mod trial;
 
@@ -55,19 +59,24 @@ enum Part {
     Tests,
     /// Real failures of a lattice with three controllers: how long nothing can be changed, and what is lost
     Controllers,
+    /// Bad releases, drains, dead hosts and lost regions: how long they take to be mended, and which requests fail
+    Releases,
 }
 
-/// Runs both parts, even if the first one fails. Returns a failure if any test failed, or if an acknowledged change was
+/// Runs all parts, even if tests fail. Returns a failure if any test failed, or if an acknowledged change was
 /// lost.
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let tests = match args.only {
-        Some(Part::Controllers) => ExitCode::SUCCESS,
+        Some(Part::Controllers | Part::Releases) => ExitCode::SUCCESS,
         Some(Part::Tests) | None => test::faults(project, args.seeds, &args.args)?,
     };
     if args.only == Some(Part::Tests) || !args.args.is_empty() {
         return Ok(tests);
     }
-    let has_lost = controllers(project, args)?;
+    let has_lost = args.only != Some(Part::Releases) && controllers(project, args)?;
+    if args.only != Some(Part::Controllers) {
+        releases::run(project, &prepare(project, args)?)?;
+    }
     Ok(match has_lost {
         true => ExitCode::FAILURE,
         false => tests,
@@ -128,7 +137,7 @@ fn controllers(project: &Project, args: &Args) -> anyhow::Result<bool> {
 
 fn prepare(project: &Project, args: &Args) -> anyhow::Result<Programs> {
     let nats = setup::nats::ensure(&Cache::open()?)?;
-    actors::run(project, &["hello"])?;
+    actors::run(project, &["hello", "config"])?;
     let folder = match &args.programs {
         Some(folder) => std::path::absolute(folder)?,
         None => project.release(&["weft", "weft-load"])?,

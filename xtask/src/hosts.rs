@@ -30,6 +30,8 @@ const STOP_LIMIT: Duration = Duration::from_secs(60);
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 /// The longest that hosts may take to notice something and to agree on it.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
+/// A deploy compiles its component.
+const COMMAND_LIMIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(50);
 
 /// How to start a host.
@@ -38,6 +40,8 @@ pub(crate) struct Launch<'a> {
     pub(crate) command: Command,
     pub(crate) name: &'a str,
     pub(crate) is_controller: bool,
+    /// Its labels, as `KEY=VALUE`.
+    pub(crate) labels: &'a [&'a str],
     /// The URLs of its NATS servers.
     pub(crate) nats: &'a [String],
     /// Its data folder, an absolute path.
@@ -60,6 +64,7 @@ impl Host {
             mut command,
             name,
             is_controller,
+            labels,
             nats,
             data,
         } = launch;
@@ -73,6 +78,7 @@ impl Host {
             name,
         ]);
         command.args(nats.iter().flat_map(|url| ["--nats", url.as_str()]));
+        command.args(labels.iter().flat_map(|label| ["--label", label]));
         if is_controller {
             command.arg("--controller");
         }
@@ -141,6 +147,14 @@ impl Host {
             );
             Ok(())
         })
+    }
+
+    /// Runs `weft` as a client of this host, and returns its output.
+    pub(crate) fn cli(&self, weft: &Path, args: &[&str]) -> anyhow::Result<String> {
+        crate::sh::read(
+            COMMAND_LIMIT,
+            Command::new(weft).args(args).arg("--data").arg(&self.data),
+        )
     }
 
     /// Fails unless the host answers a GET of `path` with 200.

@@ -12,6 +12,7 @@ mod capabilities;
 mod hold;
 mod invocation;
 mod objects;
+mod planner;
 mod rounds;
 mod servers;
 mod waiting;
@@ -28,7 +29,7 @@ use crate::weft::Weft;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: weft-bench invocation|calls|capabilities|servers|objects WEFT GUEST_FOLDER DATA_FOLDER ROUNDS\n       weft-bench waiting WEFT GUEST_FOLDER DATA_FOLDER INSTANCES\n       weft-bench hold ADDRESS/PATH REQUESTS";
+const USAGE: &str = "usage: weft-bench invocation|calls|capabilities|servers|objects WEFT GUEST_FOLDER DATA_FOLDER ROUNDS\n       weft-bench waiting WEFT GUEST_FOLDER DATA_FOLDER INSTANCES\n       weft-bench planner ROUNDS\n       weft-bench hold ADDRESS/PATH REQUESTS";
 
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -38,6 +39,12 @@ fn main() -> Result<()> {
     {
         let requests = requests.parse::<usize>().context(USAGE)?;
         println!("{}", runtime.block_on(hold::measure(url, requests))?);
+        return Ok(());
+    }
+    if let [part, rounds] = &args[..]
+        && part == "planner"
+    {
+        println!("{}", planner::measure(rounds.parse::<usize>().context(USAGE)?)?);
         return Ok(());
     }
     let [part, weft, guests, data, rounds] = &args[..] else {

@@ -43,6 +43,7 @@ impl Controllers {
                 command: Command::new(weft),
                 name: &name,
                 is_controller: true,
+                labels: &[],
                 nats: &urls,
                 data: &folder.join(&name),
             })

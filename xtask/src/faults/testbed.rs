@@ -6,22 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::line::Line;
 use super::{changes, disk, load};
+use crate::cache;
 use crate::hosts::{Host, Launch, Nats};
-use crate::{cache, sh};
 
 /// The host that is no controller. It never fails.
 const OBSERVER: &str = "h4";
 const SERVERS: usize = 3;
 const VOTERS: usize = 3;
-/// A deploy compiles its component.
-const COMMAND_LIMIT: Duration = Duration::from_secs(120);
 
 /// The programs that run here.
 pub(super) struct Programs {
@@ -106,6 +103,7 @@ routes:
             command,
             name,
             is_controller: name != OBSERVER,
+            labels: &[],
             nats: &urls,
             data: &self.data(name),
         })
@@ -140,9 +138,7 @@ routes:
 
     /// Runs `weft` as a client of a host that is no controller.
     pub(super) fn weft(&self, args: &[&str]) -> anyhow::Result<String> {
-        let mut command = Command::new(&self.programs.weft);
-        command.args(args).arg("--data").arg(&self.observer()?.data);
-        sh::read(COMMAND_LIMIT, &mut command)
+        self.observer()?.cli(&self.programs.weft, args)
     }
 
     /// The name of the controller that leads.

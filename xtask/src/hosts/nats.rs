@@ -42,6 +42,36 @@ impl Nats {
         servers.collect()
     }
 
+    /// Starts a server for each region, joined by gateways.
+    pub(crate) fn regions(program: &Path, folder: &Path, names: &[&str]) -> anyhow::Result<Vec<Self>> {
+        let addresses: Vec<_> = names.iter().map(|_| free_address()).collect::<io::Result<_>>()?;
+        let regions = || names.iter().zip(&addresses);
+        let all: Vec<_> = regions()
+            .map(|(name, address)| format!("{{ name: {name}, url: \"nats://{address}\" }}"))
+            .collect();
+        let servers = regions().map(|(name, address)| {
+            let gateway = format!(
+                "gateway {{ name: {name}, listen: \"{address}\", gateways: [{}] }}",
+                all.join(", ")
+            );
+            Self::start_with(program, folder, name, &gateway)
+        });
+        let servers = servers.collect::<anyhow::Result<Vec<_>>>()?;
+        let started = Instant::now();
+        for server in &servers {
+            let log = server.config.with_extension("log");
+            let is_connection =
+                |line: &&str| line.contains("Outbound gateway connection") && line.ends_with("registered");
+            while fs::read_to_string(&log)?.lines().filter(is_connection).count() + 1 < names.len() {
+                if started.elapsed() > START_LIMIT {
+                    bail!("the gateways did not connect: see {}", log.display());
+                }
+                thread::sleep(POLL);
+            }
+        }
+        Ok(servers)
+    }
+
     /// `more` is added to the configuration.
     fn start_with(program: &Path, folder: &Path, name: &str, more: &str) -> anyhow::Result<Self> {
         let address = free_address()?;

@@ -1,0 +1,67 @@
+//! The planner on 1,000 hosts and 10,000 actors with 80 different sets of rules: from nothing, and after a host is lost.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use serde_json::{Value, json};
+use wasmtime::{Result, ensure};
+use weft_compose::placement::Placement;
+use weft_compose::placement::planner::{Host, HostState, Wanted, plan};
+use weft_compose::{ActorName, HostName};
+
+const HOSTS: usize = 1_000;
+const ACTORS: usize = 10_000;
+
+/// The milliseconds that each round took.
+pub(crate) fn measure(rounds: usize) -> Result<Value> {
+    let label = |key: &str, value: usize| (key.to_owned(), value.to_string());
+    let mut hosts = BTreeMap::<HostName, Host>::new();
+    for n in 0..HOSTS {
+        let labels = [label("region", n % 3), label("zone", n % 9), label("disk", n % 4)].into();
+        hosts.insert(
+            format!("host-{n}").parse()?,
+            Host {
+                labels,
+                state: HostState::Ready,
+            },
+        );
+    }
+    let mut actors = Vec::<(ActorName, Placement)>::new();
+    for n in 0..ACTORS {
+        let rules = Placement {
+            hosts: Some(1 + n % 5),
+            spread: Some("zone".to_owned()),
+            // A quarter may run in any region.
+            host_labels: (n % 4 < 3).then(|| label("region", n % 4)).into_iter().collect(),
+            prefer: [label("disk", n / 20 % 4)].into(),
+        };
+        actors.push((format!("default/app-{}/actor-{n}", n / 10).parse()?, rules));
+    }
+    let (mut all, mut one) = (Vec::new(), Vec::new());
+    for _ in 0..rounds {
+        let mut wanted: Vec<_> = actors
+            .iter()
+            .map(|(actor, placement)| Wanted {
+                actor,
+                placement,
+                current: None,
+            })
+            .collect();
+        let started = Instant::now();
+        let choices = plan(&hosts, &wanted, false);
+        all.push(started.elapsed().as_secs_f64() * 1e3);
+        for (wanted, choice) in wanted.iter_mut().zip(&choices) {
+            wanted.current = Some((&choice.hosts, None));
+        }
+        let mut fewer = hosts.clone();
+        fewer.pop_first();
+        let started = Instant::now();
+        let moved = plan(&fewer, &wanted, false).len();
+        one.push(started.elapsed().as_secs_f64() * 1e3);
+        ensure!(
+            choices.len() == ACTORS && (1..100).contains(&moved),
+            "{moved} actors have moved"
+        );
+    }
+    Ok(json!({ "all_ms": all, "one_ms": one }))
+}
