@@ -216,8 +216,8 @@ impl Store {
             beyond: Index(index.0 + (1 << 20)),
             ..TakeOver::default()
         };
-        node::recover(&db, &wanted, host).map_err(failed)?;
-        Ok(index)
+        let last = node::recover(&db, &wanted, host).map_err(failed)?;
+        Ok(last.unwrap_or(index))
     }
 
     /// The same for a host that has, or may find, other controllers. A new store waits for [`Store::form`] or

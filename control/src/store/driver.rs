@@ -119,13 +119,13 @@ impl Driver {
                 }
             };
             let mut next = tokio::select! {
-                biased;
-                input = queue.recv() => match input {
-                    Some(input) => Some(input),
-                    None => return,
-                },
-                () = wait => None,
-            };
+                            biased;
+                            input = queue.recv() => match input {
+                                Some(input) => Some(input),
+                                None => return self.with_node(Node::flush),
+            },
+                            () = wait => None,
+                        };
             let mut group = 0;
             while let Some(input) = next {
                 if let Input::Close(done) = input {
@@ -247,7 +247,8 @@ impl Driver {
 
     /// Copies the file, if it has entries. The last commit is durable and no other one is running, so the copy is a whole
     /// store.
-    fn back_up(&self) -> std::io::Result<()> {
+    fn back_up(&mut self) -> std::io::Result<()> {
+        self.with_node(Node::flush);
         match &self.backup {
             Some((path, copy)) if *self.committed.borrow() > Index(0) => copy_whole(path, copy),
             _ => Ok(()),

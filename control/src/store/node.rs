@@ -50,6 +50,8 @@ const SNAPSHOT_IDLE_TICKS: u32 = 100;
 const ACTIVE_TICKS: u64 = 20;
 /// How often the leader looks whether controllers can become voters, in ticks.
 const MEMBERS_TICKS: u64 = 10;
+/// After how many ticks without a write what was applied is synced. Until then the next change does that at no cost.
+const FLUSH_TICKS: u64 = 2;
 
 /// The most changes that wait for a majority: many more than hosts make at once.
 const WAITING_MAX: usize = 1_024;
@@ -164,6 +166,8 @@ pub(super) struct Node {
     /// that is known.
     joining: Option<(NodeId, String)>,
     digests: Digests,
+    /// The tick of the last write, if a crash would undo it.
+    unsynced: Option<u64>,
 }
 
 /// [`Node::open`], where a panic is an error.
@@ -179,20 +183,34 @@ pub(super) fn open(
 }
 
 /// Makes the store that of `host` alone, in the place of the one that it was.
-pub(super) fn recover(db: &Database, wanted: &TakeOver, host: &str) -> Result<(), redb::Error> {
+///
+/// The whole log is applied first: a change is acknowledged before a follower hears that it was agreed on. Returns
+/// the last commit that this adds.
+pub(super) fn recover(db: &Database, wanted: &TakeOver, host: &str) -> Result<Option<Index>, redb::Error> {
     let mut consensus = Consensus {
         node: rand::random::<u64>().max(1),
         ..Consensus::default()
     };
     consensus.form(host);
     let txn = state::begin(db)?;
+    let mut entries = state::unapplied(&txn)?;
+    entries.retain(|entry| entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty());
+    let mut tables = Tables::open(&txn)?;
+    let mut last = None;
+    for Command::Commit { transaction, .. } in entries.iter().map_while(|entry| Command::decode(&entry.data))
+    {
+        let (_, event) = tables.apply(&transaction)?;
+        last = event.map(|event| event.index).or(last);
+    }
+    tables.close()?;
     state::take_over(&txn, wanted, rand::random::<u64>().max(1))?;
     if state::home(db)?.is_empty() {
         state::set_home(&txn, host)?;
     }
     state::save(&txn, &consensus, true)?;
     state::delete_log(&txn, u64::MAX)?;
-    Ok(txn.commit()?)
+    txn.commit()?;
+    Ok(last)
 }
 
 impl Node {
@@ -254,6 +272,7 @@ impl Node {
             incoming: None,
             joining: None,
             digests,
+            unsynced: None,
         };
         if node.is_only() {
             node.raft.campaign()?;
@@ -506,6 +525,9 @@ impl Node {
             self.ask_to_join();
         }
         self.end_idle_snapshots();
+        if self.unsynced.is_some_and(|at| self.now >= at + FLUSH_TICKS) {
+            self.flush()?;
+        }
         if self.is_leader() && self.now.is_multiple_of(MEMBERS_TICKS) {
             self.promote()?;
         }

@@ -299,9 +299,11 @@ impl Run {
             _ => Unsynced::Some(self.rng.random()),
         };
         let host = &mut self.hosts[at];
-        if host.node.take().is_some() {
-            host.shared.file.store(None);
+        if host.node.is_some() {
+            // First, as redb syncs a file when it is dropped.
             host.disk = host.disk.restart(unsynced);
+            host.node = None;
+            host.shared.file.store(None);
             (host.down_until, host.is_failing) = (until, false);
         }
     }
@@ -606,6 +608,18 @@ fn run(seed: u64, count: usize, faults: Faults) -> usize {
             newest_before(read.begun).is_none_or(|index| index <= read.index),
             "a read went back in time"
         );
+    }
+    // After a pause, no controller needs the others to have its records again.
+    for _ in 0..5 * TICK_STEPS {
+        run.advance(false);
+    }
+    for at in 0..count {
+        run.crash(at, 0);
+    }
+    run.restart();
+    for host in &run.hosts {
+        let has_all = entries(host).len() >= all.len();
+        assert!(has_all, "a crash took entries from {}", host.name);
     }
     run.commits.len()
 }

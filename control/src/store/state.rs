@@ -477,6 +477,20 @@ pub(super) fn consensus(db: &Database) -> Result<Option<(Consensus, Vec<LogEntry
     Ok(Some((consensus, log)))
 }
 
+/// The entries of the log that are not applied, up to the first that is missing or damaged.
+pub(super) fn unapplied(txn: &WriteTransaction) -> Result<Vec<LogEntry>> {
+    let applied = number(&txn.open_table(CONSENSUS)?, APPLIED)?;
+    let log = txn.open_table(LOG)?;
+    let mut entries = Vec::new();
+    for index in applied.saturating_add(1)..u64::MAX {
+        match log.get(index)?.and_then(|row| decode_entry(index, row.value())) {
+            Some(entry) => entries.push(entry),
+            None => break,
+        }
+    }
+    Ok(entries)
+}
+
 /// Writes the state of the raft algorithm, and the format that fits the number of controllers.
 pub(super) fn save(txn: &WriteTransaction, consensus: &Consensus, has_new_members: bool) -> Result<()> {
     let Consensus {

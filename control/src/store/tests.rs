@@ -9,6 +9,7 @@ use futures::executor::block_on;
 use proptest::prelude::*;
 use redb::{Database, TableDefinition};
 
+use super::codec::Command;
 use super::state::ANSWERS_MAX;
 use super::{OpenError, Store};
 use crate::power_loss::Disk;
@@ -398,4 +399,46 @@ fn a_log_that_makes_the_raft_library_panic_is_refused_with_a_remedy() {
     );
     Store::recover(&path, "h1").unwrap();
     assert!(Store::open(&path, "h1").is_ok(), "the remedy does not help");
+}
+
+#[test]
+fn recovery_keeps_the_changes_that_only_the_log_has() {
+    let put = |key: &str| {
+        let transaction = by().put(key, "1");
+        Command::Commit {
+            epoch: 1,
+            transaction,
+        }
+        .encode()
+    };
+    let damaged = Bytes::from_static(b"\xff");
+    // Entries by their distance from the last one that is applied. A leader's first one is empty.
+    let logs = [
+        (vec![], vec![]),
+        (
+            vec![(1, put("a")), (2, Bytes::new()), (3, put("b"))],
+            vec!["a", "b"],
+        ),
+        (vec![(1, put("a")), (3, put("b"))], vec!["a"]),
+        (vec![(1, put("a")), (2, damaged), (3, put("b"))], vec!["a"]),
+    ];
+    for (log, expected) in logs {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("control.redb");
+        drop(Store::open(&path, "h1").unwrap());
+        let db = Database::open(&path).unwrap();
+        let (consensus, _) = super::state::consensus(&db).unwrap().unwrap();
+        let entry = |(distance, data): (u64, Bytes)| raft::eraftpb::Entry {
+            index: consensus.applied + distance,
+            term: consensus.hard_state.term,
+            data,
+            ..Default::default()
+        };
+        let txn = super::state::begin(&db).unwrap();
+        super::state::append(&txn, &log.into_iter().map(entry).collect::<Vec<_>>()).unwrap();
+        txn.commit().unwrap();
+        drop(db);
+        assert_eq!(Store::recover(&path, "h1").unwrap(), Index(expected.len() as u64));
+        assert_eq!(keys(&Store::open(&path, "h1").unwrap(), "", None, 10), expected);
+    }
 }

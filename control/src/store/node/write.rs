@@ -29,7 +29,8 @@ impl Node {
         // Who decides must not depend on what a crash undoes.
         let mut applied_entries = batch.apply.iter();
         let changes_members = applied_entries.any(|entry| entry.get_entry_type() != EntryType::EntryNormal);
-        let txn = match batch.is_durable || changes_members {
+        let is_durable = batch.is_durable || changes_members;
+        let txn = match is_durable {
             true => state::begin(&self.db)?,
             false => state::begin_repeatable(&self.db)?,
         };
@@ -75,6 +76,7 @@ impl Node {
         }
         state::save(&txn, &next, has_new_members)?;
         txn.commit()?;
+        self.unsynced = (!is_durable).then_some(self.now);
 
         let log = self.raft.mut_store();
         if let Some(snapshot) = &batch.snapshot {
@@ -85,6 +87,15 @@ impl Node {
         log.consensus = next;
         log.is_writing = false;
         self.publish(published)
+    }
+
+    /// Makes what was applied durable. Otherwise a controller that starts without a majority serves older records than
+    /// it did before.
+    pub(in crate::store) fn flush(&mut self) -> Result<()> {
+        if self.unsynced.take().is_some() {
+            state::begin(&self.db)?.commit()?;
+        }
+        Ok(())
     }
 
     /// Applies committed entries. Returns whether the controllers changed.
