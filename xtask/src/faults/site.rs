@@ -73,6 +73,18 @@ routes: [{{ actor: web }}]
         }
         site.deploy(&[])?;
         site.wait_for_two_instances()?;
+        for host in site.hosts.values() {
+            // Until then, calls may go to another region although their own one has the actor.
+            host.wait_until("all hosts have reported that they serve", || {
+                let seen = host.ask("GET", "/v1/hosts", &Value::Null)?;
+                let mut all = seen["hosts"].as_array().into_iter().flatten();
+                ensure!(
+                    all.all(|one| one["applied_index"] != 0 && one["conditions"] == 0),
+                    "it sees {seen}"
+                );
+                Ok(())
+            })?;
+        }
         Ok(site)
     }
 
