@@ -101,6 +101,9 @@ impl AppFile {
 pub(crate) fn command() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_weft"));
     command.env("WEFT_CACHE_DIR", concat!(env!("CARGO_TARGET_TMPDIR"), "/cache"));
+    // With huge pages each thread adds some 2 MiB of resident memory, and a busy machine makes more threads. Tests of what
+    // a host buffers would measure that.
+    command.env("MIMALLOC_ALLOW_THP", "0");
     command
 }
 

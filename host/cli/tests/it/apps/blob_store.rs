@@ -11,7 +11,7 @@ use crate::support::{AppFile, Reply, Weft};
 
 /// Limit on the growth of the host's memory while objects of 64 MiB pass through it: room for the instances and some
 /// parts of the object.
-const GROWTH_KIB_MAX: u64 = 24 << 10;
+const GROWTH_KIB_MAX: u64 = 12 << 10;
 
 /// An app with one actor for each backend, at `/BACKEND`.
 fn app(name: &str, providers: &[(&str, &str)]) -> AppFile {
