@@ -119,13 +119,13 @@ impl Driver {
                 }
             };
             let mut next = tokio::select! {
-                            biased;
-                            input = queue.recv() => match input {
-                                Some(input) => Some(input),
-                                None => return self.with_node(Node::flush),
-            },
-                            () = wait => None,
-                        };
+                biased;
+                input = queue.recv() => match input {
+                    Some(input) => Some(input),
+                    None => return self.with_node(Node::flush),
+                },
+                () = wait => None,
+            };
             let mut group = 0;
             while let Some(input) = next {
                 if let Input::Close(done) = input {
