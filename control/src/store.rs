@@ -96,6 +96,8 @@ struct Shared {
     peers: ArcSwapOption<Box<dyn Peers>>,
     /// The last failure of the disk.
     disk_failure: ArcSwapOption<DiskFailure>,
+    /// Gets the time of each durable write.
+    on_sync: std::sync::OnceLock<Box<dyn Fn(Duration) + Send + Sync>>,
 }
 
 /// A failure to write the file.
@@ -118,6 +120,7 @@ impl Shared {
             status: watch::channel(Status::default()).0,
             peers: ArcSwapOption::empty(),
             disk_failure: ArcSwapOption::empty(),
+            on_sync: std::sync::OnceLock::new(),
         };
         (Arc::new(shared), Arc::new(sender))
     }
@@ -318,6 +321,11 @@ impl Store {
             queue: Some(sender),
             thread: Some(thread),
         })))
+    }
+
+    /// Reports the time of each durable write to `observe`. Only the first call has an effect.
+    pub fn on_sync(&self, observe: impl Fn(Duration) + Send + Sync + 'static) {
+        self.0.shared.on_sync.get_or_init(|| Box::new(observe));
     }
 
     /// Sets how other controllers are reached. Before that, nothing is sent to them.

@@ -272,6 +272,14 @@ pub(super) fn begin(db: &Database) -> Result<WriteTransaction> {
     Ok(txn)
 }
 
+/// Begins a transaction that is durable after one sync instead of two. If it is the last one before a crash, opening reads
+/// the whole file. For entries of the log, which a change waits for on several controllers.
+pub(super) fn begin_append(db: &Database) -> Result<WriteTransaction> {
+    let mut txn = db.begin_write()?;
+    txn.set_durability(Durability::Immediate)?;
+    Ok(txn)
+}
+
 /// Begins a transaction that a crash undoes unless a durable one follows. For what the log has already.
 pub(super) fn begin_repeatable(db: &Database) -> Result<WriteTransaction> {
     let mut txn = db.begin_write()?;

@@ -30,9 +30,11 @@ impl Node {
         let mut applied_entries = batch.apply.iter();
         let changes_members = applied_entries.any(|entry| entry.get_entry_type() != EntryType::EntryNormal);
         let is_durable = batch.is_durable || changes_members;
-        let txn = match is_durable {
-            true => state::begin(&self.db)?,
-            false => state::begin_repeatable(&self.db)?,
+        let is_replicated = !is_direct && !batch.append.is_empty();
+        let txn = match (is_durable, is_replicated) {
+            (true, true) => state::begin_append(&self.db)?,
+            (true, false) => state::begin(&self.db)?,
+            (false, _) => state::begin_repeatable(&self.db)?,
         };
         let mut published = Published::default();
         let mut has_new_members = false;
@@ -75,7 +77,11 @@ impl Node {
             state::delete_log(&txn, last.0)?;
         }
         state::save(&txn, &next, has_new_members)?;
+        let started = std::time::Instant::now();
         txn.commit()?;
+        if let Some(observe) = self.shared.on_sync.get().filter(|_| is_durable) {
+            observe(started.elapsed());
+        }
         self.unsynced = (!is_durable).then_some(self.now);
 
         let log = self.raft.mut_store();
