@@ -30,6 +30,9 @@ pub struct TokenRecord {
     pub v: u32,
     /// What it may do.
     pub role: Role,
+    /// Whether it may see the payloads of calls and messages. An admin always may.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub payloads: bool,
     /// `sha256:` and the digest of its secret.
     pub digest: String,
     /// Who created it.

@@ -62,13 +62,15 @@ impl StreamId {
     }
 }
 
-/// W3C trace context.
+/// The place of a call in its trace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trace {
-    /// `traceparent`
+    /// W3C `traceparent`, or empty.
     pub parent: String,
     /// `tracestate`, or empty.
     pub state: String,
+    /// The ids of the request that started the call tree, and of the caller's span.
+    pub span: Option<([u8; 16], u64)>,
 }
 
 /// A call of one function.
@@ -215,12 +217,18 @@ impl Request {
         let state = trace
             .map(|trace| trace.state.as_str())
             .filter(|state| !state.is_empty());
+        let parent = trace
+            .map(|trace| trace.parent.as_str())
+            .filter(|parent| !parent.is_empty());
+        let (root, span) = trace.and_then(|trace| trace.span).unzip();
         let optional = [
             self.revision.is_some(),
             self.from.is_some(),
             self.echo_ms.is_some(),
             self.stream.is_some(),
-            trace.is_some(),
+            parent.is_some(),
+            root.is_some(),
+            span.is_some(),
             state.is_some(),
         ];
         let len = 10 + optional.into_iter().map(u64::from).sum::<u64>();
@@ -240,12 +248,14 @@ impl Request {
             out.text("from", from.as_str())?;
         }
         out.number("hops", u64::from(self.hops));
+        root.inspect(|root| out.bytes("root", root));
         out.number("sent", self.sent_ms);
+        span.inspect(|span| out.number("span", *span));
         if let Some(state) = state {
             out.text("state", state)?;
         }
-        if let Some(trace) = trace {
-            out.text("trace", &trace.parent)?;
+        if let Some(parent) = parent {
+            out.text("trace", parent)?;
         }
         if let Some(stream) = &self.stream {
             out.bytes("stream", &stream.0);
@@ -260,7 +270,9 @@ impl Request {
     pub fn decode(bytes: &Bytes) -> Result<Self, EnvelopeError> {
         let fields = Reader::new(bytes)?;
         let state = fields.text("state")?.unwrap_or_default();
-        let trace = |parent: String| Trace { parent, state };
+        let parent = fields.text("trace")?.unwrap_or_default();
+        let span = fields.optional_id("root")?.zip(fields.number("span")?);
+        let is_traced = !parent.is_empty() || span.is_some();
         Ok(Self {
             id: InvocationId(fields.id("id")?),
             target: fields.required("to", fields.text("to")?)?,
@@ -272,7 +284,7 @@ impl Request {
             echo_ms: fields.number("echo")?,
             stream: fields.optional_id("stream")?.map(StreamId),
             hops: fields.required("hops", fields.number("hops")?)?,
-            trace: fields.text("trace")?.map(trace),
+            trace: is_traced.then_some(Trace { parent, state, span }),
             caller: fields.required("by", fields.text("by")?)?,
             revision: fields.number("rev")?,
             body: fields.required("args", fields.bytes("args")?)?,

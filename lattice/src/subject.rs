@@ -139,6 +139,11 @@ impl Subjects {
         Subject(format!("weft.{}.api.controller", self.lattice).into())
     }
 
+    /// Ids of requests that failed or were slow, whose spans all hosts retain.
+    pub fn traces(&self) -> Subject {
+        Subject(format!("weft.{}.traces", self.lattice).into())
+    }
+
     /// Messages between voters, to `node`.
     pub fn raft(&self, node: &str) -> Result<Subject, SubjectError> {
         self.subject(&["raft", node])

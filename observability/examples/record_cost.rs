@@ -35,7 +35,7 @@ fn main() {
             queue: time,
             start: Some(time),
             cpu: time,
-            total: time,
+            total: time.into(),
             peak_memory,
         });
         actor.record_http(&http::Method::GET, 200, time);

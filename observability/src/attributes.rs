@@ -1,5 +1,4 @@
-//! Names of the attributes of metrics and of the resource. Spans name theirs where they are created, as `tracing` needs
-//! literals.
+//! Names of the attributes of metrics and of the resource. Spans name theirs where they are described.
 //!
 //! Names follow OpenTelemetry's semantic conventions; what those don't cover begins with `weft.`. Metrics are in
 //! `metrics/catalog.rs`.
@@ -10,6 +9,10 @@
 pub(crate) const HTTP_REQUEST_METHOD: &str = "http.request.method";
 /// An integer.
 pub(crate) const HTTP_RESPONSE_STATUS_CODE: &str = "http.response.status_code";
+/// The host name and path of a route.
+pub(crate) const HTTP_ROUTE: &str = "http.route";
+/// Resource: an actor, or `weft`.
+pub(crate) const SERVICE_NAME: &str = "service.name";
 /// Resource: the lattice.
 pub(crate) const SERVICE_NAMESPACE: &str = "service.namespace";
 /// Resource: the host's id.
@@ -38,7 +41,7 @@ pub(crate) const WEFT_CALL_PATH: &str = "weft.call.path";
 pub(crate) const WEFT_CAPABILITY: &str = "weft.capability";
 /// The operation of a capability, such as `get`.
 pub(crate) const WEFT_OPERATION: &str = "weft.operation";
-/// `desired` or `applied`.
+/// Which of the numbers of a metric; the values depend on it.
 pub(crate) const WEFT_STATE: &str = "weft.state";
 /// `limit`, `live` or `kept`.
 pub(crate) const WEFT_POOL_STATE: &str = "weft.pool.state";
@@ -64,3 +67,19 @@ pub(crate) const WEFT_HOST_STANDING: &str = "weft.host.standing";
 pub(crate) const WEFT_TLS_SERVER_NAME: &str = "weft.tls.server_name";
 /// Whether a guest's log lines were dropped by the rate limit.
 pub(crate) const WEFT_LOG_DROPPED: &str = "weft.log.dropped";
+/// The actor that is called, `namespace/app/name`.
+pub(crate) const WEFT_CALLEE: &str = "weft.callee";
+/// The name of a host.
+pub(crate) const WEFT_HOST: &str = "weft.host";
+/// The name of a controller.
+pub(crate) const WEFT_CONTROLLER: &str = "weft.controller";
+/// Weft's version.
+pub(crate) const WEFT_VERSION: &str = "weft.version";
+/// What a build can do, as hosts announce it to each other.
+pub(crate) const WEFT_FEATURE_LEVEL: &str = "weft.feature_level";
+/// The kind of a condition or a change.
+pub(crate) const WEFT_KIND: &str = "weft.kind";
+/// What a condition is about.
+pub(crate) const WEFT_SUBJECT: &str = "weft.subject";
+/// `traces` or `logs`.
+pub(crate) const WEFT_SIGNAL: &str = "weft.signal";

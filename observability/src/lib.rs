@@ -1,20 +1,35 @@
 //! Logs, traces and metrics of a host.
 //!
-//! Owns the start and the flush of telemetry, the W3C trace context, the sampling decision, and the names of all
-//! metrics and attributes. Must not know Wasm, HTTP servers or the lattice: callers pass numbers and names.
+//! Owns how they are recorded, retained and exported, the W3C trace context, the sampling decision, and the names of all
+//! metrics. Must not know Wasm, HTTP servers or the lattice: callers pass numbers and names.
 //!
-//! Start with [`init`], then read [`metrics`]. Operators read `docs/monitoring.md` and `docs/metrics.md`.
+//! Start with [`init`], then read [`metrics`] and [`trace`]. Operators read `docs/monitoring.md` and `docs/metrics.md`.
 
 mod attributes;
+mod environment;
 pub mod init;
 mod logs;
 pub mod metrics;
+mod otlp;
 mod propagation;
 mod sampling;
+pub mod stats;
 #[cfg(feature = "test-util")]
 pub mod test_collector;
+pub mod trace;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use init::{InitError, LogFormat, Telemetry, TelemetryConfig};
 pub use metrics::{ActorMetrics, HostMetrics, InvocationRecord, Outcome};
-pub use propagation::{TraceContext, context_of, set_parent};
-pub use sampling::Sampler;
+pub use propagation::TraceContext;
+
+/// Telemetry stays in use after a panic, to report it.
+fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// At most `len_max` bytes of `text`.
+fn truncated(text: &str, len_max: usize) -> String {
+    text[..text.floor_char_boundary(len_max)].to_owned()
+}

@@ -1,27 +1,35 @@
-//! Log lines on stderr: text for people, or JSON for collectors, which includes the ids of the current trace and span.
+//! Log lines on stderr: text for people, or JSON for collectors. A line within a request has its id.
 //!
 //! Owns the two formats and the filter. Must not know what is logged.
 
 use std::fmt;
 use std::io::IsTerminal;
 
-use opentelemetry::trace::TraceContextExt;
+use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
 use tracing_subscriber::layer::Layer;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{EnvFilter, Registry};
 
 use crate::init::LogFormat;
+use crate::metrics::Value;
+use crate::trace::{current, service_name};
+use crate::truncated;
+
+/// The longest text of a field in [`Fields`], in bytes.
+const FIELD_LEN_MAX: usize = 16 << 10;
+/// Digits of a request's id on a terminal: enough for `weft trace` to find it.
+const SHORT_ID_LEN: usize = 12;
 
 /// The environment variable with the filter.
 pub(crate) const FILTER_VAR: &str = "WEFT_LOG";
 
 /// The base of the filter, which directives of [`FILTER_VAR`] extend. The exporter's transports are off, as they would
-/// log each export. The SDK's errors stay on: an operator must learn that the receiver does not accept traces.
-const FILTER_BASE: &str = "info,hyper=off,hyper_util=off,h2=off,tower=off,tonic=off,rustls=warn,\
-                           opentelemetry=error,opentelemetry_sdk=error,opentelemetry-otlp=error";
+/// log each export.
+const FILTER_BASE: &str = "info,hyper=off,hyper_util=off,h2=off,tower=off,tonic=off,rustls=warn";
 
 /// The base filter with the operator's directives on top.
 pub(crate) fn filter(directives: Option<&str>) -> Result<EnvFilter, tracing_subscriber::filter::ParseError> {
@@ -50,24 +58,31 @@ where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
     let layer = tracing_subscriber::fmt::layer().with_writer(writer);
+    let is_terminal = std::io::stderr().is_terminal();
     match format {
         LogFormat::Text => {
-            let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-            layer.with_ansi(colours).boxed()
+            let style = if is_terminal { Style::Terminal } else { Style::Text };
+            let layer = layer.with_ansi(is_terminal && std::env::var_os("NO_COLOR").is_none());
+            layer.map_event_format(|format| WithIds(format, style)).boxed()
         }
         LogFormat::Json => layer
             .json()
-            .with_current_span(true)
             .with_span_list(false)
-            .map_event_format(WithTrace)
+            .map_event_format(|format| WithIds(format, Style::Json))
             .boxed(),
     }
 }
 
-/// Adds `trace_id` and `span_id` to the JSON object of a line that is logged inside an exported span.
-struct WithTrace<F>(F);
+enum Style {
+    Terminal,
+    Text,
+    Json,
+}
 
-impl<F, S, N> FormatEvent<S, N> for WithTrace<F>
+/// Adds the ids of the current request to the lines of another format.
+struct WithIds<F>(F, Style);
+
+impl<F, S, N> FormatEvent<S, N> for WithIds<F>
 where
     F: FormatEvent<S, N>,
     S: Subscriber + for<'l> LookupSpan<'l>,
@@ -79,24 +94,70 @@ where
         mut out: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        // The bridge to OpenTelemetry activates its context when a span is entered.
-        let ids = opentelemetry::Context::map_current(|context| {
-            context.has_active_span().then(|| {
-                let span = context.span();
-                (span.span_context().trace_id(), span.span_context().span_id())
-            })
-        });
-        let Some((trace_id, span_id)) = ids else {
+        let Some(span) = current() else {
             return self.0.format_event(ctx, out, event);
         };
+        let root = span.at.root;
+        if matches!(self.1, Style::Terminal) && event.metadata().target() == "guest" {
+            let (mut fields, level) = (Fields::of(event), event.metadata().level());
+            let [actor, message] = ["actor", "message"]
+                .map(|name| fields.take(name).map(|text| text.to_string()).unwrap_or_default());
+            SystemTime.format_time(&mut out)?;
+            return writeln!(
+                out,
+                " {level:>5} {} {:.SHORT_ID_LEN$}: {message}",
+                service_name(&actor),
+                root.to_string()
+            );
+        }
         let mut line = String::new();
         self.0.format_event(ctx, Writer::new(&mut line), event)?;
-        match line.trim_end().strip_suffix('}') {
-            Some(object) => writeln!(
+        let (Style::Json, Some(object)) = (&self.1, line.trim_end().strip_suffix('}')) else {
+            return writeln!(out, "{} root_id={root}", line.trim_end());
+        };
+        write!(out, r#"{object},"root_id":"{root}""#)?;
+        if span.is_sampled {
+            write!(
                 out,
-                "{object},\"trace_id\":\"{trace_id}\",\"span_id\":\"{span_id}\"}}"
-            ),
-            None => out.write_str(&line),
+                r#","trace_id":"{:032x}","span_id":"{:016x}""#,
+                span.trace_id, span.at.span_id
+            )?;
         }
+        writeln!(out, "}}")
+    }
+}
+
+/// The fields of a line.
+pub(crate) struct Fields(pub(crate) Vec<(&'static str, Value)>);
+
+impl Fields {
+    pub(crate) fn of(event: &Event<'_>) -> Self {
+        let mut fields = Self(Vec::new());
+        event.record(&mut fields);
+        fields
+    }
+
+    pub(crate) fn take(&mut self, name: &str) -> Option<Value> {
+        let at = self.0.iter().position(|(key, _)| *key == name)?;
+        Some(self.0.remove(at).1)
+    }
+}
+
+impl Visit for Fields {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.0
+            .push((field.name(), truncated(value, FIELD_LEN_MAX).as_str().into()));
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.0.push((field.name(), value.into()));
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.0.push((field.name(), Value::Bool(value)));
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.record_str(field, &format!("{value:?}"));
     }
 }

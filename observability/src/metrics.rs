@@ -1,16 +1,17 @@
 //! The metrics of a host: recording and export.
 //!
-//! `catalog.rs` describes every metric in one row each. `host.rs` and `actor.rs` record them; `mesh.rs`, `provider.rs`,
-//! `lifecycle.rs` and `quota.rs` convert numbers that the host counts elsewhere. `operation.rs` and `outcome.rs` define the values of
-//! attributes, `instrument.rs` the counters and histograms in memory. `snapshot.rs` and `push.rs` export them. Must not
-//! know Wasm, HTTP servers or the lattice.
+//! `catalog.rs` describes every metric in one row each. `host.rs` and `actor.rs` record them; `readings.rs`, `mesh.rs`,
+//! `provider.rs`, `lifecycle.rs` and `quota.rs` take numbers that the host counts elsewhere. `operation.rs` and
+//! `outcome.rs` define the values of attributes, `instrument.rs` the counters and histograms in memory. `snapshot.rs` and
+//! `text.rs` convert them for export. Must not know Wasm, HTTP servers or the lattice.
 
 mod actor;
 mod buckets;
-mod catalog;
+pub mod catalog;
 mod host;
 mod http_series;
 mod instrument;
+mod latency;
 mod lifecycle;
 mod mesh;
 mod operation;
@@ -18,29 +19,73 @@ mod outcome;
 #[cfg(test)]
 mod page;
 mod provider;
-pub(crate) mod push;
 mod quota;
+mod readings;
 pub(crate) mod snapshot;
+pub(crate) mod text;
 
 use std::time::Duration;
 
 pub use actor::{ActorMetrics, InvocationRecord};
+pub(crate) use buckets::CALL_NANOS;
 pub use host::{AppSlotsReport, HostMetrics, PoolState, StateReport};
+pub(crate) use http_series::method_name;
+pub(crate) use instrument::BUCKETS_MAX;
+pub use instrument::Timing;
+pub use latency::Latency;
 pub use lifecycle::{LifecycleReport, RolloutReport};
 pub use mesh::{ConnectionReport, MeshReport};
 pub use operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
 pub use outcome::{CacheResult, CompileOutcome, Eviction, MessageOutcome, Outcome, ShedReason};
 pub use provider::{ProcessReport, ProviderReport};
 pub use quota::QuotaReport;
+pub use readings::Readings;
+pub use snapshot::Value;
 
-/// The names of all metrics.
+/// The metrics that only a running host reports, to [`Readings`]. Tests with real hosts look for them.
+#[cfg(feature = "test-util")]
+pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
+    use catalog::*;
+    let metrics = [
+        &PLACEMENT_HOSTS,
+        &APP_BELOW_MINIMUM,
+        &APP_REVISION,
+        &EVENT_TIME,
+        &PROVIDER_DURATION,
+        &PROVIDER_USAGE,
+        &PROVIDER_LIMIT,
+        &CONTROLLER_TOLERANCE,
+        &CONTROLLER_LAG,
+        &CONDITION_ACTIVE,
+        &BUILD_INFO,
+        &HOST_STATE,
+        &PROCESS_CPU_TIME,
+        &PROCESS_MEMORY,
+        &PROCESS_MEMORY_LIMIT,
+        &PROCESS_FILES,
+        &PROCESS_FILES_LIMIT,
+        &DISK_SIZE,
+        &DISK_AVAILABLE,
+        &TELEMETRY_ITEMS,
+        &TRACE_RETENTION,
+        &LATTICE_SERVERS,
+        &LATTICE_BUILDS,
+        &CLOCK_SKEW,
+    ];
+    metrics.into_iter().map(|metric| metric.name)
+}
+
+/// The names of all other metrics.
 #[cfg(feature = "test-util")]
 pub fn names() -> impl Iterator<Item = &'static str> {
     let metrics = catalog::SECTIONS.iter().flat_map(|(_, metrics)| *metrics);
-    metrics.map(|metric| metric.name)
+    metrics
+        .map(|metric| metric.name)
+        .filter(|name| names_of_readings().all(|read| read != *name))
 }
 
-fn nanos(duration: Duration) -> u64 {
+/// A duration in the unit in which it is recorded.
+pub fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -51,9 +96,9 @@ mod tests {
     use std::time::SystemTime;
 
     use super::actor::tests::invocation;
-    use super::catalog::SECTIONS;
     use super::page::page;
-    use super::snapshot::{Family, prometheus_name, prometheus_text};
+    use super::snapshot::Family;
+    use super::text::{prometheus_name, prometheus_text};
     use super::*;
     use crate::attributes::*;
 
@@ -81,6 +126,9 @@ mod tests {
             .into_iter()
             .for_each(|dropped| actor.log_lines(1, dropped));
         actor.instance_reused();
+        actor.record_route(["", "/"], 200, Duration::ZERO.into());
+        actor.record_call("default/hello/other", false, Duration::ZERO.into());
+        metrics.synced(Duration::ZERO);
         ObjectBytes::ALL
             .into_iter()
             .for_each(|way| actor.object_bytes(way, 64));
@@ -222,8 +270,7 @@ mod tests {
         let text = prometheus_text(&families, &[]);
         let mut emitted: Vec<_> = families.iter().map(|family| family.description.name).collect();
         emitted.sort_unstable();
-        let all = SECTIONS.iter().flat_map(|(_, metrics)| *metrics);
-        let mut described: Vec<_> = all.map(|metric| metric.name).collect();
+        let mut described: Vec<_> = names().collect();
         described.sort_unstable();
         assert_eq!(emitted, described);
         for Family { description, points } in &families {
@@ -236,6 +283,60 @@ mod tests {
             assert_eq!(keys, description.attributes.iter().copied().collect(), "{name}");
             let line = format!("\n# TYPE {} ", prometheus_name(description));
             assert!(text.contains(&line), "{line:?} is not in\n{text}");
+        }
+    }
+
+    /// The round trip to NATS was shown in nanoseconds, under a name that says seconds.
+    #[test]
+    fn numbers_are_shown_in_the_unit_of_their_name() {
+        let text = prometheus_text(&everything().0.snapshot(), &[]);
+        assert!(
+            text.contains("weft_lattice_round_trip_seconds{weft_lattice_connection=\"calls\"} 0.00025\n"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn number_of_series_stops_growing_with_actors_callees_routes_and_conditions() {
+        let series = |actors: usize| {
+            let metrics = HostMetrics::default();
+            let actors: Vec<_> = (0..actors)
+                .map(|number| metrics.actor(&format!("a/b/c{number}")))
+                .collect();
+            let names: Vec<_> = (0..actors.len()).map(|number| format!("n{number}")).collect();
+            for actor in &actors {
+                actor.record(&invocation(Outcome::Ok));
+                for name in &names[..names.len() / 50] {
+                    actor.record_call(name, false, Duration::ZERO.into());
+                    actor.record_route([name, "/"], 200, Duration::ZERO.into());
+                }
+            }
+            let latency = Latency::default();
+            latency.record(false, Duration::ZERO.into());
+            metrics.observe(move |readings| {
+                for name in &names {
+                    readings.add(&catalog::CONDITION_ACTIVE, ["actor", name, name], 1);
+                    readings.add_latency(&catalog::PROVIDER_DURATION, name, &latency);
+                }
+            });
+            metrics
+                .snapshot()
+                .iter()
+                .map(|family| family.points.len())
+                .sum::<usize>()
+        };
+        let at_limits = series(5_000);
+        assert_eq!(series(10_000), at_limits);
+        assert!(at_limits < 60_000, "{at_limits}");
+    }
+
+    #[test]
+    fn callees_of_a_removed_actor_make_room_for_others() {
+        let metrics = HostMetrics::default();
+        for number in 0..=latency::NAMES_MAX {
+            let actor = metrics.actor(&format!("a/b/c{number}"));
+            actor.record_call("a/b/d", false, Duration::ZERO.into());
+            assert_eq!(metrics.totals().len(), 2, "the actor and its callee");
         }
     }
 

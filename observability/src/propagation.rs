@@ -1,13 +1,10 @@
-//! W3C Trace Context, level 1: parses and writes `traceparent` and `tracestate`, and converts them from and to spans.
+//! W3C Trace Context, level 1: parses and writes `traceparent` and `tracestate`.
 //!
-//! Owns the parser (it allocates nothing) and the ids of contexts without a span. Must not decide whether a trace is
-//! recorded: that is [`crate::sampling`].
+//! Owns the parser, which allocates nothing. Must not decide whether a trace is recorded: that is [`crate::sampling`].
 
 use std::fmt;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState};
-use tracing_opentelemetry::OpenTelemetrySpanExt;
 
 /// The header that carries the ids and the sampled flag.
 pub(crate) const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
@@ -79,21 +76,14 @@ impl TraceContext {
         })
     }
 
-    /// A new trace that starts here.
+    /// A new trace, for tests.
+    #[cfg(any(test, feature = "test-util"))]
     pub fn root(sampled: bool) -> Self {
         Self {
             trace_id: rand::random::<u128>().max(1),
-            span_id: random_span_id(),
+            span_id: rand::random::<u64>().max(1),
             sampled,
             state: None,
-        }
-    }
-
-    /// The same trace with a new span id, for a call made by work that has no span of its own.
-    pub fn child(&self) -> Self {
-        Self {
-            span_id: random_span_id(),
-            ..self.clone()
         }
     }
 
@@ -116,43 +106,6 @@ impl TraceContext {
         write_hex(&mut out[53..55], u128::from(self.sampled));
         out
     }
-
-    /// Converts to OpenTelemetry's type, marked as remote.
-    pub(crate) fn to_span_context(&self) -> SpanContext {
-        let state = self
-            .state
-            .as_ref()
-            .and_then(|state| state.to_str().ok()?.parse().ok());
-        SpanContext::new(
-            TraceId::from(self.trace_id),
-            SpanId::from(self.span_id),
-            if self.sampled {
-                TraceFlags::SAMPLED
-            } else {
-                TraceFlags::default()
-            },
-            true,
-            state.unwrap_or(TraceState::NONE),
-        )
-    }
-
-    /// Converts from OpenTelemetry's type; `None` if that is not valid.
-    pub(crate) fn from_span_context(context: &SpanContext) -> Option<Self> {
-        if !context.is_valid() {
-            return None;
-        }
-        let state = context.trace_state().header();
-        Some(Self {
-            trace_id: u128::from_be_bytes(context.trace_id().to_bytes()),
-            span_id: u64::from_be_bytes(context.span_id().to_bytes()),
-            sampled: context.is_sampled(),
-            state: if state.is_empty() {
-                None
-            } else {
-                HeaderValue::try_from(state).ok()
-            },
-        })
-    }
 }
 
 /// The `traceparent` form, for log lines.
@@ -166,29 +119,6 @@ impl fmt::Display for TraceContext {
             u8::from(self.sampled)
         )
     }
-}
-
-/// Makes `parent` the parent of `span`. Call it after the span is created and before it is first entered, which fixes
-/// the span's ids. A later call has no effect, nor has one when no traces are exported or the span is disabled.
-pub fn set_parent(span: &tracing::Span, parent: &TraceContext) {
-    let context = opentelemetry::Context::new().with_remote_span_context(parent.to_span_context());
-    let _too_late_or_not_exported = span.set_parent(context);
-}
-
-/// The ids of `span`, to send with a call that is made inside it; `None` if the span is not exported.
-///
-/// Fixes the ids of the span: [`set_parent`] has no effect afterwards.
-pub fn context_of(span: &tracing::Span) -> Option<TraceContext> {
-    if span.is_disabled() {
-        return None;
-    }
-    TraceContext::from_span_context(span.context().span().span_context())
-}
-
-/// Uses the thread's generator, which is seeded by the system, so that hosts started at the same moment draw different
-/// ids.
-fn random_span_id() -> u64 {
-    rand::random::<u64>().max(1)
 }
 
 /// Splits the 55 bytes at their dashes.
@@ -398,24 +328,6 @@ mod tests {
         assert!(!headers.contains_key(TRACESTATE));
     }
 
-    #[test]
-    fn child_span_keeps_the_trace_id_and_gets_a_new_span_id() {
-        let parent = TraceContext {
-            state: Some(HeaderValue::from_static("a=1")),
-            ..TraceContext::root(true)
-        };
-        let child = parent.child();
-        assert_ne!(child.span_id, parent.span_id);
-        assert_eq!(
-            TraceContext {
-                span_id: parent.span_id,
-                ..child
-            },
-            parent
-        );
-        assert_ne!(TraceContext::root(true).trace_id, parent.trace_id);
-    }
-
     fn contexts() -> impl Strategy<Value = TraceContext> {
         let state = proptest::option::of(
             "[a-z][a-z0-9_*/-]{0,8}=[!-+.-<>-~]{1,8}(,[0-9][a-z]{0,3}@[a-z]{1,5}=[a-z]{1,4})?",
@@ -438,13 +350,6 @@ mod tests {
             context.inject(&mut headers);
             prop_assert_eq!(TraceContext::extract(&headers), Some(context.clone()));
             prop_assert_eq!(context.to_string().into_bytes(), context.to_traceparent());
-        }
-
-        #[test]
-        fn context_survives_conversion_to_opentelemetry_and_back(context in contexts()) {
-            let there = context.to_span_context();
-            prop_assert!(there.is_valid() && there.is_remote());
-            prop_assert_eq!(TraceContext::from_span_context(&there), Some(context));
         }
 
         #[test]

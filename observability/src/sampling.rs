@@ -1,7 +1,6 @@
-//! The sampling decision: whether a request is traced, decided once where it enters and before any span is created.
+//! The sampling decision: whether all spans of a request are exported. It is made where the request enters.
 //!
-//! A span costs about a microsecond even if it is discarded afterwards, so the SDK's own sampler is always on and this
-//! module decides first. Owns the parsing of `OTEL_TRACES_SAMPLER`; must not know what is traced.
+//! Owns the parsing of `OTEL_TRACES_SAMPLER`; must not know what is traced.
 
 use thiserror::Error;
 
@@ -15,7 +14,7 @@ pub(crate) const SAMPLER_ARG_VAR: &str = "OTEL_TRACES_SAMPLER_ARG";
 /// The environment names a sampler that does not exist, or gives it an invalid ratio.
 #[derive(Debug, Error, PartialEq, Eq)]
 #[error("{variable} is {value:?}, expected {expected}")]
-pub struct SamplerError {
+pub(crate) struct SamplerError {
     /// The name of the environment variable.
     pub variable: &'static str,
     /// What it held.
@@ -26,7 +25,7 @@ pub struct SamplerError {
 
 /// Decides whether a request is traced. Holds no state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sampler {
+pub(crate) struct Sampler {
     /// If there is a parent, its sampled flag decides.
     parent_based: bool,
     root: Root,
@@ -42,17 +41,11 @@ enum Root {
 }
 
 impl Sampler {
-    /// Never traces, whatever the parent says: for hosts that export no traces.
-    pub const OFF: Self = Self {
-        parent_based: false,
-        root: Root::Never,
-    };
-
     /// Reads the sampler from its two environment variables; `lookup` gives a variable's value, `None` when
     /// unset.
     ///
     /// Unset and empty mean `parentbased_always_on`, and a ratio of 1.
-    pub fn from_env(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, SamplerError> {
+    pub(crate) fn from_env(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, SamplerError> {
         let set = |name| lookup(name).filter(|value: &String| !value.trim().is_empty());
         let name = set(SAMPLER_VAR).unwrap_or_else(|| "parentbased_always_on".to_owned());
         let (parent_based, root) = match name.trim() {
@@ -74,19 +67,15 @@ impl Sampler {
         Ok(Self { parent_based, root })
     }
 
-    /// Whether the request that arrived with `parent` (or with none) is traced. Call it once per request, before a span
-    /// is created. A request that is not traced gets `Span::none()` and forwards its context with the flag unset.
-    pub fn decide(&self, parent: Option<&TraceContext>) -> bool {
-        match parent {
-            Some(parent) if self.parent_based => parent.sampled,
-            _ => match self.root {
-                Root::Always => true,
-                Root::Never => false,
-                // A trace that starts here has no id yet (the SDK creates it), so a random number is used instead.
-                Root::Below(bound) => {
-                    parent.map_or_else(rand::random::<u64>, |p| p.trace_id as u64) >> 1 < bound
-                }
-            },
+    /// Whether a request is sampled. Without a `parent`, it starts the trace `new_trace`.
+    pub(crate) fn decide(&self, parent: Option<&TraceContext>, new_trace: u128) -> bool {
+        match (parent, self.root) {
+            (Some(parent), _) if self.parent_based => parent.sampled,
+            (_, Root::Always) => true,
+            (_, Root::Never) => false,
+            (_, Root::Below(bound)) => {
+                (parent.map_or(new_trace, |parent| parent.trace_id) as u64) >> 1 < bound
+            }
         }
     }
 }
@@ -154,19 +143,19 @@ mod tests {
         ] {
             let sampler = sampler(name, ratio).unwrap();
             let decided = [
-                sampler.decide(None),
-                sampler.decide(Some(&parent(false, low))),
-                sampler.decide(Some(&parent(false, high))),
-                sampler.decide(Some(&parent(true, low))),
-                sampler.decide(Some(&parent(true, high))),
+                sampler.decide(None, rand::random()),
+                sampler.decide(Some(&parent(false, low)), 0),
+                sampler.decide(Some(&parent(false, high)), 0),
+                sampler.decide(Some(&parent(true, low)), 0),
+                sampler.decide(Some(&parent(true, high)), 0),
             ];
             let expected = [alone, unsampled_low, unsampled_high, sampled_low, sampled_high];
             assert_eq!(decided, expected, "{name} {ratio}");
         }
         let half = sampler("traceidratio", "0.5").unwrap();
         for sampled in [false, true] {
-            assert!(half.decide(Some(&parent(sampled, low))));
-            assert!(!half.decide(Some(&parent(sampled, high))));
+            assert!(half.decide(Some(&parent(sampled, low)), 0));
+            assert!(!half.decide(Some(&parent(sampled, high)), 0));
         }
     }
 
@@ -178,15 +167,11 @@ mod tests {
     #[test]
     fn ratio_sampler_takes_its_share_of_new_traces() {
         let quarter = sampler("parentbased_traceidratio", "0.25").unwrap();
-        let taken = (0..10_000).filter(|_| quarter.decide(None)).count();
+        let taken = (0..10_000)
+            .filter(|_| quarter.decide(None, rand::random()))
+            .count();
         // Six standard deviations.
         assert!((2_240..=2_760).contains(&taken), "{taken}");
-    }
-
-    #[test]
-    fn sampler_off_ignores_a_sampled_parent() {
-        assert!(!Sampler::OFF.decide(Some(&TraceContext::root(true))));
-        assert!(!Sampler::OFF.decide(None));
     }
 
     #[test]

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use opentelemetry_proto::tonic::collector::logs::v1::logs_service_server::{LogsService, LogsServiceServer};
+use opentelemetry_proto::tonic::collector::logs::v1::{ExportLogsServiceRequest, ExportLogsServiceResponse};
 use opentelemetry_proto::tonic::collector::metrics::v1::metrics_service_server::{
     MetricsService, MetricsServiceServer,
 };
@@ -32,10 +34,10 @@ use tonic::{Request, Response, Status};
 
 pub use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 
-/// The number of spans that are stored; the oldest are dropped first.
+/// The number of spans, and of log lines, that are stored; the oldest are dropped first.
 const SPANS_MAX: usize = 10_000;
 
-/// A receiver of traces and metrics. Stops when it is dropped.
+/// A receiver of traces, log lines and metrics. Stops when it is dropped.
 pub struct TestCollector {
     endpoint: String,
     received: Received,
@@ -56,10 +58,19 @@ pub struct CollectedSpan {
     pub attributes: BTreeMap<String, String>,
     /// The status is an error.
     pub is_error: bool,
-    /// The names of the span's events.
-    pub events: Vec<String>,
+    /// The attributes of its resource.
+    pub resource: BTreeMap<String, String>,
     /// The whole span as text, for tests that search it for what it must not contain.
     pub raw: String,
+}
+
+/// A received log line.
+#[derive(Debug, Clone)]
+pub struct CollectedLine {
+    pub body: String,
+    pub trace_id: Option<u128>,
+    /// Its attributes and those of its resource, as text.
+    pub attributes: BTreeMap<String, String>,
 }
 
 #[derive(Clone)]
@@ -71,6 +82,7 @@ struct Received {
 #[derive(Default)]
 struct Collected {
     spans: VecDeque<CollectedSpan>,
+    lines: VecDeque<CollectedLine>,
     /// The latest of each name is enough, as the numbers are cumulative.
     metrics: BTreeMap<String, Metric>,
     resource: BTreeMap<String, String>,
@@ -89,10 +101,12 @@ impl TestCollector {
         let traces = TraceServiceServer::new(received.clone()).accept_compressed(CompressionEncoding::Gzip);
         let metrics =
             MetricsServiceServer::new(received.clone()).accept_compressed(CompressionEncoding::Gzip);
+        let logs = LogsServiceServer::new(received.clone()).accept_compressed(CompressionEncoding::Gzip);
         let mut server = JoinSet::new();
         server.spawn(async move {
             let services = tonic::transport::Server::builder()
                 .add_service(traces)
+                .add_service(logs)
                 .add_service(metrics);
             if let Err(error) = services.serve_with_incoming(TcpIncoming::from(listener)).await {
                 tracing::error!(%error, "the test collector ended");
@@ -114,6 +128,11 @@ impl TestCollector {
     /// The spans received, oldest first.
     pub fn spans(&self) -> Vec<CollectedSpan> {
         self.received.lock().spans.iter().cloned().collect()
+    }
+
+    /// The log lines received, oldest first.
+    pub fn lines(&self) -> Vec<CollectedLine> {
+        self.received.lock().lines.iter().cloned().collect()
     }
 
     /// Waits for the first span of that name; `None` if there is none within `timeout`.
@@ -182,7 +201,11 @@ impl TraceService for Received {
                 if collected.spans.len() >= SPANS_MAX {
                     collected.spans.pop_front();
                 }
-                collected.spans.push_back(CollectedSpan::try_from(span)?);
+                let resource = collected.resource.clone();
+                collected.spans.push_back(CollectedSpan {
+                    resource,
+                    ..span.try_into()?
+                });
             }
         }
         self.changed.send_replace(());
@@ -212,6 +235,36 @@ impl MetricsService for Received {
     }
 }
 
+#[tonic::async_trait]
+impl LogsService for Received {
+    async fn export(
+        &self,
+        request: Request<ExportLogsServiceRequest>,
+    ) -> Result<Response<ExportLogsServiceResponse>, Status> {
+        for of_resource in request.into_inner().resource_logs {
+            let (mut collected, resource) = (self.lock(), texts(of_resource.resource.unwrap_or_default()));
+            for line in of_resource
+                .scope_logs
+                .into_iter()
+                .flat_map(|scope| scope.log_records)
+            {
+                if collected.lines.len() >= SPANS_MAX {
+                    collected.lines.pop_front();
+                }
+                collected.lines.push_back(CollectedLine {
+                    body: text(line.body),
+                    trace_id: line.trace_id.try_into().ok().map(u128::from_be_bytes),
+                    attributes: attribute_texts(line.attributes)
+                        .into_iter()
+                        .chain(resource.clone())
+                        .collect(),
+                });
+            }
+        }
+        Ok(Response::new(ExportLogsServiceResponse::default()))
+    }
+}
+
 impl TryFrom<Span> for CollectedSpan {
     type Error = Status;
 
@@ -236,7 +289,7 @@ impl TryFrom<Span> for CollectedSpan {
             is_error: span
                 .status
                 .is_some_and(|status| status.code() == StatusCode::Error),
-            events: span.events.into_iter().map(|event| event.name).collect(),
+            resource: BTreeMap::new(),
             attributes: attribute_texts(span.attributes),
             name: span.name,
         })

@@ -17,6 +17,7 @@ mod placement;
 mod probe;
 mod process;
 mod shop;
+mod telemetry;
 
 use std::fs;
 use std::path::PathBuf;
@@ -43,7 +44,7 @@ pub(crate) struct Args {
     /// Use the programs in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Another build's `weft`, which the part `commits` measures beside this one
+    /// Another build's `weft`, which the parts `commits` and `telemetry` measure beside this one
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
 }
@@ -62,6 +63,8 @@ enum Part {
     Servers,
     /// HTTP hello at 1, 32 and 128 connections
     Http,
+    /// HTTP hello without spans, with spans in memory, and with 1 % and all of them exported
+    Telemetry,
     /// Start, memory
     Process,
     /// The shop's memory, idle and after load
@@ -156,6 +159,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Servers => in_process::servers(&subjects, &mut rows),
             Part::Objects => in_process::objects(&subjects, &mut rows),
             Part::Http => http::measure(&subjects, &mut rows),
+            Part::Telemetry => telemetry::measure(&subjects, &mut rows),
             Part::Process => process::measure(&subjects, &mut rows),
             Part::Shop => shop::measure(&subjects, &mut rows),
             Part::Density => density::measure(&subjects, &mut rows),

@@ -33,13 +33,15 @@ pub(crate) enum What {
     Azure,
     /// Postgres, unless the machine has it
     Postgres,
+    /// Prometheus 3, promtool and VictoriaMetrics, unless the machine has them
+    Prometheus,
     /// Redis, unless the machine has it
     Redis,
     /// docker-registry, an OCI registry, unless the machine has it
     Registry,
     /// s3s-fs, a server of S3's protocol, compiled by cargo
     S3,
-    /// azure, postgres, redis, registry and s3, which tests start
+    /// azure, postgres, prometheus, redis, registry and s3, which tests start
     Servers,
     /// wasm, js and python
     Guests,
@@ -57,12 +59,14 @@ pub(crate) fn run<'a>(project: &Project, what: impl IntoIterator<Item = &'a What
             What::Provider => provider(project, &cache)?,
             What::Azure => server(&cache, Server::Azure)?,
             What::Postgres => server(&cache, Server::Postgres)?,
+            What::Prometheus => server(&cache, Server::Prometheus)?,
             What::Redis => server(&cache, Server::Redis)?,
             What::Registry => server(&cache, Server::Registry)?,
             What::S3 => server(&cache, Server::S3)?,
             What::Servers => {
                 servers(&cache)?;
                 server(&cache, Server::Azure)?;
+                server(&cache, Server::Prometheus)?;
             }
             What::Guests => guests(project, &cache)?,
         }
@@ -122,7 +126,7 @@ fn server(cache: &Cache, server: Server) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Installs the servers that tests and benchmarks start; only tests start Azure's.
+/// Installs the servers that tests and benchmarks start; only tests start Azure's and Prometheus.
 pub(crate) fn servers(cache: &Cache) -> anyhow::Result<()> {
     for each in [Server::Redis, Server::Postgres, Server::Registry, Server::S3] {
         server(cache, each)?;

@@ -316,6 +316,11 @@ pub trait BlobStore: Send + Sync + 'static {
         false
     }
 
+    /// How full it is; `None` if the backend does not know, or does not answer.
+    fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
+        Box::pin(async { None })
+    }
+
     /// Refuses new operations, and returns when all accepted writes are durable. May be called twice.
     fn close(&self) -> BoxFuture<'_, ()>;
 }

@@ -303,6 +303,11 @@ pub trait KeyValue: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(KeyValueError::Unavailable(cannot))))
     }
 
+    /// How full it is; `None` if the backend does not know, or does not answer.
+    fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
+        Box::pin(async { None })
+    }
+
     /// Refuses new operations, and returns when all accepted writes are durable. May be called twice.
     fn close(&self) -> BoxFuture<'_, ()>;
 }

@@ -19,6 +19,7 @@ pub mod queue;
 mod reachability;
 pub mod sql;
 pub mod supervised;
+mod usage;
 
 pub use backoff::Backoff;
 pub use blob_store::{
@@ -33,3 +34,4 @@ pub use messaging::{Delivery, Listen, MemoryMessaging, Message, Messaging, Messa
 pub use reachability::Reachability;
 pub use sql::tables::{SqlTables, TablesError};
 pub use sql::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
+pub use usage::Usage;

@@ -233,6 +233,11 @@ impl Ordered for MemoryKeyValue {
         &self.watchers
     }
 
+    fn size(&self) -> Option<crate::Usage> {
+        let map = self.map().ok()?;
+        Some(crate::Usage::of_memory(map.bytes, map.bytes_max))
+    }
+
     fn close(&self) -> BoxFuture<'_, ()> {
         self.closed.store(true, Ordering::Release);
         future::ready(()).boxed()

@@ -157,6 +157,41 @@ pub enum Guarantee {
     AtLeastOnce,
 }
 
+/// A message that a group has failed to handle as often as its backend tries.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeadLetter {
+    /// Its number among the dead letters of the backend. Later ones have higher numbers.
+    pub id: u64,
+    /// When it was given up, as in RFC 3339.
+    pub at: String,
+    /// How often it was delivered.
+    pub attempts: u32,
+    /// Why the last attempt failed.
+    pub reason: String,
+    /// The message.
+    pub message: Message,
+}
+
+/// The dead letters of a backend, each of which belongs to the group of one subscription.
+pub trait DeadLetters: Send + Sync {
+    /// The first one of the subscription whose id is at least `from`.
+    fn next<'a>(
+        &'a self,
+        scope: &'a Scope,
+        listen: &'a Listen,
+        from: u64,
+    ) -> BoxFuture<'a, Result<Option<DeadLetter>, MessagingError>>;
+
+    /// Delivers one again, to its group alone and with all attempts, and then deletes it. Returns `false` if the
+    /// subscription has none with this id.
+    fn retry<'a>(
+        &'a self,
+        scope: &'a Scope,
+        listen: &'a Listen,
+        id: u64,
+    ) -> BoxFuture<'a, Result<bool, MessagingError>>;
+}
+
 /// A messaging backend.
 ///
 /// Every operation may be called from any number of tasks at once. A subscriber gets the messages of one publisher in
@@ -192,6 +227,16 @@ pub trait Messaging: Send + Sync + 'static {
     /// Checks whether the backend would accept a message, without sending one. Fails like any other operation, but
     /// never with [`MessagingError::NoResponders`], since subscribers don't matter here.
     fn check(&self) -> BoxFuture<'_, Result<(), MessagingError>>;
+
+    /// Its dead letters, if it stores any.
+    fn dead_letters(&self) -> Option<&dyn DeadLetters> {
+        None
+    }
+
+    /// How full it is; `None` if the backend does not know, or does not answer.
+    fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
+        Box::pin(async { None })
+    }
 
     /// Refuses new operations, and ends pending requests and all subscriptions. May be called twice.
     fn close(&self) -> BoxFuture<'_, ()>;

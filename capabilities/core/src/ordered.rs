@@ -40,6 +40,11 @@ pub trait Ordered: Send + Sync + 'static {
     /// The watches that the map notifies of each write once it is durable, in the order of the writes.
     fn watchers(&self) -> &Watchers;
 
+    /// See [`KeyValue::usage`].
+    fn size(&self) -> Option<crate::Usage> {
+        None
+    }
+
     /// See [`KeyValue::close`].
     fn close(&self) -> BoxFuture<'_, ()>;
 }
@@ -306,6 +311,10 @@ impl<T: Ordered> KeyValue for T {
         watch: Watch,
     ) -> BoxFuture<'a, Result<Changes, KeyValueError>> {
         future::ready(self.watchers().begin(bucket, &watch)).boxed()
+    }
+
+    fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
+        async move { self.size() }.boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

@@ -37,7 +37,7 @@ pub use crate::body::ResponseBody;
 use crate::connect::{Connector, Sender};
 pub use crate::error::HttpError;
 use crate::error::is_refused;
-pub use crate::policy::{AllowList, Allowed, HostPattern, Policy, Verdict};
+pub use crate::policy::{AllowAll, AllowList, Allowed, HostPattern, Policy, Verdict};
 use crate::pool::{Key, Pool};
 use crate::replay::Replay;
 use crate::resolve::Cache;

@@ -104,6 +104,15 @@ impl Policy for AllowList {
     }
 }
 
+/// Allows every address. For destinations that an operator configures, not a guest.
+pub struct AllowAll;
+
+impl Policy for AllowAll {
+    fn allows(&self, _: &str, _: &str, _: u16) -> Verdict {
+        Verdict::Private
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use weft_capabilities::{BlobError, KeyValueError, error_chain};
+use weft_capabilities::{BlobError, KeyValueError, Usage, error_chain};
 
 use crate::error::{OpenError, Reason, RequestError};
 use crate::link::Connection;
@@ -258,6 +258,8 @@ impl StreamConfig {
 
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct StreamState {
+    #[serde(default)]
+    bytes: u64,
     /// The subjects, and the number of messages of each.
     #[serde(default)]
     pub(crate) subjects: HashMap<String, u64>,
@@ -347,9 +349,26 @@ pub(crate) async fn streams(
     Ok((listed.total, streams.map(|stream| stream.config).collect()))
 }
 
+/// How full a stream is.
+pub(crate) async fn usage(connection: &Connection, stream: &str) -> Result<Usage, Failure> {
+    let info: StreamInfo = ask(
+        connection,
+        &format!("STREAM.INFO.{stream}"),
+        &serde_json::json!({}),
+    )
+    .await?;
+    Ok(Usage {
+        bytes: info.state.bytes,
+        bytes_max: u64::try_from(info.config.max_bytes)
+            .ok()
+            .filter(|bytes| *bytes > 0),
+    })
+}
+
 /// A message in a stream.
 pub(crate) struct Stored {
     pub(crate) sequence: u64,
+    pub(crate) subject: String,
     /// When it was stored, in the format of RFC 3339.
     pub(crate) time: String,
     /// One per line, after the protocol's own line.
@@ -370,6 +389,8 @@ pub(crate) async fn stored(
     }
     #[derive(Deserialize)]
     struct Encoded {
+        #[serde(default)]
+        subject: String,
         seq: u64,
         #[serde(default)]
         time: String,
@@ -391,6 +412,7 @@ pub(crate) async fn stored(
     };
     Ok(Some(Stored {
         sequence: message.seq,
+        subject: message.subject,
         time: message.time,
         headers: String::from_utf8_lossy(&decoded(message.hdrs)?).into_owned(),
         payload: decoded(message.data)?.into(),

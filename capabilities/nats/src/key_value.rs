@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::Backoff;
 use weft_capabilities::key_value::{BatchBytes, InFlight, PAGE_LEN_MAX, WatchSlots, check_value};
-use weft_capabilities::{Bucket, Changes, KeyValue, KeyValueError, Page, Swap, Watch};
+use weft_capabilities::{Bucket, Changes, KeyValue, KeyValueError, Page, Swap, Usage, Watch};
 
 use self::name::Names;
 use self::stream::{Last, Stream};
@@ -408,6 +408,17 @@ impl KeyValue for NatsKeyValue {
         watch: Watch,
     ) -> BoxFuture<'a, Result<Changes, KeyValueError>> {
         self.watch(bucket, watch).boxed()
+    }
+
+    fn usage(&self) -> BoxFuture<'_, Option<Usage>> {
+        let asked = async {
+            let (connection, stream) = self.link.connection().await?;
+            crate::jetstream::usage(&connection, &stream.name).await
+        };
+        self.link
+            .within(self.link.deadline(), asked)
+            .map(Result::ok)
+            .boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

@@ -30,7 +30,7 @@ use weft_capabilities::key_value::{
     BATCH_BYTES_MAX, BatchBytes, CANNOT_LIST_BUCKETS, InFlight, PAGE_LEN_MAX, WatchSlots, check_buckets,
     check_value,
 };
-use weft_capabilities::{Bucket, Changes, KeyValue, KeyValueError, Page, Swap, Watch};
+use weft_capabilities::{Bucket, Changes, KeyValue, KeyValueError, Page, Swap, Usage, Watch};
 
 pub use crate::error::OpenError;
 use crate::error::unexpected;
@@ -556,6 +556,26 @@ impl KeyValue for RedisKeyValue {
         watch: Watch,
     ) -> BoxFuture<'a, Result<Changes, KeyValueError>> {
         self.watch(bucket, watch).boxed()
+    }
+
+    fn usage(&self) -> BoxFuture<'_, Option<Usage>> {
+        async move {
+            // A cluster has a limit on each node.
+            if self.is_cluster {
+                return None;
+            }
+            let info = self.send(redis::cmd("INFO").arg("memory"), 0).await.ok()?;
+            let info: redis::InfoDict = redis::from_redis_value(info).ok()?;
+            // A cache is meant to be full.
+            let evicts = info
+                .get::<String>("maxmemory_policy")
+                .is_some_and(|policy| policy.starts_with("allkeys"));
+            Some(Usage {
+                bytes: info.get("used_memory")?,
+                bytes_max: info.get("maxmemory").filter(|bytes| *bytes > 0 && !evicts),
+            })
+        }
+        .boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

@@ -120,6 +120,8 @@ pub struct LogQuery {
     pub follow: bool,
     /// Only lines of this actor. A short name works if it is unique.
     pub actor: Option<String>,
+    /// Only lines of one request or trace: by its id, that of any of its invocations, or at least the first 8 digits.
+    pub invocation: Option<String>,
     /// Maximum number of past lines from each host.
     pub tail: Option<usize>,
     /// Read the log of this host of the lattice. Each line names the host in `logged_by`.

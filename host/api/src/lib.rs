@@ -14,9 +14,11 @@ mod capacity;
 mod change;
 mod controller;
 mod deployed;
+mod diagnostics;
 mod document;
 mod event;
 mod host;
+mod message;
 mod operation;
 mod problem;
 mod provider;
@@ -25,8 +27,11 @@ mod revision;
 mod rollout;
 mod schedule;
 mod secret;
+mod spy;
+mod stats;
 mod text;
 mod token;
+mod trace;
 
 pub use archive::{Import, Imported, MissingKey, RecordQuery, StoredRecord, StoredRecords};
 pub use artifact::{Artifact, ArtifactQuery, Artifacts, Collect, Collected, Pushed};
@@ -41,9 +46,11 @@ pub use deployed::{
     Actor, ActorLink, Actors, App, Apps, Link, Links, Route, Subscription, Subscriptions, Target, Watch,
     Watches,
 };
+pub use diagnostics::{Diagnostics, DiagnosticsQuery, Finding, HostFacts, NatsFacts};
 pub use document::document;
 pub use event::{Event, EventQuery, Events};
 pub use host::{Cordon, GoneHost, Host, Hosts, Lattice, LogQuery, NamedHost, Seen};
+pub use message::{DeadMessage, DeadMessageQuery, DeadMessages, Retried, RetryMessages};
 pub use operation::{Operation, operations};
 pub use problem::{Fault, Problem};
 pub use provider::{
@@ -56,7 +63,10 @@ pub use rollout::{
 };
 pub use schedule::{RunSchedule, Schedule, ScheduleRun, Schedules};
 pub use secret::{DeleteSecret, PutSecret, SealKey, Secret, Secrets};
+pub use spy::{PayloadAccess, SpiedCall, SpyQuery};
+pub use stats::{Load, Stats, StatsQuery, StatsRow, StatsSample};
 pub use token::{DeleteToken, PutToken, Token, Tokens};
+pub use trace::{ClockCorrection, Span, Trace, TraceQuery, Traces, TracesQuery};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

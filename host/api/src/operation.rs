@@ -239,6 +239,34 @@ pub fn operations() -> Vec<Operation> {
             response_description: "One JSON object per line.",
             ..get("/v1/logs", "Reads the last lines of the log").query::<LogQuery>()
         },
+        get("/v1/stats", "Returns rates, errors and durations of all hosts")
+            .query::<StatsQuery>()
+            .answers::<Stats>("The counts."),
+        get("/v1/traces", "Lists the requests whose spans hosts have in memory")
+            .query::<TracesQuery>()
+            .answers::<Traces>("The requests."),
+        get("/v1/trace", "Gathers the spans of a trace from all hosts")
+            .query::<TraceQuery>()
+            .answers::<Trace>("The spans; none if no host has any."),
+        Operation {
+            answers: Content::Text("application/x-ndjson"),
+            response_description: "One JSON object per line: an invocation with `function`, `arguments` and `result`, or a `message`.",
+            ..get("/v1/spy", "Shows invocations of an actor with their payloads as they end")
+                .about("Needs the right to see payloads, and is recorded as an event.")
+                .query::<SpyQuery>()
+        },
+        post("/v1/events/payloads", "Records that somebody looks at payloads; hosts send it to the leader")
+            .takes::<PayloadAccess>()
+            .answers::<AnyObject>("The event is recorded."),
+        get("/v1/messages/dead", "Lists messages that their handlers have failed at too often")
+            .query::<DeadMessageQuery>()
+            .answers::<DeadMessages>("The messages."),
+        post("/v1/messages/retry", "Delivers dead messages again")
+            .takes::<RetryMessages>()
+            .answers::<Retried>("The provider has the messages again."),
+        get("/v1/diagnostics", "Checks NATS, clocks, disks, swap, builds and certificates of all hosts")
+            .query::<DiagnosticsQuery>()
+            .answers::<Diagnostics>("The findings."),
         get("/v1/openapi.json", "Returns this document").answers::<AnyObject>("This document."),
         get("/v1/controllers", "Lists the hosts that share the control store")
             .answers::<Controllers>("The controllers, as their leader sees them."),

@@ -10,6 +10,9 @@ pub struct Token {
     pub name: String,
     /// `reader`, `deployer:NAMESPACE`, `deployer:NAMESPACE/APP` or `admin`.
     pub role: String,
+    /// Whether it may see the payloads of calls and messages.
+    #[serde(default)]
+    pub payloads: bool,
     /// Who created it.
     pub by: String,
     /// When, as in RFC 3339.
@@ -33,6 +36,9 @@ pub struct PutToken {
     pub name: String,
     /// `reader`, `deployer:NAMESPACE`, `deployer:NAMESPACE/APP` or `admin`.
     pub role: String,
+    /// Whether it may see the payloads of calls and messages where its role may read. An admin always may.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub payloads: bool,
     /// Digest of its secret.
     #[schemars(with = "crate::text::Digest")]
     pub digest: String,

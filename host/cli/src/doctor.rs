@@ -1,18 +1,25 @@
-//! `weft doctor`: shows which settings of this machine limit a host.
+//! `weft doctor`: shows which settings of this machine limit a host, and what is about to break in a lattice.
 
 use serde_json::json;
+use weft_api::Diagnostics;
 use weft_runtime::engine::Engine;
 use weft_runtime::system::{SystemFacts, raise_open_files};
 
+use super::admin_client::HostArgs;
 use super::args::ProfileArg;
+use super::get::text;
 use super::{Exit, Failure, Output, print, print_json};
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:\n  weft doctor\n  weft doctor --profile dense --output json")]
+#[command(
+    after_help = "Examples:\n  weft doctor\n  weft doctor --profile dense --output json\n  weft doctor --nats nats://10.0.0.1:4222\n\nIf a host answers, all hosts of its lattice are checked too."
+)]
 pub(super) struct Doctor {
     /// Engine profile that the host would use.
     #[arg(long, value_enum, default_value_t = ProfileArg::Fast)]
     profile: ProfileArg,
+    #[command(flatten)]
+    host: HostArgs,
 }
 
 pub(super) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
@@ -22,8 +29,17 @@ pub(super) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
     let engine =
         Engine::new(args.profile.into(), None, &facts).map_err(|error| Failure::new(Exit::Failed, &error))?;
     let report = engine.report();
+    // The machine is checked in any case: this command is also run before there is a host.
+    let lattice = args
+        .host
+        .client()
+        .and_then(|client| client.get::<Diagnostics>("/v1/diagnostics"))
+        .map_err(|failure| failure.message);
     if output == Output::Json {
-        return print_json(&json!({ "system": facts, "engine": report }));
+        let (lattice, error) = (lattice.as_ref().ok(), lattice.as_ref().err());
+        return print_json(
+            &json!({ "system": facts, "engine": report, "lattice": lattice, "lattice_error": error }),
+        );
     }
     let number = |fact: Option<u64>| fact.map_or("unknown".to_owned(), |fact| fact.to_string());
     let yes_no = |fact: bool| if fact { "yes" } else { "no" };
@@ -66,6 +82,22 @@ pub(super) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
     } else {
         lines.push("recommendations:".to_owned());
         lines.extend(report.advice.iter().map(|advice| format!("  - {advice}")));
+    }
+    match lattice {
+        Err(error) => lines.push(format!("\nno lattice was checked: {error}")),
+        Ok(Diagnostics { hosts, findings }) => {
+            lines.push(format!("\nhosts checked        {}", hosts.len()));
+            lines.push(format!("findings             {}", findings.len()));
+            for finding in findings {
+                lines.push(text(&format!(
+                    "  - {} of {}: {}",
+                    finding.check,
+                    finding.hosts.join(", "),
+                    finding.problem
+                )));
+                lines.push(text(&format!("    {}", finding.remedy)));
+            }
+        }
     }
     print(&lines.join("\n"))
 }

@@ -8,8 +8,9 @@ use clap::ValueEnum;
 use serde::de::DeserializeOwned;
 use weft_api::{
     Actor, Actors, App, Apps, Artifact, Artifacts, Capacity, Condition, Conditions, Controller, Controllers,
-    DeployedManifest, Host, Hosts, Link, Links, Provider, Providers, Quota, Quotas, Rollouts, Schedules,
-    Secret, Secrets, Seen, Subscription, Subscriptions, Tokens, Watch, Watches,
+    DeadMessageQuery, DeployedManifest, Host, Hosts, Link, Links, Provider, Providers, Quota, Quotas,
+    Rollouts, Schedules, Secret, Secrets, Seen, Subscription, Subscriptions, Tokens, TracesQuery, Watch,
+    Watches,
 };
 use weft_compose::LinkTarget;
 
@@ -20,7 +21,7 @@ use super::{Exit, Failure, Output, print, print_json, print_stderr};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft get actors\n  weft get links catalog          links of one actor; DRIFT marks those changed at run time\n  weft get conditions             what could not be applied, or does not work\n  weft get apps --output json\n\nA name may be short (catalog, shop/catalog) if it is unique. docs/api.md describes the JSON output."
+    after_help = "Examples:\n  weft get actors\n  weft get links catalog          links of one actor; DRIFT marks those changed at run time\n  weft get conditions             what could not be applied, or does not work\n  weft get traces --failed --actor pricing --over 100ms\n  weft get messages --dead\n  weft get apps --output json\n\nA name may be short (catalog, shop/catalog) if it is unique. docs/api.md describes the JSON output."
 )]
 pub(super) struct Get {
     /// Kind of objects to list.
@@ -38,6 +39,24 @@ pub(super) struct Get {
     /// With `capacity`: utilization of hosts to plan for, such as 70%. Default: the host's --capacity-target.
     #[arg(long, value_name = "PERCENT", value_parser = super::args::utilization)]
     target: Option<u8>,
+    /// With `traces` and `messages`: only those of this actor.
+    #[arg(long, value_name = "NAME", conflicts_with = "name")]
+    actor: Option<String>,
+    /// With `traces`: only those that failed.
+    #[arg(long)]
+    failed: bool,
+    /// With `traces`: only those that took longer, such as 100ms.
+    #[arg(long, value_name = "DURATION", value_parser = super::args::duration)]
+    over: Option<std::time::Duration>,
+    /// With `messages`: the dead ones. Others can't be listed.
+    #[arg(long)]
+    dead: bool,
+    /// With `messages` of an actor: show their bodies. This is recorded as an event.
+    #[arg(long)]
+    payloads: bool,
+    /// With `traces` and `messages`: how many to list, up to 1000. Default: 50.
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
     #[command(flatten)]
     host: HostArgs,
 }
@@ -91,6 +110,12 @@ pub(super) enum Kind {
     /// Tokens of the admin API, with their roles.
     #[value(alias = "token")]
     Tokens,
+    /// Recent requests, and older ones that failed or were slow.
+    #[value(alias = "trace")]
+    Traces,
+    /// Messages that their handlers have failed at too often.
+    #[value(alias = "message")]
+    Messages,
 }
 
 impl Get {
@@ -99,6 +124,12 @@ impl Get {
         Self {
             kind,
             target: None,
+            actor: None,
+            failed: false,
+            over: None,
+            dead: false,
+            payloads: false,
+            limit: None,
             name: None,
             manifest: false,
             revision: None,
@@ -111,7 +142,56 @@ pub(super) fn run(get: &Get, output: Output) -> Result<(), Failure> {
     if get.manifest {
         return manifest(get, output);
     }
+    let (traces, messages) = (get.kind == Kind::Traces, get.kind == Kind::Messages);
+    for (is_given, fits, flags) in [
+        (
+            get.failed || get.over.is_some(),
+            traces,
+            "--failed and --over are for traces",
+        ),
+        (
+            get.dead || get.payloads,
+            messages,
+            "--dead and --payloads are for messages",
+        ),
+        (
+            get.actor.is_some() || get.limit.is_some(),
+            traces || messages,
+            "--actor and --limit are for traces and messages",
+        ),
+    ] {
+        if is_given && !fits {
+            return Err(Failure::text(Exit::Usage, flags));
+        }
+    }
+    let (actor, limit) = (get.actor.clone().or(get.name.clone()), get.limit);
     match get.kind {
+        Kind::Traces => {
+            let over_us = get
+                .over
+                .map(|over| u64::try_from(over.as_micros()).unwrap_or(u64::MAX));
+            super::trace::list(
+                &get.host,
+                &TracesQuery {
+                    actor,
+                    failed: get.failed,
+                    over_us,
+                    limit,
+                    local: false,
+                },
+                output,
+            )
+        }
+        Kind::Messages => super::messages::list(
+            &get.host,
+            &DeadMessageQuery {
+                name: actor,
+                after: None,
+                limit,
+                payloads: get.payloads,
+            },
+            output,
+        ),
         Kind::Apps => list(get, output, "apps", APPS, |list: Apps| list.apps),
         Kind::Actors => list(get, output, "actors", ACTORS, |list: Actors| list.actors),
         Kind::Providers => list(get, output, "providers", PROVIDERS, |list: Providers| {
@@ -171,21 +251,11 @@ pub(super) fn run(get: &Get, output: Output) -> Result<(), Failure> {
                 .collect()
         }),
         Kind::Artifacts => list(get, output, "artifacts", ARTIFACTS, |list: Artifacts| {
-            for host in &list.unanswered {
-                print_stderr(&format!(
-                    "{} does not answer: its components are not listed",
-                    text(host)
-                ));
-            }
+            print_unanswered(&list.unanswered, "components");
             list.artifacts
         }),
         Kind::Conditions => list(get, output, "conditions", CONDITIONS, |list: Conditions| {
-            for host in &list.unanswered {
-                print_stderr(&format!(
-                    "{} does not answer: its conditions are not listed",
-                    text(host)
-                ));
-            }
+            print_unanswered(&list.unanswered, "conditions");
             list.conditions
         }),
     }
@@ -233,13 +303,27 @@ fn list<L: DeserializeOwned, T>(
     if output == Output::Json {
         return print_json(&answer.json);
     }
-    let items = items(answer.read()?);
+    print_table(kind, columns, &items(answer.read()?))
+}
+
+/// Prints a table, or says that there is nothing of this `kind`.
+pub(super) fn print_table<T>(kind: &str, columns: &[Column<T>], items: &[T]) -> Result<(), Failure> {
     if items.is_empty() {
         // To stderr, since scripts count the lines on stdout.
         print_stderr(&format!("no {kind}"));
         return Ok(());
     }
-    print(&table(columns, &items))
+    print(&table(columns, items))
+}
+
+/// Says which hosts gave no answer.
+pub(super) fn print_unanswered(hosts: &[String], what: &str) {
+    for host in hosts {
+        print_stderr(&format!(
+            "{} does not answer: its {what} are not listed",
+            text(host)
+        ));
+    }
 }
 
 /// Prints why a host has no connection to its lattice.
@@ -427,7 +511,7 @@ pub(super) fn table<T>(columns: &[Column<T>], items: &[T]) -> String {
 }
 
 /// Aligns cells in columns with two spaces between them.
-fn aligned(rows: &[Vec<String>]) -> String {
+pub(super) fn aligned(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         rows.iter()

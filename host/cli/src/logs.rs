@@ -1,13 +1,17 @@
 //! `weft logs`: prints the log of the running host, or of all hosts of a lattice.
 
-use serde_json::Value;
+use std::io::IsTerminal as _;
 
-use super::admin_client::{HostArgs, percent_encoded};
-use super::{Failure, Output, print};
+use serde_json::Value;
+use weft_api::LogQuery;
+use weft_host::admin::with_query;
+
+use super::admin_client::HostArgs;
+use super::{Failure, Output, print, print_stderr, trace};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft logs -f\n  weft logs --tail 20 --actor default/hello/hello --output json\n  weft logs -f --actor catalog --nats nats://10.0.0.1:4222      on all hosts\n  weft logs --host eu-2 --nats nats://10.0.0.1:4222\n\nWith --nats the command prints the lines of all hosts, with the host's name and in each host's\norder; with --namespace only those of the namespace's actors. A reader that is too slow misses\nlines, and a line reports how many."
+    after_help = "Examples:\n  weft logs -f\n  weft logs --invocation 5d0c3c1a9f0e\n  weft logs --tail 20 --actor default/hello/hello --output json\n  weft logs -f --actor catalog --nats nats://10.0.0.1:4222      on all hosts\n  weft logs --host eu-2 --nats nats://10.0.0.1:4222\n\nWith --nats the command prints the lines of all hosts, with the host's name and in each host's\norder; with --namespace only those of the namespace's actors. A reader that is too slow misses\nlines, and a line reports how many."
 )]
 pub(super) struct Logs {
     /// Print new lines as they arrive.
@@ -16,6 +20,9 @@ pub(super) struct Logs {
     /// Actor whose lines are printed; a short name if it is unique. By default all lines.
     #[arg(long, value_name = "NAME")]
     actor: Option<String>,
+    /// Id in an error or a log line: prints the calls of that request, its cause, and its lines of all hosts.
+    #[arg(long, value_name = "ID")]
+    invocation: Option<String>,
     /// Maximum number of past lines of each host; by default all that it still has.
     #[arg(long, value_name = "N")]
     tail: Option<usize>,
@@ -27,22 +34,60 @@ pub(super) struct Logs {
 }
 
 pub(super) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
-    let mut path = format!("/v1/logs?follow={}", args.follow);
-    if let Some(actor) = &args.actor {
-        path.push_str(&format!("&actor={}", percent_encoded(actor)));
-    }
-    if let Some(tail) = args.tail {
-        path.push_str(&format!("&tail={tail}"));
-    }
-    match &args.host {
-        Some(host) => path.push_str(&format!("&host={}", percent_encoded(host))),
-        None if args.asked.is_over_nats() => path.push_str("&hosts=true"),
-        None => {}
-    }
-    args.asked.client()?.lines(&path, |line| match output {
+    let query = LogQuery {
+        follow: args.follow,
+        actor: args.actor.clone(),
+        invocation: args.invocation.clone(),
+        tail: args.tail,
+        host: args.host.clone(),
+        hosts: args.host.is_none() && (args.asked.is_over_nats() || args.invocation.is_some()),
+    };
+    let (client, path, is_terminal) = (
+        args.asked.client()?,
+        with_query("/v1/logs", &query),
+        std::io::stdout().is_terminal(),
+    );
+    let show = |line: &str| match output {
         Output::Json => print(line),
+        Output::Text if is_terminal => print(&readable(&shortened(line))),
         Output::Text => print(&readable(line)),
-    })
+    };
+    let Some(id) = args.invocation.as_ref().filter(|_| !args.follow) else {
+        return client.lines(&path, show);
+    };
+    let (trace, mut lines) = (trace::gather(&client, id)?, Vec::new());
+    client.lines(&path, |line| {
+        let fields: Value = serde_json::from_str(line).unwrap_or_default();
+        // A host of an older version sends all its lines. Those with the target `weft` say which logs are missing.
+        if fields["root_id"].is_string() || fields["target"] == "weft" {
+            lines.push((
+                fields["timestamp"]
+                    .as_str()
+                    .and_then(|time| time.parse::<jiff::Timestamp>().ok()),
+                line.to_owned(),
+            ));
+        }
+        Ok(())
+    })?;
+    lines.sort_by_key(|(time, _)| *time);
+    match output {
+        Output::Text if !trace.spans.is_empty() => print(&format!("{}\n", trace::waterfall(&trace)))?,
+        Output::Text if lines.is_empty() => print_stderr("no host has a line or a span with this id"),
+        _ => {}
+    }
+    lines.iter().try_for_each(|(_, line)| show(line))
+}
+
+/// A JSON line with the start of its request's id in place of all ids.
+fn shortened(line: &str) -> String {
+    let Ok(Value::Object(mut fields)) = serde_json::from_str(line) else {
+        return line.to_owned();
+    };
+    if let Some(Value::String(root)) = fields.remove("root_id") {
+        fields.retain(|key, value| key != "invocation" && key != "trace_id" && value != "");
+        fields.insert("id".to_owned(), format!("{root:.12}").into());
+    }
+    Value::Object(fields).to_string()
 }
 
 /// Formats a JSON line as `12:00:00 INFO h1 default/hello/hello stdout: text key=value`.

@@ -25,6 +25,7 @@ mod lattice_args;
 mod lattice_client;
 mod link;
 mod logs;
+mod messages;
 mod oci;
 mod overrides;
 mod plan;
@@ -38,9 +39,12 @@ mod schedule;
 mod secret;
 mod serving;
 mod settings_file;
+mod spy;
 #[cfg(test)]
 mod tests;
 mod token;
+mod top;
+mod trace;
 mod up;
 mod validate;
 
@@ -151,7 +155,7 @@ impl From<HostError> for Failure {
     arg_required_else_help = true
 )]
 #[command(
-    after_help = "Examples:\n  weft up hello.wasm                 serve a component at http://127.0.0.1:8080/\n  weft inspect hello.wasm            show its imports and exports\n  weft deploy app.yaml               deploy an app to the running host\n  weft plan app.yaml                 show what a deploy would change\n  weft rollback shop                 deploy the revision before the current one again\n  weft get links                     list the targets of imports\n  weft link put shop/catalog wasi:keyvalue --to scratch\n  weft call pricing shop:api/pricing.rule-name\n  weft secret put shop/db-password < password.txt\n  weft logs -f                       follow the log of the running host\n  weft host --nats nats://10.0.0.1 --name eu-1 --label region=eu    join a lattice\n  weft actor place catalog --host eu-1\n  weft drain eu-1                    make a host safe to stop\n  weft doctor                        check which system settings limit a host\n\nExit codes: 0 success, 1 failure, 2 invalid command line or configuration, 3 refused file, name or\nlink, 4 port, folder or other local resource not available, 5 no host answers."
+    after_help = "Examples:\n  weft up hello.wasm                 serve a component at http://127.0.0.1:8080/\n  weft inspect hello.wasm            show its imports and exports\n  weft deploy app.yaml               deploy an app to the running host\n  weft plan app.yaml                 show what a deploy would change\n  weft rollback shop                 deploy the revision before the current one again\n  weft get links                     list the targets of imports\n  weft link put shop/catalog wasi:keyvalue --to scratch\n  weft call pricing shop:api/pricing.rule-name\n  weft secret put shop/db-password < password.txt\n  weft top                           show what is slow and what fails\n  weft logs -f                       follow the log of the running host\n  weft host --nats nats://10.0.0.1 --name eu-1 --label region=eu    join a lattice\n  weft actor place catalog --host eu-1\n  weft drain eu-1                    make a host safe to stop\n  weft doctor                        check which system settings limit a host\n\nExit codes: 0 success, 1 failure, 2 invalid command line or configuration, 3 refused file, name or\nlink, 4 port, folder or other local resource not available, 5 no host answers."
 )]
 struct Cli {
     /// Format of results and errors.
@@ -230,7 +234,16 @@ enum Command {
     Schema,
     /// Print the log of the running host or of a lattice.
     Logs(logs::Logs),
-    /// Check which system settings limit a host on this machine.
+    /// Show rates, errors and durations of all hosts as they change.
+    Top(top::Top),
+    /// Draw what a request did on all hosts.
+    Trace(trace::TraceArgs),
+    /// Print the invocations of an actor with their arguments and results.
+    Spy(spy::SpyArgs),
+    /// Deliver dead messages again.
+    #[command(subcommand)]
+    Messages(messages::Command),
+    /// Check which settings of this machine limit a host, and what is about to break in a lattice.
     Doctor(doctor::Doctor),
     /// Print a completion script for a shell.
     Completions(completions::Completions),
@@ -298,6 +311,10 @@ fn main() -> ExitCode {
         Command::Validate(validate) => validate::run(&validate, output),
         Command::Schema => validate::schema(),
         Command::Logs(logs) => logs::run(&logs, output),
+        Command::Top(top) => top::run(&top, output),
+        Command::Trace(trace) => trace::run(&trace, output),
+        Command::Spy(spy) => spy::run(&spy, output),
+        Command::Messages(messages) => messages::run(&messages, output),
         Command::Doctor(doctor) => doctor::run(&doctor, output),
         Command::Completions(completions) => completions::run::<Cli>(&completions),
         Command::Supervise { command } => return supervise(&command),

@@ -21,6 +21,9 @@ pub(super) enum Command {
         /// What it may do: reader, deployer:NAMESPACE, deployer:NAMESPACE/APP or admin.
         #[arg(long)]
         role: Role,
+        /// Also let it see the payloads of calls and messages, where its role may read. An admin always may.
+        #[arg(long)]
+        payloads: bool,
         #[command(flatten)]
         host: HostArgs,
     },
@@ -37,12 +40,18 @@ pub(super) enum Command {
 
 pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
     match command {
-        Command::Create { name, role, host } => {
+        Command::Create {
+            name,
+            role,
+            payloads,
+            host,
+        } => {
             // Only its digest leaves this process.
             let secret = weft_compose::token::secret(&name, rand::random());
             let request = PutToken {
                 name,
                 role: role.to_string(),
+                payloads,
                 digest: Digest::of(secret.as_bytes()).to_string(),
                 by: None,
             };

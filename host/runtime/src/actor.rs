@@ -2,13 +2,14 @@
 //!
 //! Owns what a host stores for each actor that it serves. It must not know routes: [`crate::routes`] refers to actors.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use tokio::sync::Semaphore;
 use weft_compose::{ActorName, Limits};
 use weft_observability::ActorMetrics;
+use weft_observability::trace::Name;
 
 use crate::admission::{Admission, PoolSlots};
 use crate::component::lazy::LazyComponent;
@@ -31,7 +32,7 @@ const LONG_SCORE_MAX: u8 = 64;
 pub struct ActorInfo {
     /// Its name.
     pub name: ActorName,
-    /// Its name, as sent to providers on other hosts.
+    /// Its name, for spans and for providers on other hosts.
     pub caller: Arc<str>,
     /// Its limits.
     pub limits: Limits,
@@ -117,6 +118,8 @@ pub struct Actor {
     pub admission: Arc<Admission>,
     /// Its idle instances, if they may serve more than one invocation.
     pub idle: Option<IdleInstances>,
+    /// The names of the spans of its calls, by import and function.
+    call_names: OnceLock<Vec<Vec<Name>>>,
 }
 
 impl Actor {
@@ -135,20 +138,43 @@ impl Actor {
             revision,
             component,
             admission,
+            call_names: OnceLock::new(),
         }
+    }
+
+    /// The name of a call of a function that it imports from an actor.
+    pub(crate) fn call_name(&self, import: usize, function: usize) -> &Name {
+        let names = self.call_names.get_or_init(|| {
+            let imports = self.component.description.actor_imports.iter();
+            imports
+                .map(|import| {
+                    import
+                        .functions
+                        .iter()
+                        .map(|function| Name::function(&import.interface, &function.name))
+                        .collect()
+                })
+                .collect()
+        });
+        &names[import][function]
+    }
+
+    /// Its instances: those that serve an invocation, and idle ones.
+    pub fn instances(&self) -> u64 {
+        u64::from(self.admission.running()) + self.idle.as_ref().map_or(0, IdleInstances::count) as u64
     }
 }
 
 /// Counts events or bytes within the current second.
 #[derive(Default)]
-struct Rate {
+pub(crate) struct Rate {
     /// Seconds since the process started in the upper half, the count in the lower.
     window: AtomicU64,
 }
 
 impl Rate {
     /// Counts `cost` if the second's sum stays within `per_s`, of which at most 32 bits are used.
-    fn take(&self, cost: u64, per_s: u64) -> bool {
+    pub(crate) fn take(&self, cost: u64, per_s: u64) -> bool {
         const COUNT: u64 = 0xffff_ffff;
         static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(Instant::now);
         let second = START.elapsed().as_secs() << 32;

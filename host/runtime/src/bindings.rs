@@ -11,7 +11,7 @@ pub mod key_value;
 pub mod lattice;
 pub mod logging;
 pub mod messaging;
-mod operation;
+pub mod operation;
 pub mod postgres;
 pub mod secrets;
 pub mod sql;

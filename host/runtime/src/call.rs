@@ -5,6 +5,7 @@
 //! if they are bytes and strings ([`typed`]), by reflection otherwise. It must not know where a link comes from; see
 //! [`crate::link`].
 
+mod observed;
 pub mod remote;
 mod typed;
 
@@ -14,13 +15,12 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
-use tracing::Instrument as _;
-use tracing::field::Empty;
+use serde_json::Value as Json;
 use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance, Linker, Val, types};
-use weft_observability::context_of;
-use weft_observability::metrics::{CallPath, Outcome};
+use weft_observability::metrics::CallPath;
 
+use self::observed::Observed;
 use crate::component::imports::ActorImport;
 use crate::component::lazy::ComponentGuard;
 use crate::instance::LiveInstance;
@@ -28,6 +28,7 @@ use crate::invocation::record::{Record, classify};
 use crate::invocation::{Call, CallError, ErrorKind, Metered};
 use crate::link::{Import, Linked};
 use crate::rollout::CanaryCall;
+use crate::spy::{Capture, json_of_val, json_of_value};
 use crate::state::Callee;
 use crate::store::InstanceState;
 use crate::value::wire::{LazySignature, Signature, WireError};
@@ -53,6 +54,16 @@ pub trait Step: Send {
         instance: &Instance,
         export: &ComponentExportIndex,
     ) -> impl Future<Output = wasmtime::Result<Self::Output>> + Send;
+
+    /// The arguments, for an operator who looks at the call.
+    fn show_arguments(&self) -> Vec<Json> {
+        Vec::new()
+    }
+
+    /// The result, likewise.
+    fn show_result(_: &Self::Output) -> Option<Json> {
+        None
+    }
 }
 
 /// A step that can also run on another host.
@@ -76,19 +87,28 @@ struct Reflected<'a> {
     results: &'a mut [Val],
 }
 
-impl Step for Reflected<'_> {
-    type Output = ();
+impl<'a> Step for Reflected<'a> {
+    type Output = Option<&'a Val>;
+
+    fn show_arguments(&self) -> Vec<Json> {
+        self.params.iter().map(json_of_val).collect()
+    }
+
+    fn show_result(result: &Self::Output) -> Option<Json> {
+        result.map(json_of_val)
+    }
 
     async fn run(
         self,
         store: &mut Store<InstanceState>,
         instance: &Instance,
         export: &ComponentExportIndex,
-    ) -> wasmtime::Result<()> {
+    ) -> wasmtime::Result<Self::Output> {
         let function = instance
             .get_func(&mut *store, export)
             .ok_or_else(|| wasmtime::format_err!("the callee has no such function"))?;
-        function.call_async(store, self.params, self.results).await
+        function.call_async(store, self.params, self.results).await?;
+        Ok(self.results.first())
     }
 }
 
@@ -98,14 +118,14 @@ impl SerializableStep for Reflected<'_> {
         types.encode_args(&args)
     }
 
-    fn decode(self, types: &Signature, result: &[u8]) -> Result<(), WireError> {
+    fn decode(self, types: &Signature, result: &[u8]) -> Result<Self::Output, WireError> {
         let value = types.decode_result(result)?;
-        match (self.results, value) {
+        match (&mut *self.results, value) {
             ([result], Some(value)) => *result = val_of(value),
             ([], None) => {}
             _ => return Err(ValueError::Mismatch.into()),
         }
-        Ok(())
+        Ok(self.results.first())
     }
 }
 
@@ -119,6 +139,14 @@ pub struct ByValue {
 
 impl Step for ByValue {
     type Output = Option<Val>;
+
+    fn show_arguments(&self) -> Vec<Json> {
+        self.params.iter().map(json_of_val).collect()
+    }
+
+    fn show_result(result: &Self::Output) -> Option<Json> {
+        result.as_ref().map(json_of_val)
+    }
 
     async fn run(
         self,
@@ -146,6 +174,14 @@ pub struct RemoteStep {
 impl Step for RemoteStep {
     /// The result, if there is one.
     type Output = Vec<Value>;
+
+    fn show_arguments(&self) -> Vec<Json> {
+        self.args.iter().map(json_of_value).collect()
+    }
+
+    fn show_result(result: &Self::Output) -> Option<Json> {
+        result.first().map(json_of_value)
+    }
 
     async fn run(
         self,
@@ -203,7 +239,11 @@ pub(crate) fn add_to_linker(
         }
         instance.func_new_async(&function.name, move |store, _, params, results| {
             let (caller, signature) = (store.data().call().clone(), signature.clone());
-            Box::new(async move { call(caller, at, &signature, Reflected { params, results }).await })
+            Box::new(async move {
+                call(caller, at, &signature, Reflected { params, results })
+                    .await
+                    .map(drop)
+            })
         })?;
     }
     Ok(())
@@ -216,21 +256,18 @@ async fn call<S: SerializableStep>(
     signature: &LazySignature,
     step: S,
 ) -> wasmtime::Result<S::Output> {
-    let mut path = CallPath::Local;
-    let result = resolve_and_run(&caller, at, signature, step, &mut path).await;
-    let outcome = result
-        .as_ref()
-        .map_or_else(|error: &CallError| error.kind.outcome(), |_| Outcome::Ok);
-    caller.actor.metrics.call(path, outcome);
+    let mut observed = Observed::start(&caller, at);
+    let result = resolve_and_run(&caller, at, signature, step, &mut observed).await;
+    observed.end(result.as_ref().err());
     result.map_err(wasmtime::Error::new)
 }
 
-async fn resolve_and_run<S: SerializableStep>(
-    caller: &Call,
+async fn resolve_and_run<'a, S: SerializableStep>(
+    caller: &'a Call,
     at: ImportedFunction,
     signature: &LazySignature,
     step: S,
-    path: &mut CallPath,
+    observed: &mut Observed<'a>,
 ) -> Result<S::Output, CallError> {
     let links = caller.links(Import::actor(at.import));
     let Some(linked) = links.function(at.import, at.function) else {
@@ -248,6 +285,7 @@ async fn resolve_and_run<S: SerializableStep>(
         return Err(CallError::refused(kind, Some(cause)));
     };
     let state = &caller.state;
+    observed.callee = Some(state.info(linked.callee()));
     let (linked, canary) = choose_revision(caller, at, linked)?;
     let remote = match linked {
         Linked::Remote(at) => Some(state.remote(at)),
@@ -259,53 +297,34 @@ async fn resolve_and_run<S: SerializableStep>(
                 .filter(|there| here.actor.admission.is_full() && there.hosts.reach().is_some())
         }
     };
-    let callee = match (remote, linked) {
-        (Some(remote), _) => Some(&remote.info),
-        (None, Linked::Remote(_)) => None,
-        (None, Linked::Local(at, _)) => Some(&state.actor(at).actor.info),
-    };
-    let parent = tracing::Span::current();
-    let span = match callee {
-        Some(callee) if !parent.is_none() => call_span(caller, at, &callee.name),
-        _ => parent,
-    };
-    let trace = context_of(&span).or_else(|| caller.trace.clone());
     let ran = match (remote, linked) {
         (Some(remote), _) => {
             let import = &caller.target().actor.component.description.actor_imports[at.import];
             let function = &import.functions[at.function].name;
-            *path = CallPath::Far;
+            observed.path = CallPath::Far;
             let called = remote::run(
                 caller,
                 remote,
                 &import.interface,
                 function,
                 signature,
-                trace,
+                &observed.span,
                 step,
             );
-            let called = without_cpu_charge(caller, called).instrument(span.clone()).await;
+            let called = without_cpu_charge(caller, called).await;
             called.map(|(output, ring)| {
-                *path = ring;
+                observed.path = ring;
                 output
             })
         }
         (None, Linked::Local(target, function)) => {
-            let call = caller.child(target, trace)?;
-            span.record("faas.invocation_id", tracing::field::display(call.id));
-            within_deadline(caller, call, function, step)
-                .instrument(span.clone())
-                .await
+            let call = caller.child(target, &observed.span, observed.name)?;
+            within_deadline(caller, call, function, step).await
         }
         (None, Linked::Remote(_)) => Err(CallError::refused(ErrorKind::Unavailable, None)),
     };
     if let Some(canary) = canary {
         canary.end(ran.is_err());
-    }
-    span.record("weft.call.path", path.as_str());
-    if let Err(error) = &ran {
-        span.record("otel.status_code", "ERROR");
-        span.record("error.type", error.kind.as_str());
     }
     ran
 }
@@ -350,26 +369,6 @@ fn choose_revision(
             Err(CallError::refused(ErrorKind::NotFound, Some(cause)))
         }
     }
-}
-
-fn call_span(caller: &Call, at: ImportedFunction, target: &weft_compose::ActorName) -> tracing::Span {
-    let import = &caller.target().actor.component.description.actor_imports[at.import];
-    let function = import.functions[at.function].name.as_str();
-    tracing::info_span!(
-        target: "weft",
-        "actor.call",
-        otel.name = format!("{}/{function}", import.interface),
-        otel.kind = "internal",
-        otel.status_code = Empty,
-        error.type = Empty,
-        rpc.system.name = "weft",
-        rpc.service = import.interface.as_str(),
-        rpc.method = function,
-        faas.invocation_id = Empty,
-        weft.actor = target.as_str(),
-        weft.call.path = Empty,
-        weft.call.hops = caller.hops + 1,
-    )
 }
 
 /// Awaits a call on another host, whose time is not charged to the caller.
@@ -469,5 +468,39 @@ async fn instantiate_and_step<S: Step>(
     let instance = live.instantiate(&component).await?;
     drop(component);
     record.started = Some(record.call.arrived.elapsed());
-    step.run(&mut live.store, &instance, &export).await
+    if let Some(capture) = &record.capture {
+        capture_call(
+            capture,
+            &mut live.store,
+            (&instance, &export, function),
+            step.show_arguments(),
+        );
+    }
+    let result = step.run(&mut live.store, &instance, &export).await?;
+    if let Some(capture) = &record.capture {
+        capture.edit().result = S::show_result(&result);
+    }
+    Ok(result)
+}
+
+/// Captures the name of a function, and its arguments by their names.
+#[cold]
+fn capture_call(
+    capture: &Capture,
+    store: &mut Store<InstanceState>,
+    (instance, export, position): (&Instance, &ComponentExportIndex, usize),
+    arguments: Vec<Json>,
+) {
+    let mut captured = capture.edit();
+    let exports = &store.data().call().target().actor.component.description.exports;
+    let function = exports.iter().flat_map(|export| &export.functions).nth(position);
+    captured.function = function.map(|function| function.name.clone()).unwrap_or_default();
+    if let Some(function) = instance.get_func(&mut *store, export) {
+        captured.arguments = function
+            .ty(&*store)
+            .params()
+            .map(|(name, _)| name.to_owned())
+            .zip(arguments)
+            .collect();
+    }
 }

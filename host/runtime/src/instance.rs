@@ -198,6 +198,13 @@ impl IdleInstances {
         })
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.shards
+            .iter()
+            .map(|shard| shard.0.lock().unwrap_or_else(PoisonError::into_inner).len())
+            .sum()
+    }
+
     /// The instance that became idle last on this thread, or else one of another thread.
     fn take(&self, state: u64) -> Option<LiveInstance> {
         let own = own_shard(self.shards.len());

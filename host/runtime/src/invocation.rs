@@ -15,8 +15,9 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use weft_compose::Limits;
-use weft_observability::TraceContext;
-use weft_observability::metrics::{Outcome, ShedReason};
+use weft_observability::metrics::{Outcome, ShedReason, Timing};
+pub use weft_observability::trace::InvocationId;
+use weft_observability::trace::{Kind, Name, Span};
 
 use crate::actor::ActorInfo;
 use crate::engine::EPOCH_TICK;
@@ -27,31 +28,6 @@ use crate::store::LogLine;
 /// The longest chain of calls from one actor to the next. Real ones have three or four calls; in a longer one an actor
 /// calls itself in a loop, each time with an instance of its own.
 pub const HOPS_MAX: u8 = 32;
-
-/// Identifies an invocation across restarts and hosts: a number drawn when the host starts, then a count.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct InvocationId(u64, u64);
-
-impl InvocationId {
-    /// The next ID.
-    pub fn next() -> Self {
-        static BOOT: LazyLock<u64> = LazyLock::new(|| {
-            use std::hash::{BuildHasher as _, Hasher as _};
-            // The standard library seeds this from the system's randomness.
-            std::collections::hash_map::RandomState::new()
-                .build_hasher()
-                .finish()
-        });
-        static COUNT: AtomicU64 = AtomicU64::new(1);
-        Self(*BOOT, COUNT.fetch_add(1, Ordering::Relaxed))
-    }
-}
-
-impl fmt::Display for InvocationId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}{:016x}", self.0, self.1)
-    }
-}
 
 /// The caller of an invocation.
 #[derive(Clone)]
@@ -78,12 +54,10 @@ pub struct RemoteCall {
     pub caller: String,
     /// Number of calls that led to it.
     pub hops: u8,
-    /// When it arrived here.
-    pub arrived: Instant,
     /// When its answer is due, unless the callee's own limit is earlier.
     pub deadline: Instant,
-    /// The trace it belongs to.
-    pub trace: Option<TraceContext>,
+    /// Its span, which started when it arrived here.
+    pub span: Span,
 }
 
 /// What all parts of a running invocation share.
@@ -104,8 +78,8 @@ pub struct Call {
     pub arrived: Instant,
     /// When its answer is due.
     pub deadline: Instant,
-    /// The trace it belongs to, sampled or not.
-    pub trace: Option<TraceContext>,
+    /// Its span, sampled or not.
+    pub span: Span,
     /// Its processor time.
     pub cpu: CpuAccount,
     /// The links that it selected by name.
@@ -119,33 +93,17 @@ pub struct Call {
 }
 
 impl Call {
-    /// A root call of the actor at `at`, which arrived at `arrived`.
-    pub fn root(
-        state: Arc<State>,
-        at: ActorIndex,
-        arrived: Instant,
-        trace: Option<TraceContext>,
-    ) -> Arc<Self> {
-        let actor = state.actor(at).actor.info.clone();
-        let deadline = arrived + actor.limits.timeout;
-        Arc::new(Self::new(state, at, actor, arrived, deadline, trace))
+    /// A root call of the actor at `at`, which arrived when its span started.
+    pub fn root(state: Arc<State>, at: ActorIndex, span: Span) -> Arc<Self> {
+        Arc::new(Self::new(state, at, None, span))
     }
 
     /// A call of the actor at `at` from another host.
     pub fn remote(state: Arc<State>, at: ActorIndex, from: RemoteCall) -> Arc<Self> {
-        let actor = state.actor(at).actor.info.clone();
-        let RemoteCall {
-            caller,
-            hops,
-            arrived,
-            deadline,
-            trace,
-        } = from;
-        let deadline = deadline.min(arrived + actor.limits.timeout);
         Arc::new(Self {
-            hops,
-            caller: Some(Caller::Remote(caller.into())),
-            ..Self::new(state, at, actor, arrived, deadline, trace)
+            hops: from.hops,
+            caller: Some(Caller::Remote(from.caller.into())),
+            ..Self::new(state, at, Some(from.deadline), from.span)
         })
     }
 
@@ -171,28 +129,26 @@ impl Call {
     ///
     /// # Errors
     /// [`ErrorKind::Denied`] when the chain is [`HOPS_MAX`] long.
-    pub fn child(&self, at: ActorIndex, trace: Option<TraceContext>) -> Result<Arc<Self>, CallError> {
+    pub(crate) fn child(&self, at: ActorIndex, parent: &Span, name: &Name) -> Result<Arc<Self>, CallError> {
         let hops = self.next_hop()?;
-        let arrived = Instant::now();
-        let actor = self.state.actor(at).actor.info.clone();
-        let deadline = self.deadline.min(arrived + actor.limits.timeout);
+        let span = parent.child(
+            Kind::Server,
+            &self.state.actor(at).actor.info.caller,
+            name,
+            parent.started(),
+        );
         Ok(Arc::new(Self {
             hops,
             caller: Some(Caller::Actor(self.actor.clone())),
-            ..Self::new(self.state.clone(), at, actor, arrived, deadline, trace)
+            ..Self::new(self.state.clone(), at, Some(self.deadline), span)
         }))
     }
 
-    fn new(
-        state: Arc<State>,
-        at: ActorIndex,
-        actor: Arc<ActorInfo>,
-        arrived: Instant,
-        deadline: Instant,
-        trace: Option<TraceContext>,
-    ) -> Self {
+    fn new(state: Arc<State>, at: ActorIndex, due: Option<Instant>, span: Span) -> Self {
+        let (actor, arrived) = (state.actor(at).actor.info.clone(), span.started());
+        let own_deadline = arrived + actor.limits.timeout;
         Self {
-            id: InvocationId::next(),
+            id: span.at().invocation(),
             cpu: CpuAccount::new(actor.limits.cpu_time),
             selected: SelectedLinks::default(),
             unread_bytes: AtomicUsize::new(0),
@@ -202,8 +158,8 @@ impl Call {
             caller: None,
             hops: 0,
             arrived,
-            deadline,
-            trace,
+            deadline: due.map_or(own_deadline, |due| due.min(own_deadline)),
+            span,
             expired: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             log_bytes: AtomicU64::new(0),
@@ -280,9 +236,9 @@ impl Call {
 
 /// What an empty line costs, so that empty lines are bounded too.
 const LOG_LINE_OVERHEAD: u64 = 32;
-/// What the host writes around a line (time, actor, invocation, trace) counts against the actor's rate: otherwise a
-/// flood of empty lines would be seven times as large as the rate allows.
-const LOG_LINE_FIELDS: u64 = 224;
+/// What the host writes around a line (time, actor, ids) counts against the actor's rate: otherwise a
+/// flood of empty lines would be nine times as large as the rate allows.
+const LOG_LINE_FIELDS: u64 = 272;
 
 thread_local! {
     /// Set when the guest that is polled on this thread yields because it computes for long.
@@ -408,7 +364,7 @@ fn since_start_ns(now: Instant) -> u64 {
     u64::try_from(now.saturating_duration_since(*START).as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// A future whose polls are charged to a call's processor-time account.
+/// A future whose polls are charged to a call's processor-time account, and log with its ids.
 pub struct Metered<F> {
     call: Arc<Call>,
     future: F,
@@ -431,6 +387,7 @@ impl<F: Future> Future for Metered<F> {
             let this = self.get_unchecked_mut();
             (&this.call, Pin::new_unchecked(&mut this.future))
         };
+        let _entered = call.span.enter();
         call.cpu.start_poll();
         let polled = future.poll(cx);
         call.cpu.end_poll();
@@ -560,6 +517,19 @@ impl CallError {
         }
     }
 
+    /// Ends `span` with this failure and its first cause.
+    pub fn end_span(&self, span: &Span) -> Timing {
+        self.set_cause_of(span);
+        span.end(self.kind.outcome(), Instant::now())
+    }
+
+    fn set_cause_of(&self, span: &Span) {
+        match &self.source {
+            Some(source) => span.set_cause(source.root_cause()),
+            None => span.set_cause(&self.kind),
+        }
+    }
+
     /// The whole chain of causes for the operator, with the guest's backtrace if it has one.
     pub fn detail(&self) -> String {
         self.source
@@ -572,11 +542,6 @@ impl CallError {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn ids_differ() {
-        assert_ne!(InvocationId::next().to_string(), InvocationId::next().to_string());
-    }
 
     #[test]
     fn cpu_time_of_a_guest_excludes_waiting_for_a_processor() {

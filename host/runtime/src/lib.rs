@@ -33,6 +33,7 @@ pub mod provider;
 pub mod quota;
 pub mod rollout;
 pub mod routes;
+pub mod spy;
 pub mod state;
 pub mod store;
 pub mod system;

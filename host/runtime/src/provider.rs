@@ -25,7 +25,7 @@ use tokio_util::task::AbortOnDropHandle;
 use weft_blob::{CloudBlobStore, CloudOptions, FsBlobStore, FsOptions, Service};
 use weft_capabilities::{
     BlobError, BlobStore, Bucket, Container, KeyValue, MemoryBlobStore, MemoryKeyValue, MemoryMessaging,
-    Messaging, Sql,
+    Messaging, Sql, Usage,
 };
 use weft_compose::capability::{LATTICE, is_single_host};
 use weft_compose::record::ProviderRecord;
@@ -80,12 +80,33 @@ pub struct Provider {
 }
 
 /// Health and write control of a backend. Clones share both.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Guard {
     /// Whether it answers.
     pub health: Arc<Health>,
     /// Pauses and tracks writes, if the backend can be migrated.
     pub gate: Option<Gate>,
+    /// The backend, if it is one of messaging.
+    pub broker: Option<Arc<dyn Messaging>>,
+}
+
+impl Guard {
+    /// How full the backend says that it is.
+    pub async fn usage(&self) -> Option<Usage> {
+        match &self.gate {
+            _ if self.health.is_open() => None,
+            Some(Gate::KeyValue(gate)) => gate.store().usage().await,
+            Some(Gate::BlobStore(gate)) => gate.store().usage().await,
+            Some(Gate::Sql(_)) => None,
+            None => self.broker.as_ref()?.usage().await,
+        }
+    }
+}
+
+impl std::fmt::Debug for Guard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.health.fmt(f)
+    }
 }
 
 /// Wraps a backend that can be migrated to another.
@@ -287,6 +308,10 @@ impl Provider {
     fn guarded(record: &ProviderRecord, backend: Backend, check_interval: Option<Duration>) -> Self {
         let name = record.name.clone();
         let health = Health::new(name.clone());
+        let broker = match &backend {
+            Backend::Messaging(broker) => Some(broker.clone()),
+            _ => None,
+        };
         let (backend, gate, health_checks) = match backend {
             Backend::KeyValue(store) => {
                 let inner = key_value::Gate::new(store, health.clone());
@@ -328,7 +353,7 @@ impl Provider {
             backend,
             secrets: SecretValues::new(),
             provided: None,
-            guard: Guard { health, gate },
+            guard: Guard { health, gate, broker },
             health_checks: Some(spawned(health_checks)),
             check_interval,
             remote_use: None,

@@ -294,6 +294,7 @@ pub struct LogLine<'a> {
 impl LogLine<'_> {
     /// Logs it with the identity of `call`.
     pub(crate) fn emit(self, call: &Call) {
+        let _entered = call.span.enter();
         macro_rules! event {
             ($level:expr) => {
                 tracing::event!(
@@ -301,7 +302,7 @@ impl LogLine<'_> {
                     $level,
                     actor = call.actor.name.as_str(),
                     invocation = %call.id,
-                    trace_id = call.trace.as_ref().map(|trace| format!("{:032x}", trace.trace_id)),
+                    trace_id = call.span.trace_id().map(|id| format!("{id:032x}")),
                     source = self.source,
                     context = self.context,
                     "{}",

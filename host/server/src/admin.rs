@@ -13,15 +13,19 @@ mod changes;
 mod conditions;
 mod controller;
 mod controllers;
+mod diagnostics;
 mod events;
 pub mod forward;
 mod hosts;
 mod invoke;
 pub mod lattice;
+mod lines;
 mod logs;
+mod messages;
 mod migrations;
 pub mod names;
 mod other_hosts;
+mod payloads;
 mod placements;
 pub mod problem;
 mod quotas;
@@ -31,7 +35,10 @@ mod schedules;
 pub(crate) mod scope;
 mod secrets;
 mod server;
+mod spy;
+mod stats;
 mod tokens;
+mod traces;
 mod uploads;
 mod views;
 
@@ -46,18 +53,20 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use axum::extract::DefaultBodyLimit;
 use axum::handler::Handler;
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{Method, StatusCode};
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::routing::{MethodFilter, MethodRouter, get, on};
 use axum::{Router, middleware};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use weft_observability::init::{PROMETHEUS_CONTENT_TYPE, Scraper};
+use weft_observability::init::{Scraper, TextFormat};
+use weft_observability::trace::Tracer;
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::engine::Engine;
 
 use self::access::{Guard, authorize};
+pub use self::other_hosts::with_query;
 use self::problem::Problem;
 use self::server::Listener;
 use self::uploads::Uploads;
@@ -70,6 +79,7 @@ use crate::logs::LogBuffer;
 use crate::mesh::Mesh;
 use crate::mesh::service::Api;
 use crate::migration::Migrator;
+use crate::monitoring::Monitoring;
 use crate::secret::Vault;
 use crate::shutdown::Shutdown;
 
@@ -116,6 +126,10 @@ pub struct HostStatus {
     pub(crate) mesh: Option<Arc<Mesh>>,
     /// Has the key that secrets are sealed to.
     pub(crate) vault: Arc<Vault>,
+    /// Starts spans, and has the recent ones.
+    pub(crate) tracer: Tracer,
+    /// What is measured from time to time.
+    pub(crate) monitoring: Monitoring,
 }
 
 impl HostStatus {
@@ -126,7 +140,7 @@ impl HostStatus {
 
     /// Whether a load balancer may send requests here, or why not. Conditions of apps are no reason: a single broken
     /// app would take every host out of service.
-    fn readiness(&self) -> Result<(), &'static str> {
+    pub(crate) fn readiness(&self) -> Result<(), &'static str> {
         if self.leaving.is_cancelled() {
             return Err("draining\n");
         }
@@ -197,11 +211,13 @@ pub(crate) fn serve_monitor(
             Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why),
         }
     };
-    let metrics = move || async move {
-        let text = tokio::task::spawn_blocking(move || scraper.render())
+    let metrics = move |headers: HeaderMap| async move {
+        let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
+        let format = TextFormat::accepted(accept.unwrap_or_default());
+        let text = tokio::task::spawn_blocking(move || scraper.render(format))
             .await
             .unwrap_or_default();
-        ([(CONTENT_TYPE, PROMETHEUS_CONTENT_TYPE)], text)
+        ([(CONTENT_TYPE, format.content_type())], text)
     };
     let router = Router::new()
         .route("/live", get(|| async { "live\n" }))
@@ -371,6 +387,14 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(Method::GET, "/v1/tokens", tokens::list),
         route(Method::PUT, "/v1/tokens", tokens::put),
         route(Method::DELETE, "/v1/tokens", tokens::delete),
+        route(Method::GET, "/v1/stats", stats::read),
+        route(Method::GET, "/v1/traces", traces::list),
+        route(Method::GET, "/v1/trace", traces::gather),
+        route(Method::GET, "/v1/spy", spy::follow),
+        route(Method::POST, "/v1/events/payloads", payloads::record),
+        route(Method::GET, "/v1/messages/dead", messages::list),
+        route(Method::POST, "/v1/messages/retry", messages::retry),
+        route(Method::GET, "/v1/diagnostics", diagnostics::read),
     ]
 }
 

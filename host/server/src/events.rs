@@ -3,12 +3,14 @@
 //! An event is written in the transaction of its change, so there is none without the other. Owns their keys, and how many
 //! are retained.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use weft_compose::AppName;
 use weft_compose::diff::Diff;
 use weft_compose::fault::one_line;
 use weft_compose::journal::{EVENTS, EventRecord};
-use weft_compose::record::{VERSION, encode};
+use weft_compose::record::{VERSION, decode, encode};
 use weft_lattice::control::{ControlStore, Entry, Index, OPS_MAX, RANGE_LEN_MAX, ReadError, Transaction};
 
 use crate::deploy::DeployError;
@@ -20,6 +22,44 @@ pub(crate) const BY_LATTICE: &str = "weft";
 const EVENTS_MAX: usize = 5_000;
 /// The longest message, in characters.
 const MESSAGE_LEN_MAX: usize = 1_000;
+/// What follows the sender of a rollback.
+pub(crate) const ROLLBACK: &str = ", rollback to revision ";
+/// How long an event has a mark, in seconds.
+const MARKED_S: u64 = 3_600;
+
+/// The times of recent events, for metrics.
+#[derive(Clone, Default)]
+pub(crate) struct Marks {
+    /// When the last one of each kind and app happened, in seconds since 1970.
+    pub(crate) last: BTreeMap<(String, String), u64>,
+    /// The key of the last event that was read.
+    read: String,
+}
+
+impl Marks {
+    /// Reads the next events.
+    pub(crate) async fn update(&mut self, control: &dyn ControlStore) {
+        let oldest = seconds_now().saturating_sub(MARKED_S);
+        let after = format!("{EVENTS}{:020}", oldest * 1_000_000).max(self.read.clone());
+        let (entries, _) = control
+            .range(EVENTS, Some(&after), RANGE_LEN_MAX)
+            .await
+            .unwrap_or_default();
+        for entry in entries {
+            if let Ok(event) = decode::<EventRecord>(&entry.key, &entry.value) {
+                let kind = if event.by.contains(ROLLBACK) {
+                    "rollback".to_owned()
+                } else {
+                    event.kind
+                };
+                self.last
+                    .insert((kind, event.app.map(String::from).unwrap_or_default()), event.at);
+            }
+            self.read = entry.key;
+        }
+        self.last.retain(|_, at| *at >= oldest);
+    }
+}
 
 /// Adds an event to a transaction, whose sender is its author. One that is at a limit of the store goes without.
 pub(crate) fn with_event(
@@ -59,9 +99,15 @@ pub(crate) fn with_summary(transaction: Transaction, app: Option<&AppName>, summ
 }
 
 /// Records what was done without a transaction. A failure is only logged, as it has been done anyway.
-pub(crate) async fn record(control: &dyn ControlStore, by: &str, kind: &str, message: &str) {
+pub(crate) async fn record(
+    control: &dyn ControlStore,
+    by: &str,
+    kind: &str,
+    app: Option<&AppName>,
+    message: &str,
+) {
     if let Err(error) = control
-        .commit(with_event(Transaction::by(by), kind, None, message))
+        .commit(with_event(Transaction::by(by), kind, app, message))
         .await
     {
         tracing::warn!(%error, event = message, "failed to record an event");

@@ -53,6 +53,7 @@ use crate::logs::LogBuffer;
 use crate::mesh::service::HostService;
 use crate::mesh::{self, FetchFromHosts, FollowedReplica, JoinContext, JoinError, Mesh, OwnRecords};
 use crate::migration::{Migrations, Migrator};
+use crate::monitoring::Monitoring;
 use crate::panics;
 use crate::reconcile::{Parts, Progress, Reconciler};
 use crate::secret::Vault;
@@ -223,6 +224,10 @@ impl Host {
                 open_store(&data, mesh.is_some().then_some(&records)).await?,
             )),
         };
+        if let Some(store) = &embedded {
+            let metrics = metrics.clone();
+            store.on_sync(move |time| metrics.synced(time));
+        }
         let (control, own): (Arc<dyn ControlStore>, _) = match (&copy, &embedded) {
             (Some(copy), _) => (Arc::new(copy.clone()), OwnRecords::Copy(copy.clone())),
             (None, Some(embedded)) => (embedded.clone(), OwnRecords::Store(Store::clone(embedded))),
@@ -248,13 +253,13 @@ impl Host {
             state: state.clone(),
             tasks: tasks.clone(),
             limits: config.ingress.clone(),
-            sampler: telemetry.sampler(),
+            tracer: telemetry.tracer(),
             slots: places.clone(),
         };
         let triggers = Arc::new(triggers::Context {
             state: state.clone(),
             tasks: tasks.clone(),
-            sampler: telemetry.sampler(),
+            tracer: telemetry.tracer(),
             drain: shutdown.drain.clone(),
             host: mesh.as_ref().map(|mesh| mesh.name.clone()),
             closed: Notify::new(),
@@ -338,7 +343,7 @@ impl Host {
             limits: config.ingress.clone(),
             previews: config.preview_from.clone(),
             tasks,
-            sampler: telemetry.sampler(),
+            tracer: telemetry.tracer(),
             metrics: metrics.clone(),
             active: active.clone(),
         });
@@ -371,14 +376,20 @@ impl Host {
             is_serving: Arc::default(),
             mesh: mesh.clone(),
             vault,
+            tracer: telemetry.tracer(),
+            monitoring: Monitoring::new(metrics.clone(), &data),
         });
-        observe(metrics, &status, active, kept, progress.clone());
+        observe(metrics, &status, facts, active, kept, progress.clone());
         metrics.observe_app_slots(move || places.report());
         let shared = tokio::runtime::Handle::current();
         metrics.observe_tasks(move || (workers.alive_tasks() + shared.metrics().num_alive_tasks()) as u64);
         if let Some(listener) = https {
             let certificates = Certificates::load(config.tls.clone(), Some(metrics.clone()))?;
             let acceptor = certificates.acceptor().map_err(HostError::TlsSetup)?;
+            status
+                .monitoring
+                .certificates
+                .get_or_init(|| certificates.clone());
             observe_certificates(metrics, certificates.clone());
             shutdown.tasks.spawn(certificates.watch(shutdown.drain.clone()));
             ingress.serve(listener, Some(acceptor));
@@ -447,6 +458,10 @@ impl Host {
         if let Some(commands) = commands.clone() {
             metrics.observe_processes(move || commands.reports());
         }
+        let monitoring = status.clone().run_monitoring();
+        shutdown
+            .servers
+            .spawn(shutdown.end.clone().run_until_cancelled_owned(monitoring));
         let this = Self {
             status,
             shutdown,

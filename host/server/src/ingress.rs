@@ -7,6 +7,7 @@
 pub mod answer;
 pub mod body;
 pub(crate) mod busy;
+mod capture;
 pub(crate) mod forward;
 pub(crate) mod forwarded;
 pub mod handler;

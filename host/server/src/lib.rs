@@ -9,7 +9,7 @@
 //! - [`secret`]: root keys and the values that they open. [`command`]: processes of external providers.
 //! - [`migration`]: copies the data of providers to other backends.
 //! - [`mesh`]: this host among the others of its lattice.
-//! - [`admin`]: the admin API. [`logs`]: the latest log lines.
+//! - [`admin`]: the admin API. [`logs`]: the latest log lines. [`monitoring`]: what is measured from time to time.
 //! - [`config`], [`data`], [`shutdown`], [`panics`]: the process around it.
 
 pub mod admin;
@@ -26,6 +26,7 @@ mod leader;
 pub mod logs;
 pub mod mesh;
 mod migration;
+mod monitoring;
 pub mod panics;
 mod reconcile;
 mod secret;

@@ -13,6 +13,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
+use weft_observability::trace::{Current, current};
 
 /// Bytes of buffered lines.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
@@ -39,6 +40,8 @@ struct Buffer {
 pub(crate) struct LogRecord {
     /// The actor it is about, if it is about one.
     pub actor: Option<Arc<str>>,
+    /// The span that it was logged in.
+    pub span: Option<Current>,
     /// The line as a JSON object, without a line break.
     pub json: Arc<str>,
 }
@@ -99,9 +102,14 @@ impl<S: Subscriber> Layer<S> for LogLayer {
             .0
             .insert("target".to_owned(), event.metadata().target().into());
         event.record(&mut fields);
+        let span = current();
+        fields
+            .0
+            .extend(span.map(|span| ("root_id".to_owned(), span.at.root.to_string().into())));
         let actor = fields.0.get("actor").and_then(Value::as_str).map(Arc::from);
         self.0.push(LogRecord {
             actor,
+            span,
             json: Value::Object(fields.0).to_string().into(),
         });
     }

@@ -30,7 +30,7 @@ use tracing::{info, warn};
 use self::batches::{Outbox, deliver_replies};
 pub use self::messages::{NatsMessage, NatsSubscription};
 use self::send::Sender;
-pub use self::settings::{Auth, NatsError, NatsSettings, Role, Tls, check_server};
+pub use self::settings::{Auth, NatsError, NatsSettings, Role, Tls, accepts_connections, check_server};
 use super::replies::{Replies, ReplyResult, Waiting};
 use super::{Handler, Served, Serving, Subscription, Transport, TransportError, check_len, subscription};
 use crate::subject::{QUEUE, Subject};
@@ -148,6 +148,11 @@ impl NatsTransport {
         transport.spawn(measure_round_trips(path));
         transport.barrier().await?;
         Ok(transport)
+    }
+
+    /// The version of the server that it is connected to.
+    pub fn server_version(&self) -> String {
+        self.0.sender.client.server_info().version
     }
 
     /// Measures the round-trip time to the server.
@@ -319,7 +324,10 @@ impl Path {
         tokio::time::timeout(BARRIER_WAIT, reached)
             .await
             .unwrap_or(Err(timeout))?;
-        Ok(begin.elapsed())
+        let took = begin.elapsed();
+        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+        self.sender.counters.round_trip.store(nanos.max(1), Relaxed);
+        Ok(took)
     }
 }
 
@@ -327,10 +335,8 @@ impl Path {
 async fn measure_round_trips(path: Path) {
     loop {
         tokio::time::sleep(ROUND_TRIP_INTERVAL).await;
-        if let Ok(took) = path.round_trip().await {
-            let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-            path.sender.counters.round_trip.store(nanos.max(1), Relaxed);
-        }
+        // If it fails, the last measurement stays.
+        let _ = path.round_trip().await;
     }
 }
 

@@ -36,6 +36,7 @@ pub(crate) fn request() -> Request {
         trace: Some(Trace {
             parent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".to_owned(),
             state: "vendor=1".to_owned(),
+            span: None,
         }),
         caller: "default/shop/storefront".to_owned(),
         revision: Some(3),
@@ -260,7 +261,11 @@ fn requests() -> impl Strategy<Value = Request> {
             echo_ms: revision,
             stream: traced.then_some(StreamId(id)),
             hops,
-            trace: traced.then_some(Trace { parent, state }),
+            trace: traced.then(|| Trace {
+                span: (parent.is_empty() || hops % 2 == 0).then_some((id, sent_ms)),
+                parent,
+                state,
+            }),
             caller,
             revision,
             body: body.into(),

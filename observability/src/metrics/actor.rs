@@ -10,12 +10,14 @@ use std::time::{Duration, SystemTime};
 use super::buckets::*;
 use super::catalog::*;
 use super::http_series::HttpSeries;
-use super::instrument::{Counter, Histogram};
+use super::instrument::{Counter, Histogram, Timing};
+use super::latency::Latencies;
 use super::nanos;
 use super::operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
 use super::outcome::{MessageOutcome, Outcome, ShedReason};
 use super::snapshot::{Attributes, Family, Point, PointValue, Value};
 use crate::attributes::*;
+use crate::stats::{Counts, Series, Total};
 
 /// The number of actors that have histograms of their own: those that were called first, for as long as they are
 /// deployed. The others share one series, but each has its own counters. Together at most some 4 MB of text.
@@ -32,7 +34,7 @@ pub struct InvocationRecord {
     /// CPU time of the guest. Not recorded without an instance.
     pub cpu: Duration,
     /// From arrival to end.
-    pub total: Duration,
+    pub total: Timing,
     /// The largest linear memory of the instance in bytes, over all its memories; `None` if there was no instance.
     pub peak_memory: Option<u64>,
 }
@@ -59,6 +61,8 @@ pub struct ActorMetrics {
 /// The histograms of an actor: some 120 lines of text, twenty times as much as its counters.
 struct Measures {
     request_duration: HttpSeries,
+    routes: Latencies,
+    callees: Latencies,
     queue_duration: Histogram,
     duration: [Histogram; Outcome::ALL.len()],
     cpu_time: Histogram,
@@ -72,6 +76,8 @@ struct Measures {
 #[derive(Default)]
 pub(super) struct SharedMeasures {
     owners: AtomicUsize,
+    /// The callees and routes that have series.
+    names: AtomicUsize,
     rest: Measures,
 }
 
@@ -116,7 +122,7 @@ impl ActorMetrics {
         self.finished[record.outcome as usize].add(1);
         let measures = self.measures();
         measures.queue_duration.record(nanos(record.queue));
-        measures.duration[record.outcome as usize].record(nanos(record.total));
+        measures.duration[record.outcome as usize].record_time(record.total);
         if let Some(start) = record.start {
             measures.start_duration.record(nanos(start));
             measures.cpu_time.record(nanos(record.cpu));
@@ -128,9 +134,71 @@ impl ActorMetrics {
 
     /// Records an HTTP request that this actor answered, or that failed before it got there. `duration` is from the
     /// head of the request to the head of the response.
-    pub fn record_http(&self, method: &http::Method, status: u16, duration: Duration) {
+    pub fn record_http(&self, method: &http::Method, status: u16, duration: impl Into<Timing>) {
         let series = self.measures().request_duration.of(method, status);
-        series.record(nanos(duration));
+        series.record_time(duration.into());
+    }
+
+    /// Records the same by the host name and path of its route.
+    pub fn record_route(&self, route: [&str; 2], status: u16, duration: Timing) {
+        self.measures()
+            .routes
+            .of(route, self.names())
+            .record(status >= 500, duration);
+    }
+
+    /// Records how long this actor waited for `callee`.
+    pub fn record_call(&self, callee: &str, has_failed: bool, duration: Timing) {
+        self.measures()
+            .callees
+            .of(["", callee], self.names())
+            .record(has_failed, duration);
+    }
+
+    /// The count of the host's callees and routes, if those of this actor get series.
+    fn names(&self) -> Option<&AtomicUsize> {
+        self.own.get()?.as_ref().map(|_| &self.shared.names)
+    }
+
+    /// All that was recorded of its invocations, routes and calls.
+    pub(super) fn totals(&self) -> Vec<(Series, Total)> {
+        let (Some(actor), Some(own)) = (&self.name, self.own.get()) else {
+            return Vec::new();
+        };
+        let mut counts = Counts::default();
+        for (outcome, count) in Outcome::ALL
+            .into_iter()
+            .zip(self.finished.iter().map(Counter::value))
+        {
+            counts.calls += count;
+            counts.errors += if outcome.is_failure() { count } else { 0 };
+        }
+        counts.shed = self.finished[Outcome::Overloaded as usize].value();
+        let mut totals = Vec::new();
+        if let Some(own) = own {
+            own.duration
+                .iter()
+                .filter_map(Histogram::value)
+                .for_each(|value| counts.add_buckets(&value.buckets));
+            let mut add = |latencies: &Latencies, series: fn(Arc<str>, Arc<str>) -> Series| {
+                let named = latencies
+                    .all()
+                    .filter_map(|(name, latency)| Some((name?, latency)));
+                totals.extend(
+                    named.map(|(name, latency)| (series(actor.clone(), name.clone()), latency.total())),
+                );
+            };
+            add(&own.routes, Series::Route);
+            add(&own.callees, Series::Call);
+        }
+        totals.push((
+            Series::Actor(actor.clone()),
+            Total {
+                since: self.since,
+                counts,
+            },
+        ));
+        totals
     }
 
     /// Counts an invocation that admission refused, in addition to its [`Self::record`].
@@ -164,10 +232,10 @@ impl ActorMetrics {
     }
 
     /// Records an operation of a capability that this actor used. `duration` is the time that its guest waited.
-    pub fn operation(&self, operation: Operation, outcome: OperationOutcome, duration: Duration) {
+    pub fn operation(&self, operation: Operation, outcome: OperationOutcome, duration: impl Into<Timing>) {
         let series = self.measures().operation_duration[operation as usize]
             .get_or_init(|| Box::new([const { Histogram::new(OPERATION_NANOS) }; _]));
-        series[outcome as usize].record(nanos(duration));
+        series[outcome as usize].record_time(duration.into());
     }
 
     /// Counts lines that the actor's guests logged; `dropped` if the rate limit dropped them.
@@ -215,32 +283,45 @@ impl ActorMetrics {
             .collect()
     }
 
-    /// Omits zeros, as most outcomes never occur.
-    fn finished_points(&self) -> Vec<Point> {
-        let counts = Outcome::ALL
-            .into_iter()
-            .zip(self.finished.iter().map(Counter::value));
-        let happened = counts.filter(|(_, count)| *count > 0);
-        happened
-            .map(|(outcome, count)| {
-                let attributes = vec![(WEFT_OUTCOME, Value::Static(outcome.as_str()))];
-                self.point(attributes, PointValue::Number(count))
-            })
-            .collect()
+    /// All outcomes from the first call on: `increase()` does not see the first value of a series.
+    fn outcome_points<const N: usize>(
+        &self,
+        outcomes: [&'static str; N],
+        counters: &[Counter; N],
+    ) -> Vec<Point> {
+        match counters.iter().any(|counter| counter.value() > 0) {
+            true => self.counted(WEFT_OUTCOME, outcomes.map(Value::Static), counters),
+            false => Vec::new(),
+        }
     }
 
-    /// Omits zeros, as most actors have no subscriptions or watches.
-    fn event_points(&self, counters: &[Counter]) -> Vec<Point> {
-        let counts = MessageOutcome::ALL
-            .into_iter()
-            .zip(counters.iter().map(Counter::value));
-        let happened = counts.filter(|(_, count)| *count > 0);
-        happened
-            .map(|(outcome, count)| {
-                let attributes = vec![(WEFT_OUTCOME, Value::Static(outcome.as_str()))];
-                self.point(attributes, PointValue::Number(count))
-            })
-            .collect()
+    fn finished_points(&self) -> Vec<Point> {
+        self.outcome_points(Outcome::ALL.map(Outcome::as_str), &self.finished)
+    }
+
+    fn event_points(&self, counters: &[Counter; MessageOutcome::ALL.len()]) -> Vec<Point> {
+        self.outcome_points(MessageOutcome::ALL.map(MessageOutcome::as_str), counters)
+    }
+
+    fn latency_points(&self, key: &'static str, latencies: fn(&Measures) -> &Latencies) -> Vec<Point> {
+        let mut points = vec![];
+        for (name, latency) in self.own().map(latencies).into_iter().flat_map(Latencies::all) {
+            let named = match name {
+                Some(name) => Some((key, Value::Shared(name.clone()))),
+                None => self
+                    .name
+                    .as_ref()
+                    .map(|_| (OTEL_METRIC_OVERFLOW, Value::Bool(true))),
+            };
+            for (outcome, value) in latency.values() {
+                let attributes = named
+                    .iter()
+                    .cloned()
+                    .chain([(WEFT_OUTCOME, Value::Static(outcome))]);
+                points.push(self.point(attributes.collect(), PointValue::Histogram(value)));
+            }
+        }
+        points
     }
 
     /// Omits zeros, as most pairs never occur.
@@ -306,7 +387,11 @@ impl ActorMetrics {
 
 impl Drop for ActorMetrics {
     fn drop(&mut self) {
-        if let Some(Some(_)) = self.own.get() {
+        if let Some(Some(own)) = self.own.get() {
+            self.shared.names.fetch_sub(
+                own.routes.names_len() + own.callees.names_len(),
+                Ordering::Relaxed,
+            );
             self.shared.owners.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -326,6 +411,8 @@ impl Default for Measures {
     fn default() -> Self {
         Self {
             request_duration: HttpSeries::default(),
+            routes: Latencies::default(),
+            callees: Latencies::default(),
             queue_duration: Histogram::new(CALL_NANOS),
             duration: [const { Histogram::new(CALL_NANOS) }; Outcome::ALL.len()],
             cpu_time: Histogram::new(SHORT_NANOS),
@@ -351,6 +438,12 @@ pub(super) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> {
         family(&INVOCATION_COUNT, &ActorMetrics::finished_points),
         family(&INVOCATION_CPU_TIME, &|actor| {
             actor.measured(|own| &own.cpu_time, vec![])
+        }),
+        family(&HTTP_ROUTE_DURATION, &|actor| {
+            actor.latency_points(HTTP_ROUTE, |own| &own.routes)
+        }),
+        family(&CALL_DURATION, &|actor| {
+            actor.latency_points(WEFT_CALLEE, |own| &own.callees)
         }),
         family(&CALL_COUNT, &ActorMetrics::call_points),
         family(&MESSAGE_COUNT, &|actor| actor.event_points(&actor.messages)),
@@ -393,7 +486,7 @@ pub(super) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> {
 pub(super) mod tests {
     use super::super::HostMetrics;
     use super::super::http_series::HTTP_SERIES_PER_ACTOR_MAX;
-    use super::super::snapshot::prometheus_text;
+    use super::super::text::prometheus_text;
     use super::*;
 
     fn alone(name: &str) -> ActorMetrics {
@@ -407,7 +500,7 @@ pub(super) mod tests {
             queue: Duration::from_micros(3),
             start: Some(Duration::from_micros(20)),
             cpu: Duration::from_micros(40),
-            total: Duration::from_micros(100),
+            total: Duration::from_micros(100).into(),
             peak_memory: Some(1 << 20),
         }
     }
@@ -528,7 +621,7 @@ pub(super) mod tests {
             text.lines()
                 .filter(|line| line.contains(&format!("\"{beyond}\"")))
                 .count(),
-            1
+            Outcome::ALL.len()
         );
 
         // When an actor is dropped, the next one that is called for the first time gets its histograms.

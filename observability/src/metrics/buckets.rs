@@ -3,7 +3,7 @@
 use super::instrument::Bounds;
 
 /// From 50 us, about the time of a local call, to 10 s, the length of a generous deadline.
-pub(super) const CALL_NANOS: Bounds = &[
+pub(crate) const CALL_NANOS: Bounds = &[
     50_000,
     100_000,
     250_000,

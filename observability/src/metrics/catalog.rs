@@ -3,8 +3,8 @@
 //! A row describes a metric completely: `/metrics` and OTLP send its text, and `docs/metrics.md` is generated from this
 //! table. The modules beside this one record the values.
 //!
-//! To add a metric, add a row, record it, and run the tests of this crate twice: the first run writes the page. A test
-//! checks that each metric is emitted, with exactly the attributes of its row.
+//! To add a metric, add a row, record it or report it to [`super::Readings`], and run the tests of this crate twice: the
+//! first run writes the page. Tests check that each metric is emitted, with exactly the attributes of its row.
 
 use super::snapshot::{Description, Kind, Unit};
 use crate::attributes::*;
@@ -20,7 +20,7 @@ macro_rules! catalog {
     ($($section:literal {
         $($id:ident: $kind:ident, $unit:expr, $name:literal, [$($attribute:expr),*], $help:literal;)+
     })+) => {
-        $($(pub(super) static $id: Description = Description {
+        $($(pub static $id: Description = Description {
             name: $name,
             kind: Kind::$kind,
             unit: $unit,
@@ -39,6 +39,8 @@ catalog! {
         HTTP_REQUEST_DURATION: Histogram, SECONDS, "http.server.request.duration",
             [WEFT_ACTOR, HTTP_REQUEST_METHOD, HTTP_RESPONSE_STATUS_CODE],
             "Time from the head of a request to the head of its response. Methods that are not registered are `_OTHER`.";
+        HTTP_ROUTE_DURATION: Histogram, SECONDS, "weft.http.route.duration", [WEFT_ACTOR, HTTP_ROUTE, WEFT_OUTCOME],
+            "The same time by route: `ok`, or `failed` with a status from 500.";
         HTTP_ACTIVE_REQUESTS: UpDownCounter, count("{request}"), "http.server.active_requests", [],
             "Requests in progress.";
         HTTP_REQUESTS_REJECTED: Counter, count("{request}"), "weft.http.requests.rejected", [WEFT_REASON],
@@ -65,6 +67,8 @@ catalog! {
             "Invocations that ended, by outcome. Counted for each actor, also where its durations are in the shared series.";
         CALL_COUNT: Counter, count("{call}"), "weft.call.count", [WEFT_ACTOR, WEFT_CALL_PATH, WEFT_OUTCOME],
             "Calls from this actor to other actors, by distance: `local` (same host), `zone`, `region`, `far`. Outcomes as for invocations.";
+        CALL_DURATION: Histogram, SECONDS, "weft.call.duration", [WEFT_ACTOR, WEFT_CALLEE, WEFT_OUTCOME],
+            "Time that an actor waited for another one, the network included: `ok`, `failed`.";
         MESSAGE_COUNT: Counter, count("{message}"), "weft.message.count", [WEFT_ACTOR, WEFT_OUTCOME],
             "Messages of the actor's subscriptions: `handled`; `returned` to a backend that stores messages, for redelivery; `lost` because the handler failed or got no slot and the backend stores none; `dropped` because the subscription's queue was full.";
         CHANGE_COUNT: Counter, count("{change}"), "weft.change.count", [WEFT_ACTOR, WEFT_OUTCOME],
@@ -79,6 +83,14 @@ catalog! {
             "Calls that this host gave to the new revision of a rollout in progress: `ok`, `failed`.";
         PLACEMENT_UNMET: Gauge, count("{actor}"), "weft.placement.unmet", [],
             "Actors with fewer hosts than their placement wants. Each host reports the same number.";
+        PLACEMENT_HOSTS: Gauge, count("{host}"), "weft.placement.hosts", [WEFT_ACTOR, WEFT_STATE],
+            "Hosts of an actor that has a placement: `wanted`, `running`. Each host reports all such actors, and none while it is cut off.";
+        APP_BELOW_MINIMUM: Gauge, count("{actor}"), "weft.app.below_minimum", [WEFT_APP],
+            "Actors of the app that run on fewer hosts than their placement wants.";
+        APP_REVISION: Gauge, count("{revision}"), "weft.app.revision", [WEFT_APP],
+            "The current revision of the app.";
+        EVENT_TIME: Gauge, Unit::Seconds, "weft.event.time", [WEFT_KIND, WEFT_APP],
+            "Unix time of the last event of a kind within the last hour, for marks in graphs. On controllers only.";
         SCHEDULE_RUNS: Counter, count("{run}"), "weft.schedule.runs", [WEFT_OUTCOME],
             "Runs of schedules while this host led the controllers: `ok`, `failed`, `missed`.";
         CAPACITY_HOSTS_WANTED: Gauge, count("{host}"), "weft.capacity.hosts.wanted", [WEFT_REGION],
@@ -94,6 +106,12 @@ catalog! {
             "Providers that are open on this host.";
         PROVIDER_UP: Gauge, count("{provider}"), "weft.provider.up", [WEFT_PROVIDER],
             "1 while the provider answers this host, else 0. At most 1,024 providers have series.";
+        PROVIDER_DURATION: Histogram, SECONDS, "weft.provider.duration", [WEFT_PROVIDER, WEFT_OUTCOME],
+            "Time of an operation of the provider: `ok`, or `failed` by the fault of its backend. One on another host's store is measured on both hosts.";
+        PROVIDER_USAGE: Gauge, Unit::Bytes, "weft.provider.usage", [WEFT_PROVIDER],
+            "Size of a store in memory, in a file, in Redis, or in a JetStream bucket or message stream, measured once a minute. For `fs`, what is used of its disk.";
+        PROVIDER_LIMIT: Gauge, Unit::Bytes, "weft.provider.limit", [WEFT_PROVIDER],
+            "Size at which that store is full, if it has a limit. On a disk, its size and what is available.";
         PROVIDER_CIRCUIT_OPEN: Gauge, count("{provider}"), "weft.provider.circuit.open", [WEFT_PROVIDER],
             "1 while calls of the provider fail at once and only the host's health check tries it.";
         PROVIDER_DOWNS: Counter, count("{event}"), "weft.provider.downs", [WEFT_PROVIDER],
@@ -148,12 +166,6 @@ catalog! {
             "Components fetched from other hosts: `ok`, `failed`.";
         ARTIFACT_SENT: Counter, Unit::Bytes, "weft.artifact.sent", [],
             "Bytes of components sent to other hosts.";
-        CONTROLLER_LEADER: Gauge, count("{host}"), "weft.controller.leader", [],
-            "1 on the controller that leads, else 0. A sum of 0 over all hosts for longer than an election, some 3 s, means that nothing can be deployed.";
-        CONTROLLER_VOTERS: Gauge, count("{host}"), "weft.controller.voters", [],
-            "Controllers that decide on changes, as this host knows them: a majority of them has to be reachable. On controllers only.";
-        CONTROLLER_TERM: Gauge, count("{election}"), "weft.controller.term", [],
-            "Number of the last election of a leader. A steady rise means that the controllers often lose touch. On controllers only.";
         ARTIFACT_SINGLE: Gauge, count("{artifact}"), "weft.artifact.single", [],
             "Deployed components of which only the controller has a copy. More than 0 for minutes means that they are lost with this host's disk. On the controller only.";
     }
@@ -162,6 +174,18 @@ catalog! {
             "Time of one attempt to apply the desired state: `ok`, `failed`.";
         CONTROL_COMMIT_DURATION: Histogram, SECONDS, "weft.control.commit.duration", [WEFT_OUTCOME],
             "Time to commit a transaction of the control store: `ok`, `failed`.";
+        CONTROLLER_LEADER: Gauge, count("{host}"), "weft.controller.leader", [],
+            "1 on the controller that leads, else 0. A sum of 0 over all hosts for longer than an election, some 3 s, means that nothing can be deployed.";
+        CONTROLLER_VOTERS: Gauge, count("{host}"), "weft.controller.voters", [],
+            "Controllers that decide on changes, as this host knows them: a majority of them has to be reachable. On controllers only.";
+        CONTROLLER_TERM: Gauge, count("{election}"), "weft.controller.term", [],
+            "Number of the last election of a leader. A steady rise means that the controllers often lose touch. On controllers only.";
+        CONTROLLER_TOLERANCE: Gauge, count("{host}"), "weft.controller.failure_tolerance", [],
+            "Voters that may fail before nothing can be changed. On the leader only.";
+        CONTROLLER_LAG: Gauge, count("{entry}"), "weft.controller.lag", [WEFT_CONTROLLER],
+            "Entries of the log that a controller is behind the leader. On the leader only.";
+        CONTROLLER_SYNC_DURATION: Histogram, SECONDS, "weft.controller.sync.duration", [],
+            "Time to make a write of the control store durable on this host's disk.";
         CONTROL_INDEX: Gauge, count("{transaction}"), "weft.control.index", [WEFT_STATE],
             "Last transaction of the control store that this host knows (`desired`) and that it applied (`applied`). If the difference stays, the host can't reconcile: see its conditions.";
         ACTOR_COUNT: Gauge, count("{actor}"), "weft.actor.count", [],
@@ -172,6 +196,32 @@ catalog! {
             "Sealed secrets in the control store.";
         CONDITION_COUNT: Gauge, count("{condition}"), "weft.condition.count", [],
             "Conditions of this host: parts of the desired state that it could not apply and retries.";
+        CONDITION_ACTIVE: Gauge, count("{condition}"), "weft.condition.active", [WEFT_KIND, WEFT_SUBJECT, WEFT_APP],
+            "Those conditions by what they are about. `weft get conditions` has the reasons.";
+    }
+    "Host" {
+        BUILD_INFO: Gauge, count("{host}"), "weft.build.info", [WEFT_HOST, WEFT_REGION, WEFT_VERSION, WEFT_FEATURE_LEVEL],
+            "Always 1. A join on `job` and `instance` gives other series the host's name and region.";
+        HOST_STATE: Gauge, count("{host}"), "weft.host.state", [WEFT_STATE],
+            "1 for the state that the host is in, 0 for the others: `starting`, `ready`, `cordoned`, `draining`.";
+        PROCESS_CPU_TIME: Counter, SECONDS, "process.cpu.time", [],
+            "Processor time of the host's process, guests included.";
+        PROCESS_MEMORY: Gauge, Unit::Bytes, "process.memory.usage", [],
+            "Resident memory of the process.";
+        PROCESS_MEMORY_LIMIT: Gauge, Unit::Bytes, "weft.process.memory.limit", [],
+            "Memory that the process may use.";
+        PROCESS_FILES: Gauge, count("{file_descriptor}"), "process.unix.file_descriptor.count", [],
+            "Open files and connections of the process.";
+        PROCESS_FILES_LIMIT: Gauge, count("{file_descriptor}"), "weft.process.file_descriptor.limit", [],
+            "Files and connections that the process may have open.";
+        DISK_SIZE: Gauge, Unit::Bytes, "weft.disk.size", [],
+            "Used and available bytes of the file system with the data folder.";
+        DISK_AVAILABLE: Gauge, Unit::Bytes, "weft.disk.available", [],
+            "Bytes that the host can still write there.";
+        TELEMETRY_ITEMS: Counter, count("{item}"), "weft.telemetry.items", [WEFT_SIGNAL, WEFT_OUTCOME],
+            "Spans (`traces`) and lines (`logs`) for the OTLP receiver: `exported`, or `dropped` because it is down, too slow or refuses them.";
+        TRACE_RETENTION: Counter, count("{request}"), "weft.trace.retention", [WEFT_OUTCOME],
+            "Failed and slow requests whose trace was `retained`, or `skipped` because their actor had more than 10 in a second.";
         TASK_COUNT: Gauge, count("{task}"), "weft.task.count", [],
             "Asynchronous tasks that are alive. A number that grows while connections don't is a leak.";
         PANICS: Counter, count("{panic}"), "weft.panics", [],
@@ -198,6 +248,12 @@ catalog! {
             "Calls and replies in those messages. Divided by `weft.lattice.batches`, the mean size of a batch.";
         LATTICE_HOSTS: Gauge, count("{host}"), "weft.lattice.hosts", [WEFT_HOST_STANDING],
             "Hosts of the lattice as seen by this one: `alive`, `suspect`, `leaving`. Hosts that report different numbers for long are partitioned.";
+        LATTICE_SERVERS: Gauge, count("{server}"), "weft.lattice.servers", [WEFT_STATE],
+            "NATS servers that this host was given (`expected`), and those that accept a connection (`heard`), tried once a minute.";
+        LATTICE_BUILDS: Gauge, count("{build}"), "weft.lattice.builds", [],
+            "Different versions and feature levels among the hosts.";
+        CLOCK_SKEW: Gauge, SECONDS, "weft.clock.skew", [],
+            "Least difference between this host's clock and that of the first controller by name, measured once a minute.";
         LATTICE_BLIND: Gauge, count("{host}"), "weft.lattice.blind", [],
             "1 while this host is isolated: it receives neither its own heartbeats nor membership digests, and marks no host as failed.";
         RPC_CALLS: Counter, count("{call}"), "weft.rpc.calls", [],

@@ -4,7 +4,7 @@
 //! snapshot.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, SystemTime};
 
 use super::actor::{self, ActorMetrics, SharedMeasures};
@@ -17,8 +17,11 @@ use super::nanos;
 use super::outcome::{CacheResult, CompileOutcome, Eviction};
 use super::provider::{self, ProcessReport, ProviderReport};
 use super::quota::{self, QuotaReport};
+use super::readings::Readings;
 use super::snapshot::{Attributes, Family, Point, PointValue, Value};
 use crate::attributes::*;
+use crate::lock;
+use crate::stats::{Series, Total};
 
 /// The number of actors that have series of their own. Others share the overflow series.
 pub(crate) const ACTORS_MAX: usize = 4096;
@@ -97,6 +100,8 @@ struct Host {
     tls_reload: [Counter; FAILED_OR_OK.len()],
     reconcile_duration: [Histogram; FAILED_OR_OK.len()],
     commit_duration: [Histogram; FAILED_OR_OK.len()],
+    sync_duration: Histogram,
+    readers: Mutex<Vec<Box<ReadFn>>>,
     active_requests: Observer<dyn Fn() -> u64 + Send>,
     pool: Observer<dyn Fn() -> PoolState + Send>,
     components_loaded: Observer<dyn Fn() -> u64 + Send>,
@@ -116,6 +121,7 @@ struct Host {
 /// The values of `weft.outcome` for success and failure, indexed by `usize::from(ok)`.
 const FAILED_OR_OK: [&str; 2] = ["failed", "ok"];
 
+type ReadFn = dyn Fn(&mut Readings) + Send;
 type CertificatesFn = dyn Fn(&mut dyn FnMut(&str, SystemTime)) + Send;
 
 /// A closure that the host registered. It is called at each collection, on the thread that collects.
@@ -135,10 +141,6 @@ impl<F: ?Sized> Observer<F> {
     fn ask<T>(&self, ask: impl FnOnce(&F) -> T) -> Option<T> {
         lock(&self.0).as_deref().map(ask)
     }
-}
-
-fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Default for HostMetrics {
@@ -161,6 +163,8 @@ impl Default for HostMetrics {
             tls_reload: Default::default(),
             reconcile_duration: [const { Histogram::new(RECONCILE_NANOS) }; FAILED_OR_OK.len()],
             commit_duration: [const { Histogram::new(CALL_NANOS) }; FAILED_OR_OK.len()],
+            sync_duration: Histogram::new(CALL_NANOS),
+            readers: Mutex::default(),
             active_requests: Observer::default(),
             pool: Observer::default(),
             components_loaded: Observer::default(),
@@ -264,6 +268,22 @@ impl HostMetrics {
     /// Records a commit to the control store; `duration` is from the request until its outcome is known.
     pub fn committed(&self, ok: bool, duration: Duration) {
         self.0.commit_duration[usize::from(ok)].record(nanos(duration));
+    }
+
+    /// Records the time to make a write of the control store durable.
+    pub fn synced(&self, duration: Duration) {
+        self.0.sync_duration.record(nanos(duration));
+    }
+
+    /// Adds a closure that reports numbers at each collection, on the thread that collects.
+    pub fn observe(&self, f: impl Fn(&mut Readings) + Send + 'static) {
+        lock(&self.0.readers).push(Box::new(f));
+    }
+
+    /// All that was recorded of the invocations, routes and calls of each actor.
+    pub fn totals(&self) -> Vec<(Series, Total)> {
+        let actors: Vec<_> = lock(&self.0.actors).values().filter_map(Weak::upgrade).collect();
+        actors.iter().flat_map(|actor| actor.totals()).collect()
     }
 
     /// Registers the closure that counts the requests in progress. Each `observe_` call replaces the previous closure.
@@ -513,6 +533,10 @@ impl HostMetrics {
         };
         family(&RECONCILE_DURATION, by_ok(&host.reconcile_duration));
         family(&CONTROL_COMMIT_DURATION, by_ok(&host.commit_duration));
+        family(
+            &CONTROLLER_SYNC_DURATION,
+            measured(vec![], &host.sync_duration).into_iter().collect(),
+        );
         let state = host.state.ask(|ask| ask());
         family(
             &CONTROL_INDEX,
@@ -544,6 +568,9 @@ impl HostMetrics {
         if let Some(mesh) = host.mesh.ask(|ask| ask()).flatten() {
             families.extend(mesh.families(point));
         }
+        let mut readings = Readings::new(host.since);
+        lock(&host.readers).iter().for_each(|read| read(&mut readings));
+        families.extend(readings.into_families());
         families
     }
 
@@ -559,7 +586,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::super::actor::tests::invocation;
-    use super::super::snapshot::prometheus_text;
+    use super::super::text::prometheus_text;
     use super::super::{Outcome, ShedReason};
     use super::*;
 

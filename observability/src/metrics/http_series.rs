@@ -25,6 +25,11 @@ const METHODS: [&str; 10] = [
     HTTP_METHOD_OTHER,
 ];
 
+/// The name of a method in metrics and spans.
+pub(crate) fn method_name(method: &http::Method) -> &'static str {
+    METHODS[known_method(method) as usize]
+}
+
 /// The index in [`METHODS`].
 fn known_method(method: &http::Method) -> u32 {
     let known = METHODS.iter().position(|known| *known == method.as_str());

@@ -6,11 +6,12 @@
 //! threads contend, and a request records six. These cost 16 to 34 ns either way, and no more with a second reader
 //! (`examples/record_cost.rs` measures both; docs/monitoring.md has the figures).
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Mutex, OnceLock};
+use std::time::{Duration, SystemTime};
 
 /// One more than the longest list of bounds.
-const BUCKETS_MAX: usize = 18;
+pub(crate) const BUCKETS_MAX: usize = 18;
 /// The most copies of a histogram, so that threads seldom share a cache line. More would cost memory per actor.
 const SHARDS_MAX: usize = 8;
 
@@ -35,6 +36,31 @@ impl Counter {
 pub(crate) struct Histogram {
     bounds: Bounds,
     shards: OnceLock<Box<[Shard]>>,
+    /// The last one of each bucket.
+    exemplars: OnceLock<Box<Mutex<[Option<Exemplar>; BUCKETS_MAX]>>>,
+}
+
+/// A duration, and its span if that can be looked up later.
+#[derive(Debug, Clone, Copy)]
+pub struct Timing {
+    pub duration: Duration,
+    /// The ids of the trace and of the span.
+    pub(crate) span: Option<(u128, u64)>,
+}
+
+impl From<Duration> for Timing {
+    #[inline]
+    fn from(duration: Duration) -> Self {
+        Self { duration, span: None }
+    }
+}
+
+/// A recorded value with its span.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Exemplar {
+    pub(crate) value: u64,
+    pub(crate) span: (u128, u64),
+    pub(crate) at: SystemTime,
 }
 
 /// Aligned to two cache lines: processors fetch them in pairs.
@@ -51,6 +77,8 @@ pub(crate) struct HistogramValue {
     /// One more than there are bounds; each value is counted in one bucket.
     pub(crate) buckets: Vec<u64>,
     pub(crate) sum: u64,
+    /// By bucket; empty if there are none.
+    pub(crate) exemplars: Vec<Option<Exemplar>>,
 }
 
 impl HistogramValue {
@@ -65,6 +93,7 @@ impl Histogram {
         Self {
             bounds,
             shards: OnceLock::new(),
+            exemplars: OnceLock::new(),
         }
     }
 
@@ -77,21 +106,46 @@ impl Histogram {
         shard.sum.fetch_add(value, Ordering::Relaxed);
     }
 
+    /// Records a duration in nanoseconds.
+    pub(crate) fn record_time(&self, timing: Timing) {
+        let value = super::nanos(timing.duration);
+        self.record(value);
+        // Any recent one will do, so nobody waits for the lock.
+        if let Some(span) = timing.span
+            && let Ok(mut exemplars) = self.exemplars.get_or_init(Box::default).try_lock()
+        {
+            let bucket = self.bounds.partition_point(|bound| *bound < value);
+            exemplars[bucket] = Some(Exemplar {
+                value,
+                span,
+                at: SystemTime::now(),
+            });
+        }
+    }
+
     /// `None` before the first record.
     pub(crate) fn value(&self) -> Option<HistogramValue> {
-        let shards = self.shards.get()?;
+        self.shards.get().map(|_| self.value_or_zero())
+    }
+
+    pub(crate) fn value_or_zero(&self) -> HistogramValue {
         let mut value = HistogramValue {
             bounds: self.bounds,
             buckets: vec![0; self.bounds.len() + 1],
             sum: 0,
+            exemplars: self
+                .exemplars
+                .get()
+                .map(|last| crate::lock(last).to_vec())
+                .unwrap_or_default(),
         };
-        for shard in shards {
+        for shard in self.shards.get().into_iter().flatten() {
             value.sum = value.sum.wrapping_add(shard.sum.load(Ordering::Relaxed));
             for (total, bucket) in value.buckets.iter_mut().zip(&shard.buckets) {
                 *total += bucket.load(Ordering::Relaxed);
             }
         }
-        Some(value)
+        value
     }
 }
 

@@ -33,6 +33,11 @@ impl Outcome {
         Self::Denied,
     ];
 
+    /// Whether it counts as an error. A caller that leaves is none.
+    pub const fn is_failure(self) -> bool {
+        !matches!(self, Self::Ok | Self::Cancelled)
+    }
+
     /// The value of the attribute `weft.outcome`, for spans and logs too.
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use super::catalog::SECTIONS;
 use super::operation::Operation;
-use super::snapshot::{Description, Kind, prometheus_name};
+use super::snapshot::{Description, Kind};
+use super::text::prometheus_name;
 
 const START: &str = "\
 # Metrics
@@ -25,9 +26,13 @@ series only for the operations and calls that it made.
 | What | Has series of its own | Beyond that |
 | --- | --- | --- |
 | actors of a host | 4,096 | one series with `otel.metric.overflow=\"true\"` |
-| histograms of actors | the first 256 actors that are called | one series with `otel.metric.overflow=\"true\"`; counters stay by actor, without those that are zero |
+| histograms of actors | the first 256 actors that are called | one series with `otel.metric.overflow=\"true\"`; counters stay by actor |
 | pairs of method and status of an actor | 64 | one series of the actor with `otel.metric.overflow=\"true\"` |
+| callees and routes | 64 of each for an actor, 1,024 in all | one series of the actor with `otel.metric.overflow=\"true\"` |
+| histograms of providers | the first 256 by name that were used | none |
+| conditions, placements, apps, events, sizes of stores | 2,048 series of each metric | none |
 
+From its first call, an actor has a count of every outcome, so that `increase()` sees its first failure.
 The series of an actor end when the host no longer serves it; the next actor that is called for the first time takes
 their place.
 ";

@@ -2,7 +2,7 @@
 
 use weft_observability::{LogFormat, TraceContext};
 
-use crate::start;
+use crate::{request, start};
 
 const ENDPOINT: (&str, &str) = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1");
 
@@ -14,7 +14,15 @@ async fn a_bad_variable_stops_the_start_with_an_error_that_names_it() {
         ("OTEL_TRACES_SAMPLER", "sometimes"),
         ("OTEL_TRACES_EXPORTER", "jaeger"),
         ("OTEL_METRICS_EXPORTER", "prometheus"),
-        ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf"),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "http"),
+        ("OTEL_LOGS_EXPORTER", "console"),
+        ("OTEL_METRIC_EXPORT_INTERVAL", "0"),
+        ("OTEL_EXPORTER_OTLP_TIMEOUT", "-1"),
+        ("OTEL_EXPORTER_OTLP_COMPRESSION", "brotli"),
+        ("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE", "delta"),
+        ("OTEL_BSP_MAX_QUEUE_SIZE", "0"),
+        ("WEFT_TRACE_SPANS", "99999999999"),
+        ("WEFT_TRACE_SLOW_MS", "long"),
         ("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/json"),
         ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "http://not a host"),
         ("OTEL_METRIC_EXPORT_INTERVAL", "often"),
@@ -28,7 +36,47 @@ async fn a_bad_variable_stops_the_start_with_an_error_that_names_it() {
 }
 
 #[tokio::test]
-async fn spans_are_not_created_without_a_trace_exporter() {
+async fn error_about_headers_does_not_show_them() {
+    for value in ["secret", "a b=secret", "a=secret%0a"] {
+        let error = start(
+            &[ENDPOINT, ("OTEL_EXPORTER_OTLP_HEADERS", value)],
+            LogFormat::Text,
+        )
+        .err()
+        .unwrap()
+        .to_string();
+        assert!(
+            error.contains("OTEL_EXPORTER_OTLP_HEADERS") && !error.contains("secret"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn port_of_the_other_protocol_gets_one_hint() {
+    // Nothing is sent: the exporters are dropped before they run.
+    for (protocol, port, hints) in [
+        ("", 4318, 1),
+        ("HTTP/protobuf", 4317, 1),
+        ("", 4317, 0),
+        ("http/protobuf", 4318, 0),
+    ] {
+        let endpoint = format!("http://127.0.0.1:{port}");
+        let (_, _, lines) = start(
+            &[(ENDPOINT.0, &endpoint), ("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)],
+            LogFormat::Text,
+        )
+        .unwrap();
+        assert_eq!(
+            lines.text().matches("set OTEL_EXPORTER_OTLP_PROTOCOL=").count(),
+            hints,
+            "{protocol} {port}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_sampled_without_a_trace_exporter() {
     for variables in [
         &[][..],
         &[("OTEL_TRACES_SAMPLER", "always_on")],
@@ -44,16 +92,11 @@ async fn spans_are_not_created_without_a_trace_exporter() {
             ("OTEL_METRICS_EXPORTER", "none"),
         ],
     ] {
-        let (telemetry, dispatch, _) = start(variables, LogFormat::Text).unwrap();
+        let (telemetry, ..) = start(variables, LogFormat::Text).unwrap();
         assert!(
-            !telemetry.sampler().decide(Some(&TraceContext::root(true))),
+            !request(&telemetry, Some(TraceContext::root(true))).is_sampled(),
             "{variables:?}"
         );
-        tracing::dispatcher::with_default(&dispatch, || {
-            let span = tracing::info_span!(target: "weft_test", "a");
-            weft_observability::set_parent(&span, &TraceContext::root(true));
-            assert_eq!(weft_observability::context_of(&span), None);
-        });
         assert!(
             telemetry
                 .prometheus_text()

@@ -3,15 +3,17 @@
 use std::time::{Duration, Instant};
 
 use http::HeaderValue;
+use weft_observability::init::TextFormat;
 use weft_observability::metrics::{
     AppSlotsReport, CacheResult, CallPath, CompileOutcome, ConnectionReport, Eviction, LifecycleReport,
     MeshReport, MessageOutcome, ObjectBytes, Operation, OperationOutcome, PoolState, ProcessReport,
     ProviderReport, QuotaReport, RolloutReport, ShedReason, StateReport, names,
 };
 use weft_observability::test_collector::{SpanKind, TestCollector};
-use weft_observability::{InvocationRecord, LogFormat, Outcome, TraceContext, context_of, set_parent};
+use weft_observability::trace::{Kind, Name};
+use weft_observability::{InvocationRecord, LogFormat, Outcome, TraceContext};
 
-use crate::start;
+use crate::{request, start};
 
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
@@ -19,7 +21,7 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 async fn span_continues_the_incoming_trace_and_passes_it_on() {
     let collector = TestCollector::start().await.unwrap();
     let endpoint = collector.endpoint();
-    let (telemetry, dispatch, _) = start(
+    let (telemetry, ..) = start(
         &[("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &endpoint)],
         LogFormat::Text,
     )
@@ -28,30 +30,19 @@ async fn span_continues_the_incoming_trace_and_passes_it_on() {
         state: Some(HeaderValue::from_static("a=1,b=2")),
         ..TraceContext::root(true)
     };
-    assert!(telemetry.sampler().decide(Some(&came_in)));
-    assert!(!telemetry.sampler().decide(Some(&TraceContext::root(false))));
-
-    let goes_on = tracing::dispatcher::with_default(&dispatch, || {
-        let server = tracing::info_span!(
-            target: "weft_test",
-            "request",
-            otel.name = "GET /x",
-            otel.kind = "server",
-            weft.actor = "default/hello/hello",
-        );
-        set_parent(&server, &came_in);
-        let goes_on = context_of(&server).unwrap();
-        server.in_scope(|| {
-            tracing::info_span!(target: "weft_test", "call")
-                .in_scope(|| tracing::info!(target: "weft_test", "an event"));
-            tracing::info_span!(target: "hyper", "a library's own").in_scope(|| ());
-            tracing::info!(target: "guest", "a guest's line is a log line, no event of the span");
-        });
-        goes_on
-    });
+    assert!(!request(&telemetry, Some(TraceContext::root(false))).is_sampled());
+    let span = request(&telemetry, Some(came_in.clone()));
+    let goes_on = span.context().unwrap();
+    drop(span.child(
+        Kind::Server,
+        &"team/shop/pricing".into(),
+        &Name::Event("call".into()),
+        Instant::now(),
+    ));
+    drop(span);
     telemetry.shutdown().await;
 
-    let server = collector.wait_for_span("GET /x", WAIT_MAX).await.unwrap();
+    let server = collector.wait_for_span("GET", WAIT_MAX).await.unwrap();
     assert_eq!(server.kind, SpanKind::Server);
     assert_eq!(
         (server.trace_id, server.parent_span_id),
@@ -70,11 +61,11 @@ async fn span_continues_the_incoming_trace_and_passes_it_on() {
         (call.trace_id, call.parent_span_id),
         (server.trace_id, Some(server.span_id))
     );
-    assert_eq!(call.events, ["an event"]);
-    assert!(server.events.is_empty(), "{:?}", server.events);
-    assert_eq!(collector.spans().len(), 2, "only our own spans are exported");
-    let resource = collector.resource();
-    assert_eq!(resource["service.name"], "weft");
+    assert_eq!(collector.spans().len(), 2);
+    assert_eq!(call.resource["service.name"], "team/shop/pricing");
+    assert!(server.raw.contains("a=1,b=2"));
+    let resource = server.resource;
+    assert_eq!(resource["service.name"], "hello/hello");
     assert_eq!(resource["service.version"], "1.2.3");
     assert_eq!(resource["service.instance.id"], "host-1");
     assert_eq!(resource["service.namespace"], "test");
@@ -180,7 +171,7 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
         queue: time,
         start: Some(time),
         cpu: time,
-        total: time,
+        total: time.into(),
         peak_memory: Some(1 << 17),
     };
     actor.record(&record);
@@ -188,6 +179,9 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
     actor.shed(ShedReason::PoolFull);
     actor.call(CallPath::Local, Outcome::Ok);
     actor.instance_reused();
+    actor.record_route(["", "/"], 200, time.into());
+    actor.record_call("default/hello/other", false, time.into());
+    metrics.synced(time);
     actor.messages(1, MessageOutcome::Handled);
     actor.changes(1, MessageOutcome::Handled);
     actor.object_bytes(ObjectBytes::Read, 64);
@@ -238,7 +232,7 @@ async fn the_metrics_of_a_thousand_actors_are_sent_in_parts_that_a_receiver_take
                 queue,
                 start: Some(cpu),
                 cpu,
-                total,
+                total: total.into(),
                 peak_memory: Some(1),
             });
         }
@@ -257,13 +251,68 @@ async fn shutdown_ends_within_its_limit_if_the_collector_never_answers() {
     let endpoint = format!("http://{}", silent.local_addr().unwrap());
     let (telemetry, dispatch, lines) =
         start(&[("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint)], LogFormat::Text).unwrap();
-    tracing::dispatcher::with_default(&dispatch, || {
-        drop(tracing::info_span!(target: "weft_test", "lost").entered())
-    });
+    drop(request(&telemetry, None));
     let _logs = tracing::dispatcher::set_default(&dispatch);
     let begun = Instant::now();
     telemetry.shutdown().await;
     let waited = begun.elapsed();
     assert!(waited < Duration::from_secs(7), "{waited:?}");
     assert!(lines.text().contains("the last spans"), "{}", lines.text());
+}
+
+#[tokio::test]
+async fn operators_name_of_the_service_wins() {
+    for named in [
+        ("OTEL_SERVICE_NAME", "the shop"),
+        ("OTEL_RESOURCE_ATTRIBUTES", "a=b, service.name=the%20shop"),
+    ] {
+        let collector = TestCollector::start().await.unwrap();
+        let (telemetry, ..) = start(
+            &[("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.endpoint()), named],
+            LogFormat::Text,
+        )
+        .unwrap();
+        drop(request(&telemetry, None));
+        telemetry.shutdown().await;
+        assert_eq!(collector.spans()[0].resource["service.name"], "the shop");
+    }
+}
+
+#[tokio::test]
+async fn exemplars_name_only_traces_that_are_exported_and_each_span_is_exported_once() {
+    for (is_sampled, status, is_exported) in [
+        (true, 200, true),
+        (true, 500, true),
+        (false, 500, true),
+        (false, 200, false),
+    ] {
+        let collector = TestCollector::start().await.unwrap();
+        let (telemetry, ..) = start(
+            &[("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.endpoint())],
+            LogFormat::Text,
+        )
+        .unwrap();
+        let (actor, parent) = (
+            telemetry.metrics().actor("default/hello/hello"),
+            TraceContext::root(is_sampled),
+        );
+        let timing = request(&telemetry, Some(parent.clone())).respond(status, Instant::now());
+        actor.record_http(&http::Method::GET, status, timing);
+        let exemplar = format!(" 1 # {{trace_id=\"{:032x}\"", parent.trace_id);
+        assert_eq!(
+            telemetry
+                .scraper()
+                .render(TextFormat::OpenMetrics)
+                .contains(&exemplar),
+            is_exported
+        );
+        assert!(!telemetry.prometheus_text().contains("trace_id"));
+        telemetry.shutdown().await;
+        let metric = format!("{:?}", collector.metric("http.server.request.duration").unwrap());
+        assert_eq!(
+            metric.contains(&format!("{:?}", parent.trace_id.to_be_bytes())),
+            is_exported
+        );
+        assert_eq!(collector.spans().len(), usize::from(is_exported));
+    }
 }

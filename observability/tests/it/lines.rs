@@ -3,26 +3,23 @@
 use serde_json::Value;
 use tracing_subscriber::Layer;
 use weft_observability::test_collector::TestCollector;
-use weft_observability::{LogFormat, Telemetry, TelemetryConfig, TraceContext, set_parent};
+use weft_observability::{LogFormat, Telemetry, TelemetryConfig, TraceContext};
 
-use crate::{Lines, start};
+use crate::{Lines, request, start};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_json_line_has_the_ids_of_the_span_that_it_comes_from() {
     let collector = TestCollector::start().await.unwrap();
     let endpoint = collector.endpoint();
-    let (telemetry, dispatch, lines) = start(
-        &[("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &endpoint)],
-        LogFormat::Json,
-    )
-    .unwrap();
+    let (telemetry, dispatch, lines) =
+        start(&[("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint)], LogFormat::Json).unwrap();
     let parent = TraceContext::root(true);
     let ids = tracing::dispatcher::with_default(&dispatch, || {
-        let span = tracing::info_span!(target: "weft_test", "request", actor = "a\"b");
-        set_parent(&span, &parent);
+        let span = request(&telemetry, Some(parent.clone()));
         tracing::info!(target: "weft_test", answer = 42, "outside");
-        span.in_scope(|| tracing::warn!(target: "guest", "inside }}"));
-        weft_observability::context_of(&span).unwrap()
+        let _entered = span.enter();
+        tracing::warn!(target: "guest", actor = "default/hello/hello", "inside }}");
+        span.at()
     });
     telemetry.shutdown().await;
 
@@ -42,9 +39,23 @@ async fn a_json_line_has_the_ids_of_the_span_that_it_comes_from() {
     assert!(outside.get("trace_id").is_none());
     assert_eq!(inside["target"], "guest");
     assert_eq!(inside["fields"]["message"], "inside }");
-    assert_eq!(inside["span"]["actor"], "a\"b");
+    assert_eq!(inside["root_id"], ids.root.to_string());
     assert_eq!(inside["trace_id"], format!("{:032x}", parent.trace_id));
     assert_eq!(inside["span_id"], format!("{:016x}", ids.span_id));
+
+    let exported = collector.lines();
+    let seen = exported
+        .iter()
+        .map(|line| (&*line.body, line.trace_id, &*line.attributes["service.name"]));
+    assert_eq!(
+        seen.collect::<Vec<_>>(),
+        [
+            ("outside", None, "weft"),
+            ("inside }", Some(parent.trace_id), "hello/hello")
+        ]
+    );
+    assert_eq!(exported[1].attributes["service.instance.id"], "host-1");
+    assert_eq!(exported[1].attributes["root_id"], ids.root.to_string());
 }
 
 #[test]
@@ -69,8 +80,6 @@ fn log_filter_extends_the_default_filter() {
             tracing::debug!(target: "weft_runtime::call", "call debug");
             tracing::info!(target: "guest", "guest info");
             tracing::debug!(target: "hyper", "hyper debug");
-            tracing::warn!(target: "opentelemetry_sdk", "sdk warn");
-            tracing::warn!(target: "opentelemetry-otlp", "otlp warn");
         });
         let text = lines.text();
         let said: Vec<_> = text

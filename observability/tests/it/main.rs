@@ -1,14 +1,17 @@
 //! Tests of what a process emits: log lines, OTLP, and errors for invalid environment variables.
 
+mod dashboards;
 mod environment;
 mod export;
 mod lines;
+mod receivers;
 
 use std::io::Write;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tracing::Dispatch;
-use weft_observability::{InitError, LogFormat, Telemetry, TelemetryConfig};
+use weft_observability::trace::{Kind, Name, Span};
+use weft_observability::{InitError, LogFormat, Telemetry, TelemetryConfig, TraceContext};
 
 /// Starts telemetry with only these environment variables.
 fn start(
@@ -32,6 +35,14 @@ fn start(
     let writer = lines.clone();
     let (telemetry, dispatch) = Telemetry::build_with(config, &lookup, move || writer.clone())?;
     Ok((telemetry, dispatch, lines))
+}
+
+/// Starts the span of a request.
+fn request(telemetry: &Telemetry, parent: Option<TraceContext>) -> Span {
+    let (actor, now) = ("default/hello/hello".into(), std::time::Instant::now());
+    telemetry
+        .tracer()
+        .start(parent.into(), Kind::Server, &actor, Name::Request("GET"), now)
 }
 
 /// Collects the log output.

@@ -31,7 +31,7 @@ pub(crate) async fn measure(weft: &Weft, rounds: usize) -> Result<Value> {
     };
     let links = [(GUEST, INTERFACE, to_itself)];
     let state = weft.state(vec![(GUEST, loaded)], &links, &Providers::new())?;
-    let ours = Target::new(&state, GUEST, (INTERFACE, "repeat"))?;
+    let ours = Target::new(weft, &state, GUEST, (INTERFACE, "repeat"))?;
 
     let mut by_size = SIZES.map(|_| Pairs::default());
     for _ in 0..rounds {

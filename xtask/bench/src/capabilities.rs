@@ -39,7 +39,7 @@ pub(crate) async fn measure(weft: &Weft, data: &Path, rounds: usize) -> Result<V
     ];
     let guests = vec![("bench", weft.load("bench").await?)];
     let state = weft.state(guests, &links, &providers)?;
-    let target = |name| Target::new(&state, "bench", (INTERFACE, name));
+    let target = |name| Target::new(weft, &state, "bench", (INTERFACE, name));
     let rows: u32 = target("fill")?.call((ROWS,)).await?;
     ensure!(rows == ROWS, "the guest stored {rows} rows");
 

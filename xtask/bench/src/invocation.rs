@@ -43,7 +43,7 @@ pub(crate) async fn measure(weft: &Weft, rounds: usize) -> Result<Value> {
     };
     let ours = |loaded| {
         let state = weft.state(vec![("reply", loaded)], &[], &Providers::new())?;
-        Target::new(&state, "reply", FUNCTION)
+        Target::new(weft, &state, "reply", FUNCTION)
     };
 
     let (bare_side, our_side) = (Arc::new(bare()?), Arc::new(ours(loaded)?));

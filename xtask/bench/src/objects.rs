@@ -43,7 +43,7 @@ pub(crate) async fn measure(weft: &Weft, own: &Handle, data: &Path, rounds: usiz
     let guests = vec![("bench-objects", weft.load("bench-objects").await?)];
     let links = [link("bench-objects", "wasi:blobstore", "objects")?];
     let state = weft.state(guests, &links, &providers)?;
-    let target = |name| Target::new(&state, "bench-objects", (INTERFACE, name));
+    let target = |name| Target::new(weft, &state, "bench-objects", (INTERFACE, name));
     let filled: u32 = target("fill")?.call((MIB,)).await?;
     ensure!(filled == MIB, "the guest wrote {filled} MiB");
 

@@ -62,7 +62,7 @@ pub(crate) async fn measure(weft: &Weft, own: &Handle, data: &Path, rounds: usiz
     ];
     let guests = vec![("bench", weft.load("bench").await?)];
     let state = weft.state(guests, &links, &providers)?;
-    let target = |name| Target::new(&state, "bench", (INTERFACE, name)).map(Arc::new);
+    let target = |name| Target::new(weft, &state, "bench", (INTERFACE, name)).map(Arc::new);
     let filled: u32 = target("fill-keys")?.call((ROWS,)).await?;
     ensure!(filled == ROWS, "the guest stored {filled} rows");
     let (gets, sets, ones) = (target("gets")?, target("sets")?, target("ones")?);

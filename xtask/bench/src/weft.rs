@@ -13,6 +13,7 @@ use weft_compose::record::{LinkRecord, LinkTarget, VERSION};
 use weft_compose::{ActorName, Limits, ProviderName};
 use weft_host::data::DataDir;
 use weft_http::HttpClient;
+use weft_observability::trace::{Kind, Name, Tracer};
 use weft_observability::{HostMetrics, LogFormat, Telemetry, TelemetryConfig};
 use weft_runtime::actor::{Actor, ActorInfo};
 use weft_runtime::admission::PoolSlots;
@@ -42,7 +43,7 @@ pub(crate) struct Weft {
     metrics: HostMetrics,
     guests: PathBuf,
     data: DataDir,
-    _telemetry: Telemetry,
+    telemetry: Telemetry,
 }
 
 /// Open providers.
@@ -73,7 +74,7 @@ impl Weft {
             metrics,
             guests,
             data,
-            _telemetry: telemetry,
+            telemetry,
         })
     }
 
@@ -173,10 +174,16 @@ pub(crate) struct Target {
     state: Arc<State>,
     at: ActorIndex,
     function: usize,
+    tracer: Tracer,
 }
 
 impl Target {
-    pub(crate) fn new(state: &Arc<State>, guest: &str, (interface, name): (&str, &str)) -> Result<Self> {
+    pub(crate) fn new(
+        weft: &Weft,
+        state: &Arc<State>,
+        guest: &str,
+        (interface, name): (&str, &str),
+    ) -> Result<Self> {
         let at = state.find(&actor_name(guest)?).context("no such actor")?;
         let component = &state.actor(at).actor.component.description;
         Ok(Self {
@@ -185,6 +192,7 @@ impl Target {
                 .with_context(|| format!("{interface} has no function {name}"))?,
             state: state.clone(),
             at,
+            tracer: weft.telemetry.tracer(),
         })
     }
 
@@ -195,7 +203,15 @@ impl Target {
         R: Lift + Send + Sync + 'static,
         (R,): ComponentNamedList,
     {
-        let call = Call::root(self.state.clone(), self.at, Instant::now(), None);
+        let actor = &self.state.actor(self.at).actor.info.caller;
+        let span = self.tracer.start(
+            None.into(),
+            Kind::Server,
+            actor,
+            Name::Request("GET"),
+            Instant::now(),
+        );
+        let call = Call::root(self.state.clone(), self.at, span);
         let step = Typed(params, PhantomData);
         Ok(Metered::new(call.clone(), run(call, self.function, step)).await?)
     }

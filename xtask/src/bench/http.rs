@@ -24,10 +24,10 @@ const SECONDS: u32 = 4;
 /// The result of one run of the load generator.
 #[derive(Debug)]
 pub(super) struct Load {
-    requests_per_s: f64,
+    pub(super) requests_per_s: f64,
     p50_us: f64,
     p99_us: f64,
-    cpu_us_per_request: f64,
+    pub(super) cpu_us_per_request: f64,
 }
 
 pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {

@@ -98,7 +98,11 @@ pub(super) struct Server {
 impl Server {
     pub(super) fn start(kind: Kind, subjects: &Subjects) -> anyhow::Result<Self> {
         let address = free_address()?;
-        let mut command = kind.command(subjects, address)?;
+        Self::run(kind, &mut kind.command(subjects, address)?, address)
+    }
+
+    /// Starts a server of this kind with a command of the caller's.
+    pub(super) fn run(kind: Kind, command: &mut Command, address: SocketAddr) -> anyhow::Result<Self> {
         let started = Instant::now();
         let child = command
             .stdin(Stdio::null())

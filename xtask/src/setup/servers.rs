@@ -1,5 +1,5 @@
-//! Installs the servers that tests use: Redis, Postgres and an OCI registry from Debian packages if the machine has
-//! none, an S3 server compiled by cargo, and an Azure server from npm.
+//! Installs the servers that tests use: Redis, Postgres, Prometheus and an OCI registry from Debian packages if the
+//! machine has none, an S3 server compiled by cargo, and an Azure server from npm.
 //!
 //! `capabilities/servers` finds them again; it lists the paths where it looks.
 
@@ -48,6 +48,7 @@ const POSTGRES_PROGRAMS: [&str; 2] = ["initdb", "postgres"];
 pub(crate) enum Server {
     Azure,
     Postgres,
+    Prometheus,
     Redis,
     Registry,
     S3,
@@ -59,6 +60,9 @@ pub(crate) fn ensure(cache: &Cache, server: Server) -> anyhow::Result<PathBuf> {
         Server::Azure => azure(cache).context("Azurite is missing"),
         Server::Postgres => {
             postgres(cache).context("Postgres is missing. Install it (Debian: apt-get install postgresql)")
+        }
+        Server::Prometheus => {
+            prometheus(cache).context("Put prometheus 3, promtool and victoria-metrics into PATH")
         }
         Server::Redis => {
             redis(cache).context("Redis is missing. Install it (Debian: apt-get install redis-server)")
@@ -136,6 +140,25 @@ fn redis(cache: &Cache) -> anyhow::Result<PathBuf> {
         Ok(())
     })?;
     Ok(folder.join("redis-server"))
+}
+
+fn prometheus(cache: &Cache) -> anyhow::Result<PathBuf> {
+    let programs = ["prometheus", "promtool", "victoria-metrics"];
+    if let [Some(program), Some(_), Some(_)] = programs.map(sh::which) {
+        return Ok(program);
+    }
+    let packages = Packages {
+        with_dependencies: &["libzstd1"],
+        alone: &programs,
+    };
+    let folder = cache.entry("prometheus", |folder| {
+        debian::unpack("Prometheus", &packages, &cache.path("apt"), &folder.join("root"))?;
+        let start = |program: &&str| {
+            debian::write_starter(&folder.join(program), "root", &format!("usr/bin/{program}"))
+        };
+        packages.alone.iter().try_for_each(start)
+    })?;
+    Ok(folder.join("prometheus"))
 }
 
 fn registry(cache: &Cache) -> anyhow::Result<PathBuf> {

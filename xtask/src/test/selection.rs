@@ -28,6 +28,7 @@ const SERVER_TYPES: &[(&str, What)] = &[
     ("Azure", What::Azure),
     ("Nats", What::Nats),
     ("Postgres", What::Postgres),
+    ("Prometheus", What::Prometheus),
     ("Redis", What::Redis),
     ("Registry", What::Registry),
     ("S3", What::S3),

@@ -9,7 +9,7 @@ use object_store::client::{
     HttpConnector, HttpError as CloudError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
     HttpService,
 };
-use weft_http::{HttpClient, HttpError, Options, Policy, Verdict};
+use weft_http::{AllowAll, HttpClient, HttpError, Options};
 
 use super::open::OpenError;
 
@@ -42,15 +42,6 @@ struct Service(HttpClient);
 impl fmt::Debug for Service {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Service")
-    }
-}
-
-/// Allows every address, because the operator configures it, not a guest.
-struct AllowAll;
-
-impl Policy for AllowAll {
-    fn allows(&self, _: &str, _: &str, _: u16) -> Verdict {
-        Verdict::Private
     }
 }
 

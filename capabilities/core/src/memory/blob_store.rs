@@ -307,6 +307,10 @@ impl BlobStore for MemoryBlobStore {
         })
     }
 
+    fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
+        async move { Some(crate::Usage::of_memory(self.0.state().bytes, self.0.bytes_max)) }.boxed()
+    }
+
     fn close(&self) -> BoxFuture<'_, ()> {
         self.0.state().closed = true;
         future::ready(()).boxed()

@@ -40,7 +40,7 @@ pub(super) fn prefix(bucket: &str) -> String {
 
 /// The stream of a bucket.
 pub(super) struct Stream {
-    name: String,
+    pub(super) name: String,
     /// Whether any replica may be asked. A stale one would return old values, so this is only true if there is a single
     /// one.
     is_alone: AtomicBool,

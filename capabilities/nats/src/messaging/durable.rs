@@ -2,11 +2,12 @@
 //!
 //! The stream acknowledges a published message, and stores it until each subscribed group has handled it. A group is a
 //! durable consumer, from which its members pull ([`group`]). A delivery is settled by a confirmed acknowledgement
-//! ([`settle`]). After too many deliveries, a message is moved to a second stream, the dead letters.
+//! ([`settle`]). After too many deliveries, a message is moved to a second stream, the dead letters ([`dead`]).
 //!
 //! Requests and answers use core NATS, as nobody waits for an answer after a restart. Requests have subjects of their
 //! own, to which members of a group subscribe, too.
 
+mod dead;
 mod group;
 mod settle;
 
@@ -17,8 +18,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::json;
 use tokio_util::sync::DropGuard;
-use weft_capabilities::messaging::{Guarantee, INBOX, Listen, Subscription, subscription};
-use weft_capabilities::{Message, Messaging, MessagingError, Scope};
+use weft_capabilities::messaging::{DeadLetters, Guarantee, INBOX, Listen, Subscription, subscription};
+use weft_capabilities::{Message, Messaging, MessagingError, Scope, Usage};
 
 use self::group::Group;
 use super::listen::SubscriptionTarget;
@@ -253,6 +254,16 @@ impl Messaging for JetStreamMessaging {
         let options = self.options.clone();
         let streams = move |connection| async move { options.find_or_create(&connection).await };
         self.broker.check(streams).boxed()
+    }
+
+    fn usage(&self) -> BoxFuture<'_, Option<Usage>> {
+        let link = &self.broker.link;
+        let asked = async { jetstream::usage(&link.connection().await?.0, &self.options.name).await };
+        link.within(link.deadline(), asked).map(Result::ok).boxed()
+    }
+
+    fn dead_letters(&self) -> Option<&dyn DeadLetters> {
+        Some(self)
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

@@ -22,7 +22,7 @@ mod rollouts;
 mod scope;
 pub(crate) mod secrets;
 mod servers;
-mod shop;
+pub(crate) mod shop;
 mod sql;
 mod watches;
 

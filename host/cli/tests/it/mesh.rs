@@ -14,14 +14,18 @@ mod messages;
 mod moving;
 mod objects;
 mod operations;
+mod payloads;
 mod placement;
 mod processes;
+mod prometheus;
 mod released;
 mod rollouts;
 mod schedules;
 mod secrets;
 mod stores;
 mod tokens;
+mod top;
+mod traces;
 mod under_load;
 mod watches;
 
@@ -39,6 +43,9 @@ use weft_servers::{Nats, Postgres};
 use crate::support::guests::{CALLEE, CALLER, ECHO, HELLO, KV, POSTGRES, SQL};
 use crate::support::{AppFile, WAIT_MAX, Weft, guest, over_unix, weft};
 
+/// The body of an order in the shop.
+const ORDER: &str = r#"{"customer": "Ada", "lines": [{"product": "rug", "quantity": 3}]}"#;
+
 /// A lattice whose host `h1` has the control store; the others are `h2` and so on.
 struct Lattice {
     nats: Nats,
@@ -53,14 +60,19 @@ impl Lattice {
 
     /// Like [`Lattice::of`], with more server configuration and more arguments for each host.
     async fn of_with(hosts: usize, config: &str, more: &[&str]) -> Self {
-        let nats = Nats::start(config);
+        Self::on(Nats::start(config), hosts, more, &[]).await
+    }
+
+    /// The same on a given server, with environment variables for each host.
+    async fn on(nats: Nats, hosts: usize, more: &[&str], env: &[(&str, &str)]) -> Self {
         let names: Vec<String> = (1..=hosts).map(|n| format!("h{n}")).collect();
         let hosts = names.iter().enumerate().map(|(at, name)| {
             let first: &[&str] = if at == 0 { &["--controller"] } else { &[] };
-            Weft::host(
+            Weft::host_with(
                 &nats.url(),
                 name,
                 &[first, more].concat(),
+                env,
                 Arc::new(tempfile::tempdir().unwrap()),
             )
         });
@@ -93,6 +105,27 @@ impl Lattice {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "`weft {}`: {error}", args.join(" "));
         String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// The JSON output of such a command.
+    fn json(&self, args: &[&str]) -> Value {
+        serde_json::from_str(&self.cli(&[args, &["--output", "json"]].concat())).unwrap()
+    }
+
+    /// Deploys the shop with its storefront on h1, its catalog and pricing on h2 and its orders on h3, and stocks it.
+    async fn open_shop(&self) {
+        self.deploy(&AppFile::new(&crate::apps::shop::manifest("pricing")))
+            .await;
+        for (actor, host) in [
+            ("storefront", "h1"),
+            ("catalog", "h2"),
+            ("pricing", "h2"),
+            ("orders", "h3"),
+        ] {
+            self.place(actor, host).await;
+        }
+        let seeded = self.hosts[0].send("POST", "/api/seed", "").await;
+        assert_eq!(seeded.status, 200, "{}", seeded.text());
     }
 
     /// Deploys over the lattice and waits until every host serves the app.
@@ -185,6 +218,28 @@ actors:
       test:call/echo: {{ actor: callee }}
 routes:
   - actor: caller
+"
+    ))
+}
+
+/// An app `post` at `/post`, whose `reader` and `auditor` both get each message.
+fn post(jetstream: &Nats) -> AppFile {
+    let (guest, url) = (component(crate::support::guests::MESSENGER), jetstream.url());
+    let actor = format!(
+        "{{ component: {guest}, links: {{ wasmcloud:messaging: {{ provider: events }}, wasi:keyvalue: {{ provider: counts }} }} }}"
+    );
+    AppFile::new(&format!(
+        "
+apiVersion: weft/v1
+name: post
+actors: {{ reader: {actor}, auditor: {actor} }}
+providers:
+  events: {{ capability: messaging, backend: jetstream, config: {{ url: '{url}', maxDeliver: 2 }} }}
+  counts: {{ capability: key-value, backend: memory }}
+routes: [{{ actor: auditor, path: /post, stripPrefix: true }}]
+subscriptions:
+  - {{ provider: events, subject: orders.*, actor: reader }}
+  - {{ provider: events, subject: orders.*, actor: auditor }}
 "
     ))
 }

@@ -14,7 +14,7 @@ use weft_compose::AllowPattern;
 use weft_http::{HttpClient, HttpError, Options, Policy, Verdict};
 use weft_observability::metrics::Operation;
 
-use super::operation::observed;
+use super::operation::Running;
 use crate::invocation::Call;
 use crate::link::Import;
 
@@ -94,38 +94,45 @@ impl WasiHttpHooks for HttpHooks {
 
     fn send_request(
         &mut self,
-        request: Request<WasiBody>,
+        mut request: Request<WasiBody>,
         options: Option<RequestOptions>,
         _done: Done,
     ) -> SendFuture {
         let call = self.call().clone();
-        let span = tracing::Span::current();
         // Marks the body as passed on: what its guest writes will be read, though not before there is a connection.
         let _ = request.body().is_end_stream();
         let to = request.uri().clone();
         let sent = async move {
-            let asked = send(&call, request, options);
-            let response = observed(&call, Operation::HttpRequest, asked).await;
+            let running = Running::start(&call, Operation::HttpRequest);
+            if let Some(context) = running.span.context() {
+                context.inject(request.headers_mut());
+            }
+            let response = running.run(send(&call, request, options)).await;
+            if let Ok((response, _)) = &response {
+                running
+                    .span
+                    .respond(response.status().as_u16(), std::time::Instant::now());
+            }
+            running
+                .span
+                .describe(|| [("server.address", to.host().unwrap_or_default().into())]);
             response.map_err(|error| {
                 log_denial(&call, &to, &error);
                 to_guest(error)
             })
         };
-        Box::new(tracing::Instrument::instrument(sent, span))
+        Box::new(sent)
     }
 }
 
 async fn send(
     call: &Call,
-    mut request: Request<WasiBody>,
+    request: Request<WasiBody>,
     options: Option<RequestOptions>,
 ) -> Result<(Response, Done), HttpError> {
     let Some(link) = call.links(HANDLER).http.clone() else {
         return Err(HttpError::HttpRequestDenied);
     };
-    if let Some(trace) = &call.trace {
-        trace.inject(request.headers_mut());
-    }
     let defaults = Options::default();
     let given = |of: fn(&RequestOptions) -> Option<std::time::Duration>| options.as_ref().and_then(of);
     let options = Options {
@@ -165,6 +172,7 @@ fn log_denial(call: &Call, to: &Uri, error: &HttpError) {
     let missing = missing(to, address);
     let first = missing.first().map_or("URL", String::as_str);
     let listed: Vec<_> = missing.iter().map(|pattern| format!("\"{pattern}\"")).collect();
+    let _entered = call.span.enter();
     tracing::warn!(
         actor = call.actor.name.as_str(),
         invocation = %call.id,

@@ -10,11 +10,11 @@ use wasmtime::StoreContextMut;
 use wasmtime::component::{ComponentType, Lift, Linker, Lower};
 use weft_capabilities::messaging::{Message, MessagingError};
 use weft_compose::{Capability, platform};
-use weft_observability::context_of;
 use weft_observability::metrics::Operation;
+use weft_observability::trace::{Parent, Position, Span};
 
-use super::operation::observed;
-use crate::call::remote::wire_trace;
+use super::operation::Running;
+use crate::call::remote::{context_of, wire_trace};
 use crate::invocation::Call;
 use crate::link::{Import, MessagingLink};
 use crate::store::InstanceState;
@@ -26,9 +26,11 @@ const CONSUMER: &str = "wasmcloud:messaging/consumer";
 const VERSIONS: &[&str] = platform::versions(CONSUMER);
 
 /// The header of the W3C's trace context.
-pub const TRACEPARENT: &str = "traceparent";
+const TRACEPARENT: &str = "traceparent";
 /// The header of what vendors add to the trace context.
-pub const TRACESTATE: &str = "tracestate";
+const TRACESTATE: &str = "tracestate";
+/// The header with the ids of the publisher's request and span, sampled or not.
+const SPAN: &str = "x-weft-span";
 
 /// A message as guests see it.
 #[derive(Debug, Clone, ComponentType, Lift, Lower)]
@@ -67,14 +69,15 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Res
 fn publish<'a>(context: StoreContextMut<'a, InstanceState>, (message,): (BrokerMessage,)) -> Answer<'a, ()> {
     let call = context.data().call().clone();
     Box::new(async move {
-        let said = observed(&call, Operation::MessagingPublish, async {
+        let running = Running::start(&call, Operation::MessagingPublish);
+        let said = running.run(async {
             let link = linked(&call)?;
             if let Some(quota) = &link.quota {
                 quota.try_message()?;
             }
             let message = Message {
                 reply_to: message.reply_to,
-                headers: trace_headers(&call),
+                headers: trace_headers(&running.span),
                 ..Message::new(message.subject, message.body)
             };
             link.broker
@@ -92,13 +95,14 @@ fn request<'a>(
 ) -> Answer<'a, BrokerMessage> {
     let call = context.data().call().clone();
     Box::new(async move {
-        let asked = observed(&call, Operation::MessagingRequest, async {
+        let running = Running::start(&call, Operation::MessagingRequest);
+        let asked = running.run(async {
             let link = linked(&call)?;
             if let Some(quota) = &link.quota {
                 quota.try_message()?;
             }
             let message = Message {
-                headers: trace_headers(&call),
+                headers: trace_headers(&running.span),
                 ..Message::new(subject, body)
             };
             // A reply after the end of the invocation has no receiver.
@@ -129,15 +133,23 @@ fn error_text(error: MessagingError) -> String {
     error.to_string()
 }
 
-/// The headers of a message's trace: the operation's own span if that is recorded, and otherwise the call's trace.
-fn trace_headers(call: &Call) -> Vec<(String, String)> {
-    let trace = context_of(&tracing::Span::current()).or_else(|| call.trace.clone());
-    let Some(trace) = trace.as_ref().map(wire_trace) else {
-        return Vec::new();
-    };
-    let mut headers = vec![(TRACEPARENT.to_owned(), trace.parent)];
-    if !trace.state.is_empty() {
-        headers.push((TRACESTATE.to_owned(), trace.state));
+/// The headers of a message that is sent within `span`.
+fn trace_headers(span: &Span) -> Vec<(String, String)> {
+    let trace = wire_trace(span);
+    let headers = [
+        (SPAN, span.at().to_string()),
+        (TRACEPARENT, trace.parent),
+        (TRACESTATE, trace.state),
+    ];
+    let set = headers.into_iter().filter(|(_, value)| !value.is_empty());
+    set.map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+/// The span that a message was sent in. Invalid headers are ignored.
+pub fn parent_of(message: &Message) -> Parent {
+    let header = |name| message.header(name).unwrap_or_default();
+    Parent {
+        trace: context_of(header(TRACEPARENT), header(TRACESTATE)),
+        at: Position::parse(header(SPAN)),
     }
-    headers
 }

@@ -1,56 +1,96 @@
-//! Records the operations that guests request from capabilities: duration, outcome, and a span if the trace is
-//! recorded.
+//! Records the operations that guests request from capabilities: duration, outcome and span.
 
+use std::fmt::Display;
 use std::time::Instant;
 
-use tracing::Instrument as _;
-use tracing::field::Empty;
-use weft_observability::metrics::{Operation, OperationOutcome};
+use weft_lattice::envelope::Trace;
+use weft_observability::TraceContext;
+use weft_observability::metrics::{Operation, OperationOutcome, Outcome};
+use weft_observability::trace::{Kind, Name, Span, current};
 use weft_remote::called_by;
 
 use crate::invocation::Call;
 
 /// Runs one operation of `call`. A provider on another host gets the caller's name.
-pub(super) async fn observed<T, E: std::fmt::Display>(
+pub(super) async fn observed<T, E: Display>(
     call: &Call,
     operation: Operation,
     future: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
-    let started = Instant::now();
-    let future = called_by(call.actor.caller.clone(), future);
-    let parent = tracing::Span::current();
-    let result = if parent.is_none() {
-        future.await
-    } else {
-        let span = operation_span(call, operation);
-        let result = future.instrument(span.clone()).await;
-        if let Err(error) = &result {
-            span.record("otel.status_code", "ERROR");
-            span.record("error.message", tracing::field::display(error));
-        }
-        result
-    };
-    let outcome = if result.is_ok() {
-        OperationOutcome::Ok
-    } else {
-        OperationOutcome::Error
-    };
-    call.actor
-        .metrics
-        .operation(operation, outcome, started.elapsed());
-    result
+    let running = Running::start(call, operation);
+    let mut future = std::pin::pin!(called_by(call.actor.caller.clone(), future));
+    running.run(future.as_mut()).await
 }
 
-fn operation_span(call: &Call, operation: Operation) -> tracing::Span {
-    tracing::info_span!(
-        target: "weft",
-        "capability.operation",
-        otel.name = format!("{} {}", operation.capability(), operation.as_str()),
-        otel.kind = "client",
-        otel.status_code = Empty,
-        error.message = Empty,
-        weft.capability = operation.capability(),
-        weft.operation = operation.as_str(),
-        weft.actor = call.actor.name.as_str(),
-    )
+/// An operation that has started.
+pub(super) struct Running<'a> {
+    call: &'a Call,
+    operation: Operation,
+    pub(super) span: Span,
+}
+
+impl<'a> Running<'a> {
+    pub(super) fn start(call: &'a Call, operation: Operation) -> Self {
+        let kind = if operation == Operation::MessagingPublish {
+            Kind::Producer
+        } else {
+            Kind::Client
+        };
+        let span = call.span.child(
+            kind,
+            &call.actor.caller,
+            &Name::Operation(operation),
+            Instant::now(),
+        );
+        Self {
+            call,
+            operation,
+            span,
+        }
+    }
+
+    /// Runs `future` within its span, and records how it ends.
+    pub(super) async fn run<T, E: Display>(
+        &self,
+        future: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let mut future = std::pin::pin!(future);
+        let result = std::future::poll_fn(|cx| {
+            let _entered = self.span.enter();
+            future.as_mut().poll(cx)
+        })
+        .await;
+        self.end(result.as_ref().err().map(|error| error as &dyn Display));
+        result
+    }
+
+    fn end(&self, error: Option<&dyn Display>) {
+        let (of_span, outcome) = match error {
+            None => (Outcome::Ok, OperationOutcome::Ok),
+            Some(error) => {
+                self.span.set_cause(error);
+                (Outcome::Unavailable, OperationOutcome::Error)
+            }
+        };
+        self.call
+            .actor
+            .metrics
+            .operation(self.operation, outcome, self.span.end(of_span, Instant::now()));
+    }
+}
+
+/// The trace for a provider in another process, if the current operation is sampled.
+pub fn current_trace() -> Option<Trace> {
+    let span = current().filter(|span| span.is_sampled)?;
+    let context = TraceContext {
+        trace_id: span.trace_id,
+        span_id: span.at.span_id,
+        sampled: true,
+        state: None,
+    };
+    Some(Trace {
+        parent: context.to_string(),
+        state: String::new(),
+        span: None,
+    })
 }

@@ -7,6 +7,7 @@ use weft_lattice::envelope::{Failure, FailureKind, Trace};
 use weft_lattice::rpc::{self, Ring};
 use weft_observability::TraceContext;
 use weft_observability::metrics::{CallPath, ShedReason};
+use weft_observability::trace::{InvocationId, Parent, Position, Span};
 
 use super::SerializableStep;
 use crate::group::RemoteActor;
@@ -23,7 +24,7 @@ pub(super) async fn run<S: SerializableStep>(
     interface: &str,
     function: &str,
     signature: &LazySignature,
-    trace: Option<TraceContext>,
+    span: &Span,
     step: S,
 ) -> Result<(S::Output, CallPath), CallError> {
     let types = signature
@@ -40,7 +41,7 @@ pub(super) async fn run<S: SerializableStep>(
         body,
         deadline: caller.child_deadline(&callee.info.limits).into(),
         hops,
-        trace: trace.map(|trace| wire_trace(&trace)),
+        trace: Some(wire_trace(span)),
         caller: caller.actor.name.as_str().to_owned(),
         idempotent: callee.is_idempotent(interface, function),
         revision: callee.revision,
@@ -67,19 +68,34 @@ pub fn path(ring: Ring) -> CallPath {
     }
 }
 
-/// Converts a trace context to its wire format.
-pub fn wire_trace(trace: &TraceContext) -> Trace {
-    let state = trace.state.as_ref().and_then(|state| state.to_str().ok());
+/// What a call within `span` says about its trace.
+pub fn wire_trace(span: &Span) -> Trace {
+    let (context, at) = (span.context(), span.at());
+    let state = context
+        .as_ref()
+        .and_then(|context| context.state.as_ref()?.to_str().ok());
     Trace {
-        parent: String::from_utf8_lossy(&trace.to_traceparent()).into_owned(),
         state: state.unwrap_or_default().to_owned(),
+        parent: context.map(|context| context.to_string()).unwrap_or_default(),
+        span: Some((at.root.0.to_be_bytes(), at.span_id)),
     }
 }
 
-/// Parses a trace context from the wire. An invalid one is ignored.
-pub fn trace_of(trace: &Trace) -> Option<TraceContext> {
-    let mut context = TraceContext::parse(trace.parent.as_bytes())?;
-    context.state = http::HeaderValue::from_str(&trace.state)
+/// The parent of a call from the wire. An invalid context is ignored.
+pub fn parent_of(trace: Option<&Trace>) -> Parent {
+    let position = |(root, span_id)| Position {
+        root: InvocationId(u128::from_be_bytes(root)),
+        span_id,
+    };
+    Parent {
+        trace: trace.and_then(|trace| context_of(&trace.parent, &trace.state)),
+        at: trace.and_then(|trace| trace.span).map(position),
+    }
+}
+
+pub(crate) fn context_of(parent: &str, state: &str) -> Option<TraceContext> {
+    let mut context = TraceContext::parse(parent.as_bytes())?;
+    context.state = http::HeaderValue::from_str(state)
         .ok()
         .filter(|state| !state.is_empty());
     Some(context)

@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use serde_json::Value as Json;
 use wasmtime::Store;
 use wasmtime::component::{
     ComponentExportIndex, ComponentNamedList, Instance, Lift, LinkerInstance, Lower, types,
@@ -16,6 +17,7 @@ mod conversion;
 
 use super::{ImportedFunction, SerializableStep, Step, call};
 use crate::component::imports::Function;
+use crate::spy::json_of_value;
 use crate::store::InstanceState;
 use crate::value::ValueError;
 use crate::value::wire::{LazySignature, Signature, WireError};
@@ -29,10 +31,18 @@ struct Typed<P, R> {
 
 impl<P, R> Step for Typed<P, R>
 where
-    P: ComponentNamedList + Lower + Send + Sync + 'static,
-    R: ComponentNamedList + Lift + Send + Sync + 'static,
+    P: ComponentNamedList + Lower + CodecValues + Send + Sync + 'static,
+    R: ComponentNamedList + Lift + CodecValues + Send + Sync + 'static,
 {
     type Output = R;
+
+    fn show_arguments(&self) -> Vec<Json> {
+        self.params.to_values().iter().map(json_of_value).collect()
+    }
+
+    fn show_result(result: &R) -> Option<Json> {
+        result.to_values().first().map(json_of_value)
+    }
 
     async fn run(
         self,

@@ -1,4 +1,4 @@
-//! Records an invocation when it ends, in whatever way: its metrics, and its failure in the log.
+//! Records an invocation when it ends, in whatever way: its metrics, its span, and its failure in the log.
 //!
 //! Owns the classification of failed runs. It must not know where calls come from.
 
@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use wasmtime::{PoolConcurrencyLimitError, Store};
-use weft_observability::metrics::{InvocationRecord, Outcome, ShedReason};
+use weft_observability::metrics::{InvocationRecord, Outcome, ShedReason, nanos};
 
 use super::{Call, CallError, Caller, ErrorKind};
+use crate::spy::Capture;
 use crate::store::InstanceState;
 
 /// Measurements of one invocation, recorded when it ends, even if it is dropped.
@@ -21,6 +22,8 @@ pub struct Record {
     pub started: Option<Duration>,
     /// Its peak memory in bytes.
     pub peak_memory: Option<u64>,
+    /// Collects its payloads, if an operator looks at it.
+    pub capture: Option<Arc<Capture>>,
     written: bool,
 }
 
@@ -28,6 +31,7 @@ impl Record {
     /// Creates a record that is written on drop, unless it was written before.
     pub fn new(call: Arc<Call>) -> Self {
         Self {
+            capture: Capture::of(&call),
             call,
             admitted: None,
             started: None,
@@ -39,6 +43,7 @@ impl Record {
     /// Ends a call that was shed.
     pub fn shed(mut self, reason: ShedReason) -> CallError {
         self.call.actor.metrics.shed(reason);
+        self.call.span.set_cause(&reason.as_str());
         self.write(Outcome::Overloaded);
         CallError::shed(reason)
     }
@@ -49,6 +54,7 @@ impl Record {
             if let ErrorKind::Overloaded(reason) = error.kind {
                 self.call.actor.metrics.shed(reason);
             }
+            error.set_cause_of(&self.call.span);
             log_failure(&self.call, error.kind, &error.detail());
         }
         self.write(
@@ -62,8 +68,22 @@ impl Record {
     fn write(&mut self, outcome: Outcome) {
         self.written = true;
         let now = Instant::now();
-        let total = now.saturating_duration_since(self.call.arrived);
-        let queue = self.admitted.unwrap_or(total);
+        let call = &self.call;
+        let total = call.span.end(outcome, now);
+        let queue = self.admitted.unwrap_or(total.duration);
+        call.span.describe(|| {
+            [
+                ("weft.actor.revision", call.target().actor.revision.into()),
+                ("weft.call.hops", u64::from(call.hops).into()),
+                ("weft.queue.duration_us", (nanos(queue) / 1_000).into()),
+            ]
+        });
+        if let Some(caller) = &call.caller {
+            call.span.describe(|| [("weft.caller", caller.as_str().into())]);
+        }
+        if let Some(capture) = &self.capture {
+            capture.end(outcome, total.duration);
+        }
         self.call.actor.metrics.record(&InvocationRecord {
             outcome,
             queue,
@@ -82,6 +102,7 @@ impl Drop for Record {
         }
         if self.call.is_expired() {
             log_failure(&self.call, ErrorKind::Deadline, "");
+            self.call.span.set_cause(&ErrorKind::Deadline);
             self.write(Outcome::Deadline);
         } else {
             self.write(Outcome::Cancelled);
@@ -93,10 +114,11 @@ fn log_failure(call: &Call, kind: ErrorKind, detail: &str) {
     if !call.actor.may_log_failure() {
         return;
     }
+    let _entered = call.span.enter();
     tracing::warn!(
         actor = call.actor.name.as_str(),
         invocation = %call.id,
-        trace_id = call.trace.as_ref().map(|trace| format!("{:032x}", trace.trace_id)),
+        trace_id = call.span.trace_id().map(|id| format!("{id:032x}")),
         error.kind = kind.as_str(),
         caller = call.caller.as_ref().map(Caller::as_str),
         elapsed_ms = call.arrived.elapsed().as_millis() as u64,

@@ -88,7 +88,7 @@ macro_rules! reads {
     ($self:ident, |$store:ident| $read:expr) => {
         async move {
             let $store = $self.store_for_read()?;
-            $self.gate.record_result($read.await)
+            $self.gate.health.measure($read).await
         }
         .boxed()
     };
@@ -99,7 +99,7 @@ macro_rules! writes {
     ($self:ident, $written:expr, |$store:ident| $write:expr) => {
         async move {
             let (_running, $store) = $self.store_for_write(|| $written).await?;
-            $self.gate.record_result($write.await)
+            $self.gate.health.measure($write).await
         }
         .boxed()
     };
@@ -130,7 +130,7 @@ impl BlobStore for Guarded {
                 own => own.flatten(),
             };
             let page = store.list_objects(container, Listing { cursor, ..listing });
-            let mut page = self.gate.record_result(page.await)?;
+            let mut page = self.gate.health.measure(page).await?;
             page.cursor = page.cursor.map(|cursor| prefix + &cursor);
             Ok(page)
         }
@@ -149,7 +149,7 @@ impl BlobStore for Guarded {
     fn read<'a>(&'a self, object: &'a Object, range: Range<u64>) -> Answer<'a, BlobRead> {
         async move {
             let store = self.store_for_read()?;
-            let read = self.gate.record_result(store.read(object, range).await)?;
+            let read = self.gate.health.measure(store.read(object, range)).await?;
             Ok(recorded(read, store, self.gate.clone()))
         }
         .boxed()
@@ -161,7 +161,7 @@ impl BlobStore for Guarded {
             // Waits while writes are paused: before the switch, the write would begin on the old store.
             drop(self.gate.begin_write().await.map_err(paused_too_long)?);
             let store = self.gate.store();
-            let inner = self.gate.record_result(store.write(to).await)?;
+            let inner = self.gate.health.measure(store.write(to)).await?;
             let writer: Box<dyn BlobWriter> = Box::new(Writer {
                 inner,
                 store,
@@ -241,11 +241,13 @@ impl BlobWriter for Writer {
             let _running = gate.begin_tracked_write(written).await.map_err(paused_too_long)?;
             let current = gate.store();
             if Arc::ptr_eq(&store, &current) || store.is_elsewhere() {
-                return gate.record_result(inner.commit(to).await);
+                return gate.health.measure(inner.commit(to)).await;
             }
             // One at a time, so that the object which is sent is the one that was just committed.
             let _turn = late_commits.lock().await;
-            gate.record_result(commit_late(inner, &*store, &*current, to).await)
+            gate.health
+                .measure(commit_late(inner, &*store, &*current, to))
+                .await
         }
         .boxed()
     }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use weft_capabilities::{Backoff, error_chain};
 use weft_capabilities::{BlobError, KeyValueError, MessagingError, SqlError};
 use weft_compose::ProviderName;
+use weft_observability::metrics::Latency;
 use weft_sqlite::DISK_FULL;
 
 use crate::clock::unix_seconds;
@@ -226,12 +227,28 @@ pub struct Health {
     answered: AtomicBool,
     /// Notified when a call fails.
     call_failed: Notify,
+    /// The durations of its operations.
+    pub latency: Latency,
     downs: AtomicU64,
     refused: AtomicU64,
     /// When a failed call was last logged.
     failure_logged: Mutex<Option<Instant>>,
     /// Until when a backend that has never answered may still be starting.
     starts_until: OnceLock<Instant>,
+}
+
+/// Records a duration when it is dropped: the slowest operations are those whose caller gives up.
+struct Timer<'a> {
+    latency: &'a Latency,
+    started: Instant,
+    has_failed: bool,
+}
+
+impl Drop for Timer<'_> {
+    fn drop(&mut self) {
+        self.latency
+            .record(self.has_failed, self.started.elapsed().into());
+    }
 }
 
 /// Counters of a provider, for metrics.
@@ -252,6 +269,7 @@ impl Health {
             open: AtomicBool::new(false),
             answered: AtomicBool::new(false),
             call_failed: Notify::new(),
+            latency: Latency::default(),
             downs: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             failure_logged: Mutex::new(None),
@@ -301,8 +319,27 @@ impl Health {
         let refuses = self.is_open() && matches!(&*self.lock(), HealthState::Down { .. });
         if refuses {
             self.refused.fetch_add(1, Relaxed);
+            self.latency.record(true, Duration::ZERO.into());
         }
         refuses
+    }
+
+    /// Runs an operation, records its result and its duration, and returns what a guest may see of it.
+    pub(super) async fn measure<T, E: BackendError>(
+        &self,
+        operation: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let mut timer = Timer {
+            latency: &self.latency,
+            started: Instant::now(),
+            has_failed: false,
+        };
+        let result = operation.await;
+        timer.has_failed = result
+            .as_ref()
+            .is_err_and(|error| error.backend_status() != BackendStatus::Answers);
+        self.record(&result);
+        result.map_err(BackendError::for_guest)
     }
 
     /// Records the result of a call.

@@ -53,7 +53,7 @@ impl KeyValue for Guarded {
     fn get<'a>(&'a self, bucket: &'a Bucket, key: &'a str) -> Answer<'a, Option<Bytes>> {
         async move {
             let store = self.0.store_for_read()?;
-            self.0.record_result(store.get(bucket, key).await)
+            self.0.health.measure(store.get(bucket, key)).await
         }
         .boxed()
     }
@@ -61,7 +61,7 @@ impl KeyValue for Guarded {
     fn set<'a>(&'a self, bucket: &'a Bucket, key: &'a str, value: Bytes) -> Answer<'a, ()> {
         async move {
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
-            self.0.record_result(store.set(bucket, key, value).await)
+            self.0.health.measure(store.set(bucket, key, value)).await
         }
         .boxed()
     }
@@ -69,7 +69,7 @@ impl KeyValue for Guarded {
     fn delete<'a>(&'a self, bucket: &'a Bucket, key: &'a str) -> Answer<'a, ()> {
         async move {
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
-            self.0.record_result(store.delete(bucket, key).await)
+            self.0.health.measure(store.delete(bucket, key)).await
         }
         .boxed()
     }
@@ -77,7 +77,7 @@ impl KeyValue for Guarded {
     fn exists<'a>(&'a self, bucket: &'a Bucket, key: &'a str) -> Answer<'a, bool> {
         async move {
             let store = self.0.store_for_read()?;
-            self.0.record_result(store.exists(bucket, key).await)
+            self.0.health.measure(store.exists(bucket, key)).await
         }
         .boxed()
     }
@@ -90,7 +90,10 @@ impl KeyValue for Guarded {
     ) -> Answer<'a, Page> {
         async move {
             let store = self.0.store_for_read()?;
-            self.0.record_result(store.list_keys(bucket, cursor, limit).await)
+            self.0
+                .health
+                .measure(store.list_keys(bucket, cursor, limit))
+                .await
         }
         .boxed()
     }
@@ -98,7 +101,7 @@ impl KeyValue for Guarded {
     fn increment<'a>(&'a self, bucket: &'a Bucket, key: &'a str, delta: i64) -> Answer<'a, i64> {
         async move {
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
-            self.0.record_result(store.increment(bucket, key, delta).await)
+            self.0.health.measure(store.increment(bucket, key, delta)).await
         }
         .boxed()
     }
@@ -113,7 +116,9 @@ impl KeyValue for Guarded {
         async move {
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
             self.0
-                .record_result(store.compare_and_swap(bucket, key, expected, new).await)
+                .health
+                .measure(store.compare_and_swap(bucket, key, expected, new))
+                .await
         }
         .boxed()
     }
@@ -121,7 +126,7 @@ impl KeyValue for Guarded {
     fn get_many<'a>(&'a self, bucket: &'a Bucket, keys: &'a [String]) -> Answer<'a, Vec<Option<Bytes>>> {
         async move {
             let store = self.0.store_for_read()?;
-            self.0.record_result(store.get_many(bucket, keys).await)
+            self.0.health.measure(store.get_many(bucket, keys)).await
         }
         .boxed()
     }
@@ -130,7 +135,7 @@ impl KeyValue for Guarded {
         async move {
             let keys = entries.iter().map(|(key, _)| key.as_str());
             let (_running, store) = self.0.store_for_write(bucket, keys).await?;
-            self.0.record_result(store.set_many(bucket, entries).await)
+            self.0.health.measure(store.set_many(bucket, entries)).await
         }
         .boxed()
     }
@@ -139,7 +144,7 @@ impl KeyValue for Guarded {
         async move {
             let written = keys.iter().map(String::as_str);
             let (_running, store) = self.0.store_for_write(bucket, written).await?;
-            self.0.record_result(store.delete_many(bucket, keys).await)
+            self.0.health.measure(store.delete_many(bucket, keys)).await
         }
         .boxed()
     }
@@ -147,7 +152,7 @@ impl KeyValue for Guarded {
     fn buckets<'a>(&'a self, scope: Option<(&'a str, &'a str)>) -> Answer<'a, Vec<Bucket>> {
         async move {
             let store = self.0.store_for_read()?;
-            self.0.record_result(store.buckets(scope).await)
+            self.0.health.measure(store.buckets(scope)).await
         }
         .boxed()
     }

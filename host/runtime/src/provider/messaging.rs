@@ -45,7 +45,7 @@ impl Messaging for Guarded {
     ) -> BoxFuture<'a, Result<(), MessagingError>> {
         async move {
             self.check_circuit()?;
-            self.record_result(self.broker.publish(scope, message).await)
+            self.health.measure(self.broker.publish(scope, message)).await
         }
         .boxed()
     }

@@ -50,14 +50,18 @@ impl Sql for Guarded {
             if database.only_reads(statement) {
                 return self
                     .0
-                    .record_result(database.query(statement, params, deadline).await);
+                    .health
+                    .measure(database.query(statement, params, deadline))
+                    .await;
             }
             drop(database);
             let _running = self.0.begin_write().await.map_err(paused_too_long)?;
             // Read after the wait, as a migration may have replaced the database.
             let database = self.0.store();
             self.0
-                .record_result(database.query(statement, params, deadline).await)
+                .health
+                .measure(database.query(statement, params, deadline))
+                .await
         }
         .boxed()
     }
@@ -73,7 +77,9 @@ impl Sql for Guarded {
             let _running = self.0.begin_write().await.map_err(paused_too_long)?;
             let database = self.0.store();
             self.0
-                .record_result(database.execute(statement, params, deadline).await)
+                .health
+                .measure(database.execute(statement, params, deadline))
+                .await
         }
         .boxed()
     }
@@ -83,7 +89,7 @@ impl Sql for Guarded {
             self.check_circuit()?;
             let running = self.0.begin_owned_write().await.map_err(paused_too_long)?;
             let database = self.0.store();
-            let inner = self.0.record_result(database.begin(deadline).await)?;
+            let inner = self.0.health.measure(database.begin(deadline)).await?;
             let transaction = Transaction {
                 inner,
                 gate: self.0.clone(),
@@ -115,7 +121,13 @@ impl SqlTransaction for Transaction {
         statement: &'a str,
         params: Vec<SqlValue>,
     ) -> BoxFuture<'a, Result<Rows, SqlError>> {
-        async move { self.gate.record_result(self.inner.query(statement, params).await) }.boxed()
+        async move {
+            self.gate
+                .health
+                .measure(self.inner.query(statement, params))
+                .await
+        }
+        .boxed()
     }
 
     fn execute<'a>(
@@ -125,7 +137,9 @@ impl SqlTransaction for Transaction {
     ) -> BoxFuture<'a, Result<Executed, SqlError>> {
         async move {
             self.gate
-                .record_result(self.inner.execute(statement, params).await)
+                .health
+                .measure(self.inner.execute(statement, params))
+                .await
         }
         .boxed()
     }
@@ -153,7 +167,7 @@ impl Transaction {
         } = self;
         let ended = end(inner);
         async move {
-            let done = gate.record_result(ended.await);
+            let done = gate.health.measure(ended).await;
             drop((_database, _running));
             done
         }

@@ -18,6 +18,7 @@ use weft_compose::token::{self, Role, TokenRecord};
 use weft_lattice::control::ControlStore;
 use weft_runtime::digest::Digest;
 
+use super::payloads::PayloadRight;
 use super::problem::Problem;
 use super::scope;
 
@@ -46,6 +47,11 @@ impl Sender {
             .take(NOTE_LEN_MAX)
             .collect();
         Self(format!("lattice:{caller}").into())
+    }
+
+    /// Whether the request came over NATS.
+    pub(super) fn is_of_lattice(&self) -> bool {
+        self.0.starts_with("lattice:")
     }
 
     pub(super) fn as_str(&self) -> &str {
@@ -96,14 +102,15 @@ pub(super) async fn authorize(
     mut request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let (sender, role) = guard.check(request.headers()).await?;
+    let (sender, role, payloads) = guard.check(request.headers()).await?;
     scope::restrict(&mut request, &role)?;
     request.extensions_mut().insert(Some(sender));
+    request.extensions_mut().insert(payloads);
     Ok(next.run(request).await)
 }
 
 impl Guard {
-    async fn check(&self, headers: &HeaderMap) -> Result<(Sender, Role), Problem> {
+    async fn check(&self, headers: &HeaderMap) -> Result<(Sender, Role, PayloadRight), Problem> {
         // A web page that rebinds its own name to this address still sends that name. Addresses can't be rebound.
         let host = headers
             .get(HOST)
@@ -134,17 +141,18 @@ impl Guard {
         })
     }
 
-    async fn identify(&self, given: Option<&str>) -> Option<(Sender, Role)> {
+    async fn identify(&self, given: Option<&str>) -> Option<(Sender, Role, PayloadRight)> {
         let given = given?;
         if equal_in_constant_time(given.as_bytes(), self.token.as_bytes()) {
-            return Some((Sender("token".into()), Role::Admin));
+            return Some((Sender("token".into()), Role::Admin, PayloadRight(true)));
         }
         let name = token::name_of(given)?;
         let entry = self.control.get(&key::token(name)).await.ok()??;
         let token: TokenRecord = decode(&entry.key, &entry.value).ok()?;
         // The time that digests take to compare says nothing about secrets.
         let is_valid = token.digest == Digest::of(given.as_bytes()).to_string();
-        is_valid.then(|| (Sender(format!("token:{name}").into()), token.role))
+        let payloads = PayloadRight(token.payloads || token.role == Role::Admin);
+        is_valid.then(|| (Sender(format!("token:{name}").into()), token.role, payloads))
     }
 }
 

@@ -198,7 +198,7 @@ async fn change(admin: &Admin, sender: &Sender, removed: &[NodeId], added: &[Nod
     let status = store.status().borrow().clone();
     let names: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
     let message = format!("the controllers are {}", names.join(", "));
-    crate::events::record(store, sender.as_str(), "controller", &message).await;
+    crate::events::record(store, sender.as_str(), "controller", None, &message).await;
     Ok(Json(describe(admin, mesh, &status)))
 }
 

@@ -12,7 +12,6 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use tracing::Instrument as _;
 use wasmtime::component::Val;
 use wasmtime::component::types::{ComponentFunc, Type};
 use wasmtime::component::wasm_wave::untyped::UntypedFuncCall;
@@ -20,7 +19,8 @@ use wasmtime::component::wasm_wave::{self, parser::ParserError};
 use weft_api::Called;
 use weft_compose::InterfacePattern;
 use weft_compose::fault::Suggestion;
-use weft_observability::{TraceContext, context_of, set_parent};
+use weft_observability::TraceContext;
+use weft_observability::trace::{Kind, Name};
 use weft_runtime::call::{ByValue, run};
 use weft_runtime::component::description::{Description, Interface};
 use weft_runtime::component::imports::exported_functions;
@@ -97,17 +97,20 @@ pub(super) async fn call(
         params: arguments(&export, &request.function, &request.args)?,
         has_result: export.results().next().is_some(),
     };
-    let parent = TraceContext::extract(&headers);
-    let span = span(parent.as_ref(), interface, &request.function, name.as_str());
-    let trace = context_of(&span).or(parent);
-    let mut call = Call::root(state.clone(), at, arrived, trace);
+    let (parent, function) = (
+        TraceContext::extract(&headers).into(),
+        Name::function(interface, &request.function),
+    );
+    let span = admin
+        .status
+        .tracer
+        .start(parent, Kind::Server, &actor.info.caller, function, arrived);
+    let mut call = Call::root(state.clone(), at, span);
     if let Some(call) = Arc::get_mut(&mut call) {
         call.deadline = due;
     }
     tracing::debug!(by = sender.with_note(None), actor = name.as_str(), invocation = %call.id, function = request.function, "an operator called a function");
-    let result = within_deadline(&admin, &call, position, step)
-        .instrument(span)
-        .await;
+    let result = within_deadline(&admin, &call, position, step).await;
     match result {
         Ok(result) => {
             let answer = Called {
@@ -144,24 +147,6 @@ async fn within_deadline(
             Err(CallError::started(ErrorKind::Unavailable))
         }
     }
-}
-
-fn span(parent: Option<&TraceContext>, interface: &str, function: &str, actor: &str) -> tracing::Span {
-    let Some(parent) = parent.filter(|parent| parent.sampled) else {
-        return tracing::Span::none();
-    };
-    let span = tracing::info_span!(
-        target: "weft",
-        "actor.call",
-        otel.name = format!("{interface}/{function}"),
-        otel.kind = "server",
-        rpc.system.name = "weft",
-        rpc.service = interface,
-        rpc.method = function,
-        weft.actor = actor,
-    );
-    set_parent(&span, parent);
-    span
 }
 
 /// The full name of the interface, and the [position](Description::position) of the function.

@@ -6,10 +6,13 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::http::StatusCode;
 use futures::StreamExt as _;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
-use super::lattice;
+use super::access::Sender;
 use super::scope::{NAMESPACE, Scope};
+use super::{Admin, lattice};
 use crate::mesh::Mesh;
 use crate::mesh::service::HOST_TARGET;
 
@@ -18,6 +21,45 @@ const HOSTS_AT_ONCE: usize = 16;
 /// Longest response of one host, in bytes: some hundred for each of 40,000 items.
 const RESPONSE_LEN_MAX: usize = 16 << 20;
 
+/// How long a host may take for what it has in memory.
+const FROM_MEMORY: Duration = Duration::from_secs(2);
+
+/// A path with the fields of `query` that are set.
+pub fn with_query(path: &str, query: &impl Serialize) -> String {
+    let (fields, mut text) = (
+        serde_json::json!(query),
+        url::form_urlencoded::Serializer::new(String::new()),
+    );
+    for (name, value) in fields.as_object().into_iter().flatten() {
+        match value {
+            Value::Null => continue,
+            Value::String(value) => text.append_pair(name, value),
+            value => text.append_pair(name, &value.to_string()),
+        };
+    }
+    format!("{path}?{}", text.finish())
+}
+
+/// The responses of the other hosts, if there are any, and the names of those that gave none.
+pub(super) async fn gather<T: DeserializeOwned>(
+    admin: &Admin,
+    scope: &Scope,
+    sender: &Sender,
+    path: &str,
+) -> (Vec<T>, Vec<String>) {
+    let (mut answers, mut unanswered) = (Vec::new(), Vec::new());
+    if let Some(mesh) = &admin.status.mesh {
+        for (host, answer) in ask(mesh, (scope, sender.as_str()), path, FROM_MEMORY).await {
+            match answer {
+                Some(answer) => answers.push(answer),
+                None => unanswered.push(host),
+            }
+        }
+    }
+    unanswered.sort();
+    (answers, unanswered)
+}
+
 /// The response of each other host to a `GET` of `path`; `None` for one that does not respond within `timeout`.
 pub(super) async fn ask<T: DeserializeOwned>(
     mesh: &Arc<Mesh>,
@@ -25,12 +67,13 @@ pub(super) async fn ask<T: DeserializeOwned>(
     path: &str,
     timeout: Duration,
 ) -> Vec<(String, Option<T>)> {
-    let (members, own) = (mesh.members(), mesh.address());
+    let members = mesh.members();
     let others = members
         .iter()
-        .filter(|member| Some(member.host.address.as_str()) != own.as_deref())
+        .filter(|member| member.host.name != mesh.name.as_str())
         .map(|member| member.host.name.clone());
-    let others: Vec<String> = others.collect();
+    // A host that was restarted is a member twice for some seconds.
+    let others: std::collections::BTreeSet<String> = others.collect();
     let asked = others.into_iter().map(|host| async move {
         let answer = tokio::time::timeout(timeout, ask_one(mesh, &host, (scope, sender), path));
         let answer = answer.await.ok().flatten();

@@ -116,6 +116,22 @@ impl Problem {
     }
 }
 
+/// The number that the parameter `name` has, from 1 to `max`.
+pub(super) fn up_to<N: Copy + PartialOrd + From<u8> + std::fmt::Display>(
+    name: &str,
+    number: N,
+    max: N,
+) -> Result<N, Problem> {
+    match (N::from(1)..=max).contains(&number) {
+        true => Ok(number),
+        false => Err(Problem::new(
+            StatusCode::BAD_REQUEST,
+            "request",
+            format!("`{name}` is {number}, expected 1 to {max}"),
+        )),
+    }
+}
+
 impl From<DeployError> for Problem {
     fn from(error: DeployError) -> Self {
         Self::of_change(&error, "")

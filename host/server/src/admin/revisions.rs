@@ -92,7 +92,7 @@ pub(super) async fn roll_back(
         let retained = retained.map_err(|error| Problem::of_change(&error, ""))?;
         scope.allows_app(&retained.manifest)?;
         keep_shared_providers(&deployer.progress().desired, &retained.manifest)?;
-        by = format!("{by}, rollback to revision {}", retained.revision);
+        by = format!("{by}{}{}", crate::events::ROLLBACK, retained.revision);
         let options = DeployOptions {
             dry_run: request.dry_run,
             immediate: true,

@@ -27,7 +27,7 @@ pub(crate) const NAMESPACE: &str = "weft-namespace";
 const APP: &str = "weft-app";
 
 /// What a request is restricted to.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Scope {
     namespace: Option<Arc<str>>,
     /// `NAMESPACE/APP`.
@@ -74,6 +74,7 @@ pub(super) fn restrict(request: &mut Request, role: &Role) -> Result<(), Problem
         "/v1/quotas",
         "/v1/artifacts",
         "/v1/capacity",
+        "/v1/diagnostics",
     ];
     let (namespace, app) = match role {
         Role::Admin => return Ok(()),
@@ -110,6 +111,9 @@ pub(super) fn is_open(method: &Method, path: &str) -> bool {
             "POST",
             "/v1/deploy" | "/v1/rollback" | "/v1/call" | "/v1/moves" | "/v1/rollouts" | "/v1/schedules/run",
         ) => true,
+        // Their handlers check the right to see payloads.
+        ("GET", "/v1/spy" | "/v1/messages/dead") => true,
+        ("GET", "/v1/stats" | "/v1/traces" | "/v1/trace") | ("POST", "/v1/messages/retry") => true,
         ("PUT" | "DELETE", "/v1/links" | "/v1/placements" | "/v1/secrets") => true,
         ("DELETE", path) => path == "/v1/moves" || path.starts_with("/v1/apps/"),
         // Components belong to no namespace: a client that knows the digest has the bytes already.
@@ -118,7 +122,7 @@ pub(super) fn is_open(method: &Method, path: &str) -> bool {
     }
 }
 
-fn denied(detail: String) -> Problem {
+pub(super) fn denied(detail: String) -> Problem {
     Problem::new(StatusCode::FORBIDDEN, "denied", detail)
 }
 
@@ -147,7 +151,7 @@ impl Scope {
         self.namespace.as_deref()
     }
 
-    /// Whether log lines of `actor` are visible; `None` means the host's own lines.
+    /// Whether log lines, spans and counts of `actor` are visible; `None` means the host's own lines.
     pub(super) fn has_lines_of(&self, actor: Option<&str>) -> bool {
         match (&self.namespace, actor) {
             (None, _) => true,

@@ -5,7 +5,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use weft_api::{ByName, Changed, DeleteToken, PutToken, Token, Tokens};
 use weft_compose::record::VERSION;
-use weft_compose::token::TokenRecord;
+use weft_compose::token::{Role, TokenRecord};
 
 use super::Admin;
 use super::access::Sender;
@@ -27,6 +27,7 @@ pub(super) async fn list(
     let tokens = wanted.map(|(name, record)| Token {
         name: name.clone(),
         role: record.role.to_string(),
+        payloads: record.payloads || record.role == Role::Admin,
         by: record.by.clone(),
         at: record.at.clone(),
     });
@@ -50,6 +51,7 @@ pub(super) async fn put(
             .role
             .parse()
             .map_err(|error: String| Problem::new(StatusCode::BAD_REQUEST, "role", error))?,
+        payloads: request.payloads,
         digest: parse_digest(&request.digest)?.to_string(),
         by: by.clone(),
         at: jiff::Timestamp::now().to_string(),

@@ -42,9 +42,12 @@ impl Deployer {
         let mut change = Change::default();
         change.expects.push((key::token(name), None));
         change.puts.push((key::token(name), encode(token)));
+        let rights = [token.role.to_string()]
+            .into_iter()
+            .chain(token.payloads.then(|| "payloads".to_owned()));
         change
             .summary
-            .push(Sign::Added, format!("token {name}"), vec![token.role.to_string()]);
+            .push(Sign::Added, format!("token {name}"), rights.collect());
         self.write_once(&change, desired.index, &token.by).await
     }
 

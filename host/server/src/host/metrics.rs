@@ -8,6 +8,7 @@ use weft_compose::rollout::Phase;
 use weft_observability::HostMetrics;
 use weft_observability::metrics::{LifecycleReport, PoolState, RolloutReport, StateReport};
 use weft_runtime::instance::ReusableSlots;
+use weft_runtime::system::SystemFacts;
 
 use crate::admin::HostStatus;
 use crate::capacity;
@@ -17,6 +18,7 @@ use crate::reconcile::Progress;
 pub(super) fn observe(
     metrics: &HostMetrics,
     status: &Arc<HostStatus>,
+    system: SystemFacts,
     active: Arc<AtomicU64>,
     kept: ReusableSlots,
     progress: watch::Receiver<Progress>,
@@ -47,6 +49,8 @@ pub(super) fn observe(
     });
     let host = status.clone();
     metrics.observe_lifecycle(move || lifecycle(&host));
+    let host = status.clone();
+    metrics.observe(move |readings| host.report(&system, readings));
     metrics.observe_active_requests(move || active.load(Ordering::Relaxed));
     let ingress = status.ingress.clone();
     metrics.observe_connections(move || u64::from(ingress.connections()));

@@ -3,11 +3,9 @@
 //! Owns the conversion of a received request to the call that carries it, and back. The actor's limits are applied
 //! where it runs; here, the call itself only enforces the deadline.
 
-use std::time::Instant;
-
 use http::{Request, Response};
 use weft_lattice::rpc;
-use weft_observability::TraceContext;
+use weft_observability::trace::Span;
 use weft_runtime::call::remote::{failed, path, wire_trace};
 use weft_runtime::group::RemoteActor;
 use weft_runtime::invocation::CallError;
@@ -21,8 +19,7 @@ use crate::mesh::http::{HTTP, send};
 /// [`CallError`]
 pub(crate) async fn forward(
     remote: &RemoteActor,
-    arrived: Instant,
-    trace: Option<&TraceContext>,
+    span: &Span,
     secure: bool,
     request: Request<RequestBody>,
 ) -> Result<Response<ResponseBody>, CallError> {
@@ -32,9 +29,9 @@ pub(crate) async fn forward(
         interface: HTTP.to_owned(),
         function: "handle".to_owned(),
         body: bytes::Bytes::new(),
-        deadline: (arrived + remote.limits().timeout).into(),
+        deadline: (span.started() + remote.limits().timeout).into(),
         hops: 0,
-        trace: trace.map(wire_trace),
+        trace: Some(wire_trace(span)),
         caller: "http".to_owned(),
         // An actor need not keep what a method promises (RFC 9110, section 9.2.2).
         idempotent: false,
@@ -43,6 +40,6 @@ pub(crate) async fn forward(
         stream: None,
     };
     let (response, answer) = send(&reach, call, secure, request).await.map_err(failed)?;
-    tracing::Span::current().record("weft.call.path", path(answer.ring).as_str());
+    span.describe(|| [("weft.call.path", path(answer.ring).as_str().into())]);
     Ok(response.map(ResponseBody::finished))
 }

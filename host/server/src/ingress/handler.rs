@@ -13,12 +13,13 @@ use http::header::{CONTENT_LENGTH, HOST, UPGRADE};
 use http::uri::Authority;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::Incoming;
-use tracing::Instrument as _;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
-use weft_observability::{HostMetrics, Sampler, TraceContext, context_of, set_parent};
+use weft_observability::metrics::{Timing, Value};
+use weft_observability::trace::{Kind, Name, Span, Tracer};
+use weft_observability::{HostMetrics, Outcome, TraceContext};
 use weft_runtime::actor::ActorInfo;
 use weft_runtime::group::RemoteActor;
-use weft_runtime::invocation::{Call, CallError, InvocationId};
+use weft_runtime::invocation::Call;
 use weft_runtime::routes::Route;
 use weft_runtime::state::{ActorIndex, Callee, State};
 
@@ -40,8 +41,8 @@ pub struct Handler {
     pub previews: Vec<ipnet::IpNet>,
     /// Runs guests after their response's head.
     pub tasks: GuestTasks,
-    /// Decides which requests are traced.
-    pub sampler: Sampler,
+    /// Starts the spans of requests.
+    pub tracer: Tracer,
     /// Receives the host's metrics.
     pub metrics: HostMetrics,
     /// Requests whose response has no head yet.
@@ -77,13 +78,17 @@ impl Handler {
                 return Ok(without_forbidden_content(&method, refused));
             }
         };
-        let started = Instant::now();
-        let mut response = self.call(&state, route, &peer, started, request).await;
+        let (mut response, timing) = self.call(&state, route, &peer, request).await;
         if let Some(choice) = choice {
             choice.finish(&mut response);
         }
-        info.metrics
-            .record_http(&method, response.status().as_u16(), started.elapsed());
+        let status = response.status().as_u16();
+        info.metrics.record_http(&method, status, timing);
+        info.metrics.record_route(
+            [route.host.as_deref().unwrap_or_default(), &route.path],
+            status,
+            timing,
+        );
         Ok(without_forbidden_content(&method, response))
     }
 
@@ -148,95 +153,82 @@ impl Handler {
         state: &Arc<State>,
         route: &Route,
         peer: &Peer,
-        arrived: Instant,
         request: Request<Incoming>,
-    ) -> Response<ResponseBody> {
+    ) -> (Response<ResponseBody>, Timing) {
+        let arrived = Instant::now();
         let (mut head, body) = request.into_parts();
         peer.apply(&mut head.headers);
         weft_http::join_cookies(&mut head.headers);
         let secure = peer.is_secure(&head.headers);
         route.rewrite(&mut head);
-        let mut request = Request::from_parts(head, body);
         let target = RequestTarget::of(state, route.target);
-        let parent = TraceContext::extract(request.headers());
-        if self.sampler.decide(parent.as_ref()) {
-            let span = request_span(target.info(state), &request, secure);
-            if let Some(parent) = &parent {
-                set_parent(&span, parent);
-            }
-            let trace = context_of(&span);
-            if let Some(trace) = &trace {
-                // The guest passes this header on, so the trace continues through it.
-                trace.inject(request.headers_mut());
-            }
-            let response = self
-                .answer(state, &target, arrived, trace, secure, request)
-                .instrument(span.clone())
-                .await;
-            span.record("http.response.status_code", response.status().as_u16());
-            if response.status().is_server_error() {
-                span.record("otel.status_code", "ERROR");
-                span.record("error.type", response.status().as_str());
-            }
-            response
-        } else {
-            self.answer(state, &target, arrived, parent, secure, request)
-                .await
+        let info = target.info(state);
+        let parent = TraceContext::extract(&head.headers).into();
+        let span = self.tracer.start(
+            parent,
+            Kind::Server,
+            &info.caller,
+            Name::request(&head.method),
+            arrived,
+        );
+        if span.is_sampled()
+            && let Some(context) = span.context()
+        {
+            // The guest passes this header on, so the trace continues through it.
+            context.inject(&mut head.headers);
         }
-    }
-
-    async fn answer(
-        &self,
-        state: &Arc<State>,
-        target: &RequestTarget<'_>,
-        arrived: Instant,
-        trace: Option<TraceContext>,
-        secure: bool,
-        request: Request<Incoming>,
-    ) -> Response<ResponseBody> {
+        let path = head.uri.path_and_query().cloned();
+        let respond = |span: &Span, response: Response<ResponseBody>| {
+            let timing = span.respond(response.status().as_u16(), Instant::now());
+            span.describe(|| {
+                [
+                    ("url.path", path.as_ref().map_or("/", |path| path.path()).into()),
+                    ("url.scheme", Value::Static(if secure { "https" } else { "http" })),
+                    ("http.route", route.path.as_str().into()),
+                ]
+            });
+            (response, timing)
+        };
+        let body = RequestBody::new(body, info.clone(), &self.limits, head.version);
+        let request = Request::from_parts(head, body);
         match target {
             RequestTarget::Local(at) => {
-                let call = Call::root(state.clone(), *at, arrived, trace);
-                self.invoke(call, secure, request).await
+                let call = Call::root(state.clone(), at, span);
+                let scheme = if secure { Scheme::Https } else { Scheme::Http };
+                let answered = answer(&self.tasks, &call, scheme, request).await;
+                respond(
+                    &call.span,
+                    answered.unwrap_or_else(|error| failed(&error, call.id)),
+                )
             }
             // Boxed, as the future is large and few requests need it.
             RequestTarget::Remote(remote) => {
-                Box::pin(self.forward(remote, arrived, trace, secure, request)).await
+                Box::pin(async move { respond(&span, forwarded(remote, &span, secure, request).await) }).await
             }
         }
     }
+}
 
-    async fn forward(
-        &self,
-        remote: &RemoteActor,
-        arrived: Instant,
-        trace: Option<TraceContext>,
-        secure: bool,
-        request: Request<Incoming>,
-    ) -> Response<ResponseBody> {
-        let version = request.version();
-        let request = request.map(|body| RequestBody::new(body, remote.info.clone(), &self.limits, version));
-        let forwarded = forward(remote, arrived, trace.as_ref(), secure, request).await;
-        forwarded.unwrap_or_else(|error: CallError| {
-            let id = InvocationId::next();
-            tracing::debug!(actor = remote.info.name.as_str(), %id, error = error.detail(), "a request could not be forwarded");
-            failed(&error, id)
-        })
-    }
-
-    async fn invoke(
-        &self,
-        call: Arc<Call>,
-        secure: bool,
-        request: Request<Incoming>,
-    ) -> Response<ResponseBody> {
-        let version = request.version();
-        let request = request.map(|body| RequestBody::new(body, call.actor.clone(), &self.limits, version));
-        tracing::Span::current().record("faas.invocation_id", tracing::field::display(call.id));
-        let scheme = if secure { Scheme::Https } else { Scheme::Http };
-        match answer(&self.tasks, &call, scheme, request).await {
-            Ok(response) => response,
-            Err(error) => failed(&error, call.id),
+async fn forwarded(
+    remote: &RemoteActor,
+    span: &Span,
+    secure: bool,
+    request: Request<RequestBody>,
+) -> Response<ResponseBody> {
+    match forward(remote, span, secure, request).await {
+        Ok(response) => {
+            span.end(Outcome::Ok, Instant::now());
+            response
+        }
+        Err(error) => {
+            error.end_span(span);
+            let _entered = span.enter();
+            tracing::debug!(
+                actor = remote.info.name.as_str(),
+                error = error.detail(),
+                "a request could not be forwarded"
+            );
+            failed(&error, span.at().root)
         }
     }
 }
@@ -307,7 +299,7 @@ impl<'a> RequestTarget<'a> {
         }
     }
 
-    fn info<'s>(&self, state: &'s State) -> &'s ActorInfo
+    fn info<'s>(&self, state: &'s State) -> &'s Arc<ActorInfo>
     where
         'a: 's,
     {
@@ -316,25 +308,6 @@ impl<'a> RequestTarget<'a> {
             Self::Remote(remote) => &remote.info,
         }
     }
-}
-
-fn request_span(info: &ActorInfo, request: &Request<Incoming>, secure: bool) -> tracing::Span {
-    tracing::info_span!(
-        target: "weft",
-        "http.request",
-        otel.name = request.method().as_str(),
-        otel.kind = "server",
-        otel.status_code = tracing::field::Empty,
-        http.request.method = request.method().as_str(),
-        url.path = request.uri().path(),
-        url.scheme = if secure { "https" } else { "http" },
-        http.response.status_code = tracing::field::Empty,
-        error.type = tracing::field::Empty,
-        faas.trigger = "http",
-        faas.invocation_id = tracing::field::Empty,
-        weft.actor = info.name.as_str(),
-        weft.call.path = tracing::field::Empty,
-    )
 }
 
 /// Counts a request as active until dropped.

@@ -20,7 +20,6 @@ use tokio::runtime::Handle;
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
-use tracing::Instrument as _;
 use wasmtime_wasi::I32Exit;
 use wasmtime_wasi_http::p2::bindings::http::types::{ErrorCode, Scheme};
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
@@ -34,6 +33,7 @@ use weft_runtime::invocation::{COMPUTED_LONG, Call, CallError, ErrorKind, Metere
 
 use super::body::{RequestBody, ResponseBody, may_have_content};
 use super::busy::{BusyThreads, GuestFuture};
+use super::capture;
 
 /// Runs guests after their response's head, and ends them when the host stops.
 #[derive(Clone)]
@@ -92,8 +92,6 @@ impl GuestTasks {
         }
         let threads = &self.busy;
         let (in_turn, runtime) = (threads.in_turn(guest, &call.actor), threads.runtime.clone());
-        // The guest keeps its span there.
-        let in_turn = in_turn.instrument(tracing::Span::current());
         let moved = AbortOnDropHandle::new(self.tracker.spawn_on(in_turn, &runtime));
         tokio::select! {
             ended = moved => {
@@ -247,8 +245,7 @@ pub(crate) async fn answer(
             () = own_tasks.abort.cancelled() => Err(CallError::started(ErrorKind::Unavailable)),
         }
     };
-    let task = detached.instrument(tracing::Span::current());
-    let ended = tasks.tracker.spawn_on(task, &tasks.shared).await;
+    let ended = tasks.tracker.spawn_on(detached, &tasks.shared).await;
     ended.map_err(|error| CallError {
         source: Some(error.into()),
         ..CallError::started(ErrorKind::Unavailable)
@@ -285,10 +282,7 @@ async fn invoke(
     let guest = run_guest(record, slot, cell.clone(), scheme, request);
     let guest = Metered::new(call.clone(), guest);
     let guest = Guest {
-        future: match tracing::Span::current() {
-            span if span.is_none() => Box::pin(guest),
-            span => Box::pin(guest.instrument(span)),
-        },
+        future: Box::pin(guest),
         in_turn: false,
         call: call.clone(),
         cell,
@@ -505,8 +499,15 @@ async fn handle(
     let (handler, store) = live.http(component).await?;
     record.started = Some(record.call.arrived.elapsed());
     let mut http = store.data_mut().http();
-    let request = http.new_incoming_request(scheme, request)?;
-    let outparam = http.new_response_outparam_from_callback(move |response| cell.put(response))?;
+    let capture = record.capture.clone();
+    let request = match &capture {
+        Some(capture) => http.new_incoming_request(scheme, capture::request(capture, request))?,
+        None => http.new_incoming_request(scheme, request)?,
+    };
+    let outparam = http.new_response_outparam_from_callback(move |response| match &capture {
+        Some(capture) => cell.put(response.map(|response| capture::response(capture, response))),
+        None => cell.put(response),
+    })?;
     handler
         .wasi_http_incoming_handler()
         .call_handle(store, request, outparam)

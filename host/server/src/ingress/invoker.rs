@@ -11,15 +11,14 @@ use bytes::Bytes;
 use http::Request;
 use http::header::{HOST, USER_AGENT};
 use http_body_util::BodyExt as _;
-use tracing::Instrument as _;
-use tracing::field::Empty;
 use wasmtime::component::{Val, wasm_wave};
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use weft_compose::call::ActorCall;
 use weft_compose::{ActorName, manifest};
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc;
-use weft_observability::{HostMetrics, Sampler, context_of};
+use weft_observability::trace::{Kind, Name, Tracer};
+use weft_observability::{HostMetrics, Outcome};
 use weft_runtime::actor::{Actor, ActorInfo};
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::call::remote::failure_of;
@@ -58,7 +57,7 @@ pub struct Invoker {
     pub(crate) state: Arc<ArcSwap<State>>,
     pub(crate) tasks: GuestTasks,
     pub(crate) limits: IngressLimits,
-    pub(crate) sampler: Sampler,
+    pub(crate) tracer: Tracer,
     pub(crate) slots: PoolSlots,
 }
 
@@ -138,32 +137,16 @@ impl Invoker {
             Purpose::Probe => ("probe", "other"),
             Purpose::Schedule => ("schedule", "timer"),
         };
-        let span = match self.sampler.decide(None) {
-            false => tracing::Span::none(),
-            true => tracing::info_span!(
-                target: "weft",
-                "actor.trigger",
-                otel.name = name,
-                otel.status_code = Empty,
-                faas.trigger = trigger,
-                faas.invocation_id = Empty,
-                weft.actor = state.actor(at).actor.info.name.as_str(),
-            ),
+        let call = own_call(self.tracer, state, at, name);
+        let result = match what {
+            ActorCall::Http { method, path } => self.request(&call, (method, path), name).await,
+            ActorCall::Function { interface, function } => self.function(&call, interface, function).await,
         };
-        let call = Call::root(state, at, Instant::now(), context_of(&span));
-        span.record("faas.invocation_id", tracing::field::display(call.id));
-        let result = async {
-            match what {
-                ActorCall::Http { method, path } => self.request(&call, (method, path), name).await,
-                ActorCall::Function { interface, function } => {
-                    self.function(&call, interface, function).await
-                }
-            }
-        };
-        let result = result.instrument(span.clone()).await;
-        if result.is_err() {
-            span.record("otel.status_code", "ERROR");
+        if let Err(failure) = &result {
+            call.span.set_cause(&failure.detail);
+            call.span.end(Outcome::RefusedByGuest, Instant::now());
         }
+        call.span.describe(|| [("faas.trigger", trigger.into())]);
         result
     }
 
@@ -226,7 +209,7 @@ impl Invoker {
         // Loading is not the actor's time.
         let loaded = state.actor(at).actor.component.get().await;
         let _loaded = loaded.map_err(|error| failed(&error.into()))?;
-        let call = Call::root(state, at, Instant::now(), None);
+        let call = own_call(Tracer::default(), state, at, "instantiate");
         let made = self.tasks.run(&call, call::instantiate(call.clone())).await;
         made.map_err(|error| failed(&error))
     }
@@ -257,6 +240,18 @@ impl Invoker {
         let made = self.instantiate(state, at).await;
         made.is_err_and(|failure| failure.may_have_started)
     }
+}
+
+fn own_call(tracer: Tracer, state: Arc<State>, at: ActorIndex, name: &str) -> Arc<Call> {
+    let actor = &state.actor(at).actor.info.caller;
+    let span = tracer.start(
+        None.into(),
+        Kind::Internal,
+        actor,
+        Name::Event(name.into()),
+        Instant::now(),
+    );
+    Call::root(state, at, span)
 }
 
 fn failed(error: &CallError) -> Failure {

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use tokio::time::Instant;
-use tracing::Instrument as _;
 use weft_compose::ActorName;
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{Call, CallOrigin, Invocation};
-use weft_runtime::call::remote::{failure_of, path, trace_of, wire_trace};
+use weft_observability::Outcome;
+use weft_observability::trace::{Name, Span};
+use weft_runtime::call::remote::{failed, failure_of, path, wire_trace};
 use weft_runtime::group::RemoteActor;
-use weft_runtime::invocation::RemoteCall;
 use weft_runtime::state::{Callee, State};
 
 use super::continuation::{CONTINUATION, CONTINUATION_FUNCTION, Continuation, PARTS};
 use super::http::{request_of, response_of};
-use super::service::{ADDRESS, API, HostService, traced};
+use super::service::{ADDRESS, API, HostService};
 use crate::admin::scope::NAMESPACE;
 
 /// Characters that are recorded of what a client says about itself.
@@ -31,6 +31,10 @@ impl HostService {
         invocation.caller = format!("front:{}", declared(&invocation.caller));
         // Nested calls have their own share of the pool, which a client must not get by claiming to make one.
         invocation.hops = 0;
+        // Nor may it claim to be part of another request.
+        if let Some(trace) = &mut invocation.trace {
+            trace.span = None;
+        }
         let state = self.state.load_full();
         let mesh = self.mesh.clone();
         let name = invocation.target.parse::<ActorName>().ok();
@@ -45,7 +49,19 @@ impl HostService {
             .map(|(_, callee)| callee)
             .or_else(|| state.callee(name.as_ref()?));
         let answered = match callee.map(|callee| route(&state, callee)) {
-            Some(Some(remote)) => pass(remote.clone(), invocation).await,
+            Some(Some(remote)) => {
+                let span = self.span_of(
+                    &invocation,
+                    &remote.info.caller,
+                    Name::function(&invocation.interface, &invocation.function),
+                );
+                let passed = pass(remote, &span, invocation).await;
+                match &passed {
+                    Ok(_) => span.end(Outcome::Ok, std::time::Instant::now()),
+                    Err(failure) => failed(failure.clone()).end_span(&span),
+                };
+                passed
+            }
             Some(None) => self.actor(invocation).await,
             None => {
                 let detail = format!(
@@ -152,16 +168,8 @@ fn route(state: &State, callee: Callee) -> Option<&Arc<RemoteActor>> {
 }
 
 /// Passes a call on under its own id.
-async fn pass(remote: Arc<RemoteActor>, invocation: Invocation) -> Result<Bytes, Failure> {
+async fn pass(remote: &RemoteActor, span: &Span, invocation: Invocation) -> Result<Bytes, Failure> {
     let reach = remote.reach().map_err(|error| failure_of(&error))?;
-    let from = RemoteCall {
-        caller: invocation.caller,
-        hops: invocation.hops,
-        arrived: std::time::Instant::now(),
-        deadline: invocation.deadline.into_std(),
-        trace: invocation.trace.as_ref().and_then(trace_of),
-    };
-    let (from, span) = traced(from, "actor.pass", &invocation.target, "pubsub");
     let call = Call {
         idempotent: remote.is_idempotent(&invocation.interface, &invocation.function),
         revision: remote.revision,
@@ -171,14 +179,14 @@ async fn pass(remote: Arc<RemoteActor>, invocation: Invocation) -> Result<Bytes,
         function: invocation.function,
         body: invocation.body,
         deadline: invocation.deadline.min(Instant::now() + remote.limits().timeout),
-        hops: from.hops,
-        trace: from.trace.as_ref().map(wire_trace),
-        caller: from.caller,
+        hops: invocation.hops,
+        trace: Some(wire_trace(span)),
+        caller: invocation.caller,
         stream: None,
     };
     let called = reach.client.call_as(&reach.targets, call, invocation.id);
-    let answer = called.instrument(span.clone()).await?;
-    span.record("weft.call.path", path(answer.ring).as_str());
+    let answer = called.await?;
+    span.describe(|| [("weft.call.path", path(answer.ring).as_str().into())]);
     Ok(answer.body)
 }
 

@@ -11,6 +11,10 @@ pub(super) const KNOWS_CONTROLLERS: u32 = 1;
 pub(super) const KNOWS_HOMES: u32 = 2;
 /// The level of versions that know rollouts, planned placements, schedules and named tokens.
 pub(super) const KNOWS_ROLLOUTS: u32 = 3;
+/// The level of versions that have statistics, traces and diagnostics.
+pub(super) const KNOWS_STATS: u32 = 4;
+/// The level of this version.
+pub(crate) const LEVEL: u32 = KNOWS_STATS;
 
 /// The details of one host, as JSON. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

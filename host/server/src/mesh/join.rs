@@ -28,7 +28,7 @@ use weft_runtime::artifact::Components;
 use weft_runtime::group::{HOST_NAMESPACE, RemoteHost, View};
 
 use super::copies;
-use super::details::{Details, KNOWS_ROLLOUTS};
+use super::details::{Details, LEVEL};
 use super::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HostService, HostServiceHandle};
 use super::{Member, Mesh, locality_of};
 use crate::admin;
@@ -61,7 +61,7 @@ pub(super) struct Joined {
     client: Client,
     streams: Streams,
     artifacts: Artifacts,
-    transports: [NatsTransport; 3],
+    pub(super) transports: [NatsTransport; 3],
     /// Clients that are not hosts are served as long as these are held.
     clients: Mutex<Vec<Serving>>,
     /// The same for calls of other hosts, by namespace.
@@ -406,7 +406,7 @@ impl Mesh {
             home: controllers
                 .map(|status| status.home)
                 .filter(|home| !home.is_empty()),
-            level: KNOWS_ROLLOUTS,
+            level: LEVEL,
             utilization: Some(links.utilization.percent()),
             unrecorded_files: self.unrecorded_files(&progress.desired, &links.provider_folder),
         }

@@ -7,14 +7,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use arc_swap::ArcSwap;
-use tracing::Span;
 use weft_compose::record::ProviderRecord;
 use weft_compose::{ActorName, HostName};
-use weft_lattice::envelope::{Failure, FailureKind, Trace};
+use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::subject::Address;
-use weft_observability::context_of;
 use weft_remote::{Provided, Remote};
-use weft_runtime::call::remote::wire_trace;
+use weft_runtime::bindings::operation::current_trace;
 use weft_runtime::provider::RemoteUse;
 
 use super::Mesh;
@@ -92,7 +90,7 @@ impl Mesh {
         let store = store_name(name.name(), &record.backend);
         let own = if is_target { &store } else { name.name() };
         let parts = [name.namespace(), name.app(), own];
-        let remote = Remote::new(joined.client().clone(), parts, self.name.as_str(), trace);
+        let remote = Remote::new(joined.client().clone(), parts, self.name.as_str(), current_trace);
         let held = Arc::new(RemoteUse);
         self.update_provider_location(&remote, &at);
         let entry = (Arc::downgrade(&held), remote.clone(), at);
@@ -154,9 +152,4 @@ impl Mesh {
             served.provided.peer_gone(peer);
         }
     }
-}
-
-/// The trace that a call of a provider belongs to.
-fn trace() -> Option<Trace> {
-    context_of(&Span::current()).map(|trace| wire_trace(&trace))
 }

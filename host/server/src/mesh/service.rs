@@ -12,19 +12,18 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument as _;
-use tracing::field::Empty;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use weft_compose::ActorName;
 use weft_lattice::control::{ControlStore, Index, replica};
 use weft_lattice::envelope::{Failure, FailureKind, RecordsRequest};
 use weft_lattice::rpc::{CallOrigin, Invocation, Service};
-use weft_observability::{context_of, set_parent};
+use weft_observability::Outcome;
+use weft_observability::trace::{Kind, Name, Span};
 use weft_remote::{BLOB_STORE, KEY_VALUE, MIGRATION, PARTS, SQL, WATCH};
 use weft_runtime::artifact::Components;
 use weft_runtime::call;
-use weft_runtime::call::remote::{failure_of, trace_of};
-use weft_runtime::invocation::{Call, RemoteCall};
+use weft_runtime::call::remote::{failure_of, parent_of};
+use weft_runtime::invocation::{Call, CallError, RemoteCall};
 use weft_runtime::state::{ActorIndex, ActorState, State};
 
 use super::Mesh;
@@ -210,6 +209,27 @@ impl HostService {
             .ok_or_else(not_here)
     }
 
+    /// Starts the span of a call that has arrived.
+    pub(super) fn span_of(&self, invocation: &Invocation, actor: &Arc<str>, name: Name) -> Span {
+        self.invoker.tracer.start(
+            parent_of(invocation.trace.as_ref()),
+            Kind::Server,
+            actor,
+            name,
+            Instant::now(),
+        )
+    }
+
+    fn call_of(&self, state: Arc<State>, at: ActorIndex, invocation: &Invocation, name: Name) -> Arc<Call> {
+        let from = RemoteCall {
+            caller: invocation.caller.clone(),
+            hops: invocation.hops,
+            deadline: invocation.deadline.into_std(),
+            span: self.span_of(invocation, &state.actor(at).actor.info.caller, name),
+        };
+        Call::remote(state, at, from)
+    }
+
     async fn schedule(&self, invocation: &Invocation) -> Result<Bytes, Failure> {
         let state = self.state.load_full();
         let at = self.find(&state, invocation)?;
@@ -221,7 +241,7 @@ impl HostService {
             .map(Bytes::from)
     }
 
-    async fn http(self: Arc<Self>, invocation: Invocation) -> Result<Bytes, Failure> {
+    async fn http(self: Arc<Self>, mut invocation: Invocation) -> Result<Bytes, Failure> {
         let state = self.state.load_full();
         let at = self.find(&state, &invocation)?;
         let IncomingRequest {
@@ -229,22 +249,14 @@ impl HostService {
             secure,
             writer,
             stream,
-        } = request_of(&invocation.body, invocation.stream)?;
-        let from = RemoteCall {
-            caller: invocation.caller,
-            hops: invocation.hops,
-            arrived: Instant::now(),
-            deadline: invocation.deadline.into_std(),
-            trace: invocation.trace.as_ref().and_then(trace_of),
-        };
-        let (from, span) = traced(from, "http.request", &invocation.target, "http");
-        let call = Call::remote(state, at, from);
-        span.record("faas.invocation_id", tracing::field::display(call.id));
+        } = request_of(&invocation.body, invocation.stream.take())?;
+        let call = self.call_of(state, at, &invocation, Name::request(request.method()));
         let limits = &self.limits;
         let request = request.map(|body| RequestBody::of_host(body, call.actor.clone(), limits));
         let scheme = if secure { Scheme::Https } else { Scheme::Http };
-        let answered = answer(&self.tasks, &call, scheme, request).instrument(span).await;
+        let answered = answer(&self.tasks, &call, scheme, request).await;
         let response = answered.map_err(|error| failure_of(&error))?;
+        call.span.respond(response.status().as_u16(), Instant::now());
         self.respond(response, writer, stream).await
     }
 
@@ -312,21 +324,24 @@ impl HostService {
             );
             Failure::not_started(FailureKind::NotFound, detail)
         })?;
-        let from = RemoteCall {
-            caller: invocation.caller,
-            hops: invocation.hops,
-            arrived: Instant::now(),
-            deadline: invocation.deadline.into_std(),
-            trace: invocation.trace.as_ref().and_then(trace_of),
+        let call = self.call_of(
+            state,
+            at,
+            &invocation,
+            Name::function(&invocation.interface, &invocation.function),
+        );
+        let unloaded = |error: CallError| {
+            error.end_span(&call.span);
+            failure_of(&error)
         };
-        let (from, span) = traced(from, "actor.call", &invocation.target, "pubsub");
-        let call = Call::remote(state, at, from);
-        span.record("faas.invocation_id", tracing::field::display(call.id));
-        let loaded = component.get().await.map_err(|error| failure_of(&error.into()))?;
+        let loaded = component.get().await.map_err(|error| unloaded(error.into()))?;
         let signature = loaded.signature(position);
         drop(loaded);
-        let denied =
-            |error: &dyn std::error::Error| Failure::not_started(FailureKind::Denied, error.to_string());
+        let denied = |error: &dyn std::error::Error| {
+            call.span.set_cause(&error);
+            call.span.end(Outcome::Denied, Instant::now());
+            Failure::not_started(FailureKind::Denied, error.to_string())
+        };
         let signature = signature.ok_or_else(|| denied(&std::fmt::Error))?;
         let types = signature.get().map_err(|error| denied(&error))?;
         let args = types
@@ -339,7 +354,6 @@ impl HostService {
         let result = self
             .tasks
             .run(&call, call::run(call.clone(), position, step))
-            .instrument(span)
             .await
             .map_err(|error| failure_of(&error))?;
         let encoded = types.encode_result(&result);
@@ -376,33 +390,4 @@ async fn retry_while_denied<T>(
             looked => return looked,
         }
     }
-}
-
-/// Starts the span of a remote call, if it is traced, and makes it the parent of the call's own spans.
-pub(super) fn traced(
-    mut from: RemoteCall,
-    name: &'static str,
-    target: &str,
-    trigger: &'static str,
-) -> (RemoteCall, tracing::Span) {
-    let Some(parent) = from.trace.as_ref().filter(|trace| trace.sampled) else {
-        return (from, tracing::Span::none());
-    };
-    let span = tracing::info_span!(
-        target: "weft",
-        "mesh.serve",
-        otel.name = name,
-        otel.kind = "server",
-        faas.trigger = trigger,
-        faas.invocation_id = Empty,
-        weft.actor = target,
-        weft.caller = from.caller.as_str(),
-        weft.call.hops = from.hops,
-        weft.call.path = Empty,
-    );
-    set_parent(&span, parent);
-    if let Some(own) = context_of(&span) {
-        from.trace = Some(own);
-    }
-    (from, span)
 }

@@ -203,3 +203,12 @@ impl NatsSettings {
         })
     }
 }
+
+/// Whether the server with this address accepts a connection within `timeout`. Nothing is sent.
+pub async fn accepts_connections(server: &str, timeout: std::time::Duration) -> bool {
+    let Ok(address) = server.parse::<async_nats::ServerAddr>() else {
+        return false;
+    };
+    let connect = tokio::net::TcpStream::connect((address.host(), address.port()));
+    matches!(tokio::time::timeout(timeout, connect).await, Ok(Ok(_)))
+}

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use serde_json::json;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use weft_capabilities::messaging::{Delivery, Listen, Subscriber};
+use weft_capabilities::messaging::{Delivery, Listen, Settle as _, Subscriber};
 use weft_capabilities::{Scope, error_chain};
 
 use super::super::listen::{ActiveSubscription, SubscriptionTarget};
@@ -169,7 +169,8 @@ impl Group {
             // From here on, the server delivers to other members.
             let left = if is_stopped && subscriber.receiver_dropped().now_or_never().is_none() {
                 let last = pull.last().await;
-                forwarder.extend(last.into_iter().filter_map(|message| self.receive(message)));
+                let last = last.into_iter().filter_map(|message| self.receive(message));
+                forwarder.extend(last.filter(|received| !received.delivery.is_for_another_group()));
                 for request in requests.last().await {
                     self.forward_request(request, &subscriber);
                 }
@@ -189,6 +190,11 @@ impl Group {
     /// Accepts a pulled message, or makes it a dead letter after too many deliveries.
     async fn accept(&self, message: Message) -> Option<Received> {
         let received = self.receive(message)?;
+        if received.delivery.is_for_another_group() {
+            // If this fails, it is redelivered and skipped again.
+            drop(Box::new(received.delivery).ack().await);
+            return None;
+        }
         if received.delivery.attempt() <= self.options.deliveries_max {
             return Some(received);
         }
@@ -229,7 +235,7 @@ impl Group {
 }
 
 /// The name of a group's consumer: the same on each host, and different for each pattern.
-fn consumer(group: &str, pattern: &str) -> String {
+pub(super) fn consumer(group: &str, pattern: &str) -> String {
     let hash = hash(&format!("{group} {pattern}"), 8);
     format!("{}-{hash}", &group[..group.floor_char_boundary(NAME_LEN_MAX)])
 }

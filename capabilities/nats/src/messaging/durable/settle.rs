@@ -10,16 +10,13 @@ use weft_capabilities::MessagingError;
 use weft_capabilities::messaging::Settle;
 
 use super::super::{Broker, wire};
+use super::dead::{ATTEMPTS, CONSUMER, REASON};
 use super::{DEAD, StreamOptions};
 use crate::deliveries::{AckHandle, UnsettledDeliveries};
 use crate::jetstream;
 
 /// Bytes of the reason in a dead letter.
 const REASON_LEN_MAX: usize = 1_024;
-/// The headers that a dead letter has besides those of its message.
-const REASON: &str = "Weft-Reason";
-const ATTEMPTS: &str = "Weft-Attempts";
-const CONSUMER: &str = "Weft-Consumer";
 
 /// A delivery that is not settled yet. If it is dropped, it is redelivered after its timeout.
 pub(super) struct PendingDelivery {
@@ -56,6 +53,16 @@ impl PendingDelivery {
     /// The number of this attempt, from 1.
     pub(super) fn attempt(&self) -> u32 {
         self.ack.delivered.attempt
+    }
+
+    /// Whether it is a dead letter that is retried for another group. All groups with its subject get that.
+    pub(super) fn is_for_another_group(&self) -> bool {
+        let only = self
+            .message
+            .headers
+            .as_ref()
+            .and_then(|headers| headers.get(CONSUMER));
+        only.is_some_and(|only| only.as_str() != &*self.consumer)
     }
 
     /// Returns it to the server, for any member of the group.

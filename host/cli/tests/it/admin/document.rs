@@ -88,6 +88,12 @@ fn clients_of_one_namespace_are_denied_lattice_wide_routes() {
             "GET /v1/events",
             "GET /v1/schedules",
             "POST /v1/schedules/run",
+            "GET /v1/stats",
+            "GET /v1/traces",
+            "GET /v1/trace",
+            "GET /v1/spy",
+            "GET /v1/messages/dead",
+            "POST /v1/messages/retry",
         ]
     );
 }

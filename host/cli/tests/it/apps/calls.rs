@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use weft_observability::test_collector::TestCollector;
+use weft_observability::test_collector::{SpanKind, TestCollector};
 
 use super::component;
 use crate::support::guests::{CALLEE, CALLER};
@@ -176,7 +176,7 @@ async fn calls_through_a_deleted_link_fail_until_it_is_restored() {
 }
 
 #[tokio::test]
-async fn a_chain_of_calls_is_one_trace_with_a_span_for_each_hop() {
+async fn a_chain_of_calls_is_one_trace_with_a_client_and_a_server_span_for_each_hop() {
     let collector = TestCollector::start().await.unwrap();
     let endpoint = collector.endpoint();
     let env = [
@@ -196,7 +196,9 @@ async fn a_chain_of_calls_is_one_trace_with_a_span_for_each_hop() {
     let child_of = |parent: u64| spans.iter().find(|span| span.parent_span_id == Some(parent));
     let mut parent = root.span_id;
     for hops in 1..=3 {
-        let span = child_of(parent).unwrap();
+        let call = child_of(parent).unwrap();
+        let span = child_of(call.span_id).unwrap();
+        assert_eq!((call.kind, span.kind), (SpanKind::Client, SpanKind::Server));
         assert_eq!(span.name, "test:call/echo/deep");
         assert_eq!(
             format!("{:032x}", span.trace_id),

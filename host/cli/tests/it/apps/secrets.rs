@@ -434,6 +434,7 @@ providers:
         "the calls were not traced: {spans:?}"
     );
     said.extend(spans.iter().map(|span| span.raw.as_str()));
+    said += &format!("{:?}", collector.lines());
     for value in [right, wrong] {
         assert!(!said.contains(value), "{value} is told");
     }

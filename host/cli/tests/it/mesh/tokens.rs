@@ -33,12 +33,12 @@ impl Lattice {
         (lattice, token)
     }
 
-    fn admin_tcp(&self) -> &str {
+    pub(super) fn admin_tcp(&self) -> &str {
         self.hosts[1].ready["admin_tcp"].as_str().unwrap()
     }
 
     /// The output of a command, or its error.
-    fn by_token(&self, token: &str, args: &[&str]) -> Result<String, String> {
+    pub(super) fn by_token(&self, token: &str, args: &[&str]) -> Result<String, String> {
         let output = command()
             .args(args)
             .args(["--server", self.admin_tcp()])

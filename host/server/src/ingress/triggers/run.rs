@@ -21,11 +21,10 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::{Notify, watch};
 use tokio::task::{Id, JoinSet};
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument as _;
 use weft_capabilities::Backoff;
 use weft_capabilities::queue::{Queued, Receiver};
 use weft_compose::{ActorName, HostName};
-use weft_observability::{Sampler, TraceContext, context_of};
+use weft_observability::trace::{Kind, Name, Parent, Tracer};
 use weft_runtime::actor::ActorInfo;
 use weft_runtime::call::{self, Step};
 use weft_runtime::invocation::{Call, CallError, ErrorKind};
@@ -59,8 +58,8 @@ pub(crate) struct Context {
     pub state: Arc<ArcSwap<State>>,
     /// Where handlers run.
     pub tasks: GuestTasks,
-    /// Decides which events are traced.
-    pub sampler: Sampler,
+    /// Starts the spans of events.
+    pub tracer: Tracer,
     /// Cancelled when this host takes no more work.
     pub drain: CancellationToken,
     /// This host's name, if it is in a lattice.
@@ -406,57 +405,43 @@ impl Context {
         Some((last, at))
     }
 
-    /// The span of an event, if it is traced, and the trace of its handler.
-    pub(super) fn traced(
-        &self,
-        parent: Option<TraceContext>,
-        span: impl FnOnce() -> tracing::Span,
-    ) -> (tracing::Span, Option<TraceContext>) {
-        let span = match self.sampler.decide(parent.as_ref()) {
-            true => span(),
-            false => tracing::Span::none(),
-        };
-        let trace = context_of(&span).or(parent);
-        (span, trace)
-    }
-
-    /// Calls the function at position `function` of an actor. `refused` says whether the guest itself reported a
-    /// failure.
+    /// Calls the function at position `function` of an actor, in a span with this parent and name. `ended` gets the
+    /// call and its output, and says whether the guest itself reported a failure.
     pub(super) async fn call<P: Step + 'static>(
         &self,
         (state, at): (&Arc<State>, ActorIndex),
         function: usize,
-        (span, trace): (tracing::Span, Option<TraceContext>),
+        (parent, name): (Parent, String),
         step: P,
-        refused: impl FnOnce(&P::Output) -> bool,
+        ended: impl FnOnce(&Call, Option<&P::Output>) -> bool,
     ) -> Result<P::Output, CallError>
     where
         P::Output: 'static,
     {
-        let call = Call::root(state.clone(), at, Instant::now(), trace);
-        span.record("faas.invocation_id", tracing::field::display(call.id));
+        let actor = &state.actor(at).actor.info.caller;
+        let span = self.tracer.start(
+            parent,
+            Kind::Consumer,
+            actor,
+            Name::Event(name.into()),
+            Instant::now(),
+        );
+        let call = Call::root(state.clone(), at, span);
         let name = &call.actor.name;
         let split = state
             .split(name)
             .filter(|split| split.callees.get(name) == Some(&Callee::Local(at)));
         let counted = split.map(|split| split.stats.begin());
         let run = call::run(call.clone(), function, step);
-        let ended = self.tasks.run(&call, run).instrument(span.clone()).await;
-        let failed = match &ended {
-            Ok(output) => refused(output).then_some(ErrorKind::RefusedByGuest.as_str()),
-            Err(error) => Some(error.kind.as_str()),
-        };
+        let result = self.tasks.run(&call, run).await;
+        let has_failed = ended(&call, result.as_ref().ok()) || result.is_err();
         // An event that got no slot is tried again.
         if let Some(counted) =
-            counted.filter(|_| ended.as_ref().err().is_none_or(|error| error.may_have_started))
+            counted.filter(|_| result.as_ref().err().is_none_or(|error| error.may_have_started))
         {
-            counted.end(failed.is_some());
+            counted.end(has_failed);
         }
-        if let Some(kind) = failed {
-            span.record("otel.status_code", "ERROR");
-            span.record("error.type", kind);
-        }
-        ended
+        result
     }
 }
 

@@ -2,21 +2,18 @@
 
 use std::sync::Arc;
 
+use serde_json::{Value, json};
 use tokio::sync::watch;
-use tracing::field::Empty;
 use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance};
 use weft_capabilities::messaging::{Delivery, Guarantee, Message};
 use weft_compose::SubscriptionRecord;
 use weft_compose::fault::one_line;
-use weft_lattice::envelope::Trace;
-use weft_observability::metrics::MessageOutcome;
-use weft_observability::{TraceContext, set_parent};
-use weft_runtime::actor::ActorInfo;
-use weft_runtime::bindings::messaging::{BrokerMessage, TRACEPARENT, TRACESTATE};
+use weft_observability::metrics::{MessageOutcome, Outcome};
+use weft_runtime::bindings::messaging::{BrokerMessage, parent_of};
 use weft_runtime::call::Step;
-use weft_runtime::call::remote::trace_of;
-use weft_runtime::invocation::{CallError, ErrorKind};
+use weft_runtime::invocation::{Call, CallError, ErrorKind};
+use weft_runtime::spy::json_of_bytes;
 use weft_runtime::state::{ActorIndex, State};
 use weft_runtime::store::InstanceState;
 
@@ -31,6 +28,17 @@ struct Handle(Message);
 
 impl Step for Handle {
     type Output = Result<(), String>;
+
+    fn show_arguments(&self) -> Vec<Value> {
+        vec![json!({ "subject": self.0.subject, "body": json_of_bytes(&self.0.body) })]
+    }
+
+    fn show_result(handled: &Self::Output) -> Option<Value> {
+        handled
+            .as_ref()
+            .err()
+            .map(|text| json!({ "err": json_of_bytes(text.as_bytes()) }))
+    }
 
     async fn run(
         self,
@@ -93,13 +101,7 @@ async fn call(
     message: &Message,
 ) -> Result<(), String> {
     match retry_until_admitted(|| try_call(context, record, at, message)).await {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(text)) => {
-            let reason = one_line(&text, REASON_LEN_MAX);
-            let (state, at) = at;
-            log_refused(&state.actor(at).actor.info, message, &reason);
-            Err(reason)
-        }
+        Ok(handled) => handled.map_err(|text| one_line(&text, REASON_LEN_MAX)),
         Err(error) => Err(error.kind.as_str().to_owned()),
     }
 }
@@ -115,53 +117,36 @@ async fn try_call(
         let cause = wasmtime::format_err!("{} exports no {HANDLER}", record.actor);
         return Err(CallError::refused(ErrorKind::NotFound, Some(cause)));
     };
-    let parent = trace(message);
-    let traced = context.traced(parent.clone(), || process_span(record, message, parent.as_ref()));
-    let step = Handle(message.clone());
+    let ended = |call: &Call, handled: Option<&Result<(), String>>| {
+        let refusal = handled.and_then(|handled| handled.as_ref().err());
+        if let Some(text) = refusal {
+            record_refusal(call, message, &one_line(text, REASON_LEN_MAX));
+        }
+        call.span.describe(|| {
+            [
+                ("messaging.system", "weft".into()),
+                ("messaging.operation.name", "process".into()),
+                ("messaging.operation.type", "process".into()),
+                ("messaging.destination.name", message.subject.as_str().into()),
+                ("messaging.consumer.group.name", record.group.as_str().into()),
+                ("messaging.message.body.size", (message.body.len() as u64).into()),
+                ("faas.trigger", "pubsub".into()),
+            ]
+        });
+        refusal.is_some()
+    };
+    let span = (parent_of(message), format!("process {}", record.subject));
     context
-        .call((state, at), function, traced, step, Result::is_err)
+        .call((state, at), function, span, Handle(message.clone()), ended)
         .await
 }
 
-/// The trace of a message; `None` if it has none or an invalid one.
-fn trace(message: &Message) -> Option<TraceContext> {
-    trace_of(&Trace {
-        parent: message.header(TRACEPARENT)?.to_owned(),
-        state: message.header(TRACESTATE).unwrap_or_default().to_owned(),
-    })
-}
-
-fn process_span(
-    record: &SubscriptionRecord,
-    message: &Message,
-    parent: Option<&TraceContext>,
-) -> tracing::Span {
-    let span = tracing::info_span!(
-        target: "weft",
-        "messaging.process",
-        otel.name = format!("process {}", record.subject),
-        otel.kind = "consumer",
-        otel.status_code = Empty,
-        error.type = Empty,
-        messaging.system = "weft",
-        messaging.operation.name = "process",
-        messaging.operation.type = "process",
-        messaging.destination.name = message.subject.as_str(),
-        messaging.consumer.group.name = record.group.as_str(),
-        messaging.message.body.size = message.body.len(),
-        faas.trigger = "pubsub",
-        faas.invocation_id = Empty,
-        weft.actor = record.actor.as_str(),
-    );
-    if let Some(parent) = parent {
-        set_parent(&span, parent);
-    }
-    span
-}
-
-fn log_refused(info: &ActorInfo, message: &Message, reason: &str) {
-    if info.may_log_failure() {
-        let (actor, subject) = (info.name.as_str(), message.subject.as_str());
+fn record_refusal(call: &Call, message: &Message, reason: &str) {
+    call.span.set_cause(&reason);
+    call.span.end(Outcome::RefusedByGuest, std::time::Instant::now());
+    if call.actor.may_log_failure() {
+        let (actor, subject) = (call.actor.name.as_str(), message.subject.as_str());
+        let _entered = call.span.enter();
         tracing::warn!(actor, subject, reason, "the handler refused a message");
     }
 }

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde_json::Value;
 use tokio::sync::watch;
-use tracing::field::Empty;
 use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance, Resource};
 use weft_capabilities::Change;
 use weft_observability::metrics::MessageOutcome;
 use weft_runtime::bindings::key_value::OpenBucket;
 use weft_runtime::call::Step;
-use weft_runtime::invocation::{CallError, ErrorKind};
+use weft_runtime::invocation::{Call, CallError, ErrorKind};
+use weft_runtime::spy::json_of_bytes;
 use weft_runtime::state::{ActorIndex, State};
 use weft_runtime::store::InstanceState;
 
@@ -27,6 +28,14 @@ struct Notify {
 
 impl Step for Notify {
     type Output = ();
+
+    fn show_arguments(&self) -> Vec<Value> {
+        vec![
+            "(handle)".into(),
+            self.key.as_str().into(),
+            self.value.as_deref().map(json_of_bytes).into(),
+        ]
+    }
 
     async fn run(
         self,
@@ -101,32 +110,24 @@ async fn try_call(
         let cause = wasmtime::format_err!("{actor} exports neither {one} nor {other}");
         return Err(CallError::refused(ErrorKind::NotFound, Some(cause)));
     };
-    let traced = context.traced(None, || watch_span(source, change));
+    let span = (None.into(), format!("watch {}", source.record.bucket));
     let step = Notify {
         bucket: OpenBucket::for_notification(source.store.clone(), source.bucket(), &source.record.bucket),
         key: change.key.clone(),
         value: change.value.clone(),
     };
-    context
-        .call((state, at), function, traced, step, |()| false)
-        .await
-}
-
-/// The span of a change, by the conventions of functions that a data source triggers.
-fn watch_span(source: &WatchSource, change: &Change) -> tracing::Span {
-    let operation = if change.value.is_some() { "edit" } else { "delete" };
-    tracing::info_span!(
-        target: "weft",
-        "keyvalue.watch",
-        otel.name = format!("watch {}", source.record.bucket),
-        otel.kind = "consumer",
-        otel.status_code = Empty,
-        error.type = Empty,
-        faas.trigger = "datasource",
-        faas.document.collection = source.record.bucket.as_str(),
-        faas.document.operation = operation,
-        faas.invocation_id = Empty,
-        weft.provider = source.record.provider.as_str(),
-        weft.actor = source.record.actor.as_str(),
-    )
+    // By the conventions of functions that a data source triggers.
+    let ended = |call: &Call, _: Option<&()>| {
+        let operation = if change.value.is_some() { "edit" } else { "delete" };
+        call.span.describe(|| {
+            [
+                ("faas.trigger", "datasource".into()),
+                ("faas.document.collection", source.record.bucket.as_str().into()),
+                ("faas.document.operation", operation.into()),
+                ("weft.provider", source.record.provider.as_str().into()),
+            ]
+        });
+        false
+    };
+    context.call((state, at), function, span, step, ended).await
 }

@@ -1,0 +1,104 @@
+//! Rates, errors and durations of the last hour.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Which calls to count.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StatsQuery {
+    /// Length of the window in seconds, from 1 to 3600; 60 by default. It is widened to whole samples, which end at
+    /// multiples of 10 s.
+    pub window_s: Option<u64>,
+    /// End of the window in seconds since 1970; by default the present.
+    pub until: Option<u64>,
+    /// Only the app, actor or provider with this full name, and calls from and to it.
+    pub name: Option<String>,
+    /// The most rows of each list: those with most errors, then most calls. 20 by default.
+    pub limit: Option<usize>,
+    /// Add the counts of each sample.
+    #[serde(default)]
+    pub history: bool,
+    /// Only what the host that answers has, as hosts ask each other.
+    #[serde(default)]
+    pub local: bool,
+}
+
+/// What all hosts counted in a window.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Stats {
+    /// Start of the window, in seconds since 1970.
+    pub start: u64,
+    /// Its end.
+    pub end: u64,
+    /// Invocations by app.
+    pub apps: Vec<StatsRow>,
+    /// Invocations by actor.
+    pub actors: Vec<StatsRow>,
+    /// Invocations by host.
+    pub hosts: Vec<StatsRow>,
+    /// HTTP requests by actor and route. A status from 500 is an error.
+    pub routes: Vec<StatsRow>,
+    /// Calls between actors by caller and callee, as the caller saw them.
+    pub calls: Vec<StatsRow>,
+    /// Operations by provider.
+    pub providers: Vec<StatsRow>,
+    /// Invocations over time, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<StatsSample>,
+    /// Rows beyond the limit.
+    pub omitted: usize,
+    /// Hosts that did not answer: what they have is missing.
+    pub unanswered: Vec<String>,
+}
+
+/// The counts of one thing.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct StatsRow {
+    /// Full name of the app, actor, caller or provider, or name of the host.
+    pub name: String,
+    /// The route, or the callee.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+    /// Calls that ended in the window.
+    pub calls: u64,
+    /// Those that failed.
+    pub errors: u64,
+    /// Those that failed because they were refused for overload.
+    pub shed: u64,
+    /// Calls per second.
+    pub rate: f64,
+    /// Median duration, interpolated in the buckets of the metrics; null if none was measured.
+    pub p50_ms: Option<f64>,
+    /// Duration that 95 % stayed below.
+    pub p95_ms: Option<f64>,
+    /// Duration that 99 % stayed below.
+    pub p99_ms: Option<f64>,
+    /// What an app, actor or host is doing at present.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<Load>,
+    /// With `local`: calls by duration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub buckets: Vec<u64>,
+}
+
+/// Invocations and instances at one moment.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Load {
+    /// Invocations that run.
+    pub in_flight: u64,
+    /// Invocations that wait for a slot.
+    pub queued: u64,
+    /// Instances, including idle ones that are reused.
+    pub instances: u64,
+}
+
+/// The invocations of 10 seconds. They are estimates where a busy host has merged older samples.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct StatsSample {
+    /// When the 10 seconds end, in seconds since 1970.
+    pub end: u64,
+    /// Invocations.
+    pub calls: u64,
+    /// Those that failed.
+    pub errors: u64,
+}

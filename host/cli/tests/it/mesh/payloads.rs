@@ -1,0 +1,196 @@
+//! `weft spy`, dead messages, and the right to see payloads.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+use weft_servers::Nats;
+
+use super::{Lattice, calls, post};
+use crate::support::{WAIT_MAX, assert_has, command, full, request, send, weft};
+
+const LOGIN: &str = r#"{"user": "ada", "password": "hunter2", "E-Mail": "ada@example.com"}"#;
+
+/// What `weft spy` at h2 prints of the first `count` invocations that `requests` make.
+async fn spied(lattice: &Lattice, actor: &str, count: &str, requests: impl Future) -> Vec<Value> {
+    let mut spy = command();
+    spy.args([
+        "spy",
+        actor,
+        "--hide",
+        "email",
+        "--count",
+        count,
+        "--duration",
+        "1m",
+        "--output",
+        "json",
+        "--data",
+    ]);
+    let mut spy = spy
+        .arg(lattice.hosts[1].data.path())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    for line in BufReader::new(spy.stderr.take().unwrap())
+        .lines()
+        .take(lattice.hosts.len())
+    {
+        assert_has(&line.unwrap(), "watching");
+    }
+    requests.await;
+    spy.wait_with_output()
+        .unwrap()
+        .stdout
+        .lines()
+        .map(|line| serde_json::from_str(&line.unwrap()).unwrap())
+        .collect()
+}
+
+#[tokio::test]
+async fn spy_decodes_calls_on_any_host_and_hides_fields() {
+    let lattice = Lattice::of(2).await;
+    lattice.deploy(&calls()).await;
+    let (edge, hidden) = (
+        &lattice.hosts[0],
+        json!({ "user": "ada", "password": "***", "E-Mail": "***" }),
+    );
+    let login = async || {
+        let login = request("POST", "/text?api_key=hunter2&page=2").header("authorization", "Bearer hunter2");
+        assert_has(
+            send(edge.http, login.body(full(LOGIN)).unwrap()).await.text(),
+            LOGIN,
+        );
+    };
+    let seen = spied(&lattice, "caller", "1", login()).await.remove(0);
+    assert_eq!(
+        (&seen["function"], &seen["arguments"]["query"]["page"]),
+        (&json!("POST /text"), &json!("2"))
+    );
+    assert_eq!(
+        [&seen["arguments"]["body"], &seen["result"]["body"]],
+        [&hidden; 2]
+    );
+    assert!(!seen.to_string().contains("hunter2"), "{seen}");
+
+    // Calls on one host are typed or reflected, those from another one are decoded.
+    for host in ["h1", "h2"] {
+        let seen = spied(&lattice, "callee", "3", async {
+            (
+                login().await,
+                edge.get("/sum?first=10").await,
+                edge.get("/trap").await,
+            )
+        })
+        .await;
+        assert!(
+            seen.iter()
+                .all(|call| call["host"] == host && call["caller"] == "default/calls/caller"),
+            "{seen:?}"
+        );
+        assert_eq!(seen[0]["result"], hidden);
+        assert_eq!([&seen[1]["arguments"]["first"], &seen[1]["result"]], [10, 12]);
+        assert_eq!([&seen[2]["function"], &seen[2]["outcome"]], ["trap"; 2]);
+        lattice.place("callee", "h2").await;
+    }
+    assert_eq!(
+        lattice.cli(&["events"]).matches("looked at the payloads").count(),
+        3
+    );
+}
+
+#[tokio::test]
+async fn payloads_take_a_right_of_their_own() {
+    let lattice = Lattice::of_with(2, "", &["--admin", "127.0.0.1:0"]).await;
+    lattice.deploy(&calls()).await;
+    let commands = [
+        &["spy", "default/calls/callee", "--duration", "1s"][..],
+        &["get", "messages", "default/calls/callee", "--payloads"],
+    ];
+    for (name, rights, may) in [
+        ("reader", &["reader"][..], false),
+        ("deployer", &["deployer:default"], false),
+        ("stranger", &["deployer:other", "--payloads"], false),
+        ("support", &["reader", "--payloads"], true),
+        ("team", &["deployer:default", "--payloads"], true),
+    ] {
+        let token = lattice.cli(&[&["token", "create", name, "--role"], rights].concat());
+        lattice.settle().await;
+        for args in commands {
+            assert_eq!(lattice.by_token(&token, args).is_ok(), may, "{name}: {args:?}");
+        }
+        // The header of hosts gets a token past neither the check nor the event.
+        let claim =
+            http::Request::get("/v1/spy?actor=default/calls/callee&duration_s=1").header("host", "localhost");
+        let claim = claim
+            .header("weft-forwarded", "+")
+            .header("authorization", format!("Bearer {}", token.trim()));
+        let address = lattice.admin_tcp().trim_start_matches("http://").parse().unwrap();
+        assert_eq!(
+            send(address, claim.body(full("")).unwrap()).await.status,
+            if may { 200 } else { 403 }
+        );
+        let events = lattice
+            .cli(&["events"])
+            .matches(&format!("token:{name} at h2  looked at"))
+            .count();
+        assert_eq!(events, if may { 3 } else { 0 }, "{name}");
+    }
+    for args in commands {
+        let refused = weft(&[args, &["--namespace", "default", "--nats", &lattice.nats.url()]].concat());
+        assert_has(
+            &String::from_utf8_lossy(&refused.stderr),
+            "payloads need the rights of a host",
+        );
+    }
+}
+
+#[tokio::test]
+async fn dead_message_is_listed_and_retried_only_for_the_actor_that_failed() {
+    let lattice = Lattice::on(Nats::start_with_jetstream(""), 2, &[], &[]).await;
+    lattice.deploy(&post(&lattice.nats)).await;
+    lattice.cli(&["link", "delete", "reader", "wasi:keyvalue"]);
+    lattice.settle_with(9).await;
+    let host = &lattice.hosts[1];
+    host.send("POST", "/post/publish/orders.new", "rug").await;
+    assert!(
+        !host
+            .cli_until(&["get", "messages", "--dead"], "orders.new")
+            .await
+            .contains("rug")
+    );
+    let dead = lattice.json(&["get", "messages", "reader", "--payloads"])["messages"][0].take();
+    assert_eq!(
+        json!([dead["id"], dead["attempts"], dead["body"]]),
+        json!([1, 2, "rug"])
+    );
+    let trace = lattice.cli(&["trace", dead["root_id"].as_str().unwrap()]);
+    assert_eq!(trace.matches("refused-by-guest").count(), 2, "{trace}");
+    assert_has(&trace, dead["reason"].as_str().unwrap());
+    assert_has(
+        &host.cli_fails(3, &["messages", "retry", "auditor", "1"]).await,
+        "no dead message 1",
+    );
+
+    // It fails again, and is dead under another id.
+    host.cli(&["messages", "retry", "reader", "1"]).await;
+    host.cli_until(&["get", "messages", "--dead"], "\n2 ").await;
+    lattice.cli(&["link", "put", "reader", "wasi:keyvalue", "--to", "counts"]);
+    lattice.settle().await;
+    assert_has(
+        &host.cli(&["messages", "retry", "reader", "--all"]).await,
+        "again: 1",
+    );
+    let handled = async { while !host.get("/post/heard/rug").await.text().starts_with("2 ") {} };
+    tokio::time::timeout(WAIT_MAX, handled).await.unwrap();
+    assert_eq!(
+        lattice
+            .cli(&["get", "traces", "auditor", "--limit", "1000"])
+            .matches("process orders")
+            .count(),
+        1
+    );
+    assert_eq!(lattice.cli(&["get", "messages", "--dead"]), "");
+    assert_has(&lattice.cli(&["events"]), "retried 1 of the dead messages");
+}

@@ -1,0 +1,319 @@
+//! The dashboards and alerts against a real Prometheus, which scrapes three hosts, and a store that gets their metrics by
+//! OTLP.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use weft_host::admin::with_query;
+use weft_observability::metrics::names_of_readings;
+use weft_observability::test_collector::TestCollector;
+use weft_servers::{Nats, Prometheus};
+
+use super::{Lattice, ORDER, calls, component, post};
+use crate::apps::shop::manifest;
+use crate::support::guests::{FAULT, HELLO};
+use crate::support::{AppFile, WAIT_MAX, assert_has, get, wait_until};
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../observability");
+const RULES: &str = include_str!("../../../../../observability/alerts/rules.yaml");
+
+/// Three hosts, a Prometheus that scrapes them, and a store that they push to.
+async fn monitored(args: &[&str], collector: &TestCollector) -> (Lattice, [Prometheus; 2]) {
+    let pushed = Prometheus::receiving();
+    let env = [
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", &*collector.endpoint()),
+        (
+            "OTEL_EXPORTER_OTLP_METRICS_ENDPOINT",
+            &*format!("http://{}/opentelemetry/v1/metrics", pushed.address),
+        ),
+        ("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/protobuf"),
+        ("OTEL_METRIC_EXPORT_INTERVAL", "1000"),
+    ];
+    let lattice = Lattice::on(Nats::start_with_jetstream(""), 3, args, &env).await;
+    let scraped = Prometheus::scraping(&lattice.hosts.iter().map(|host| host.monitor).collect::<Vec<_>>());
+    (lattice, [scraped, pushed])
+}
+
+async fn ask(prometheus: &Prometheus, what: &str, query: &str) -> Value {
+    let reply = get(
+        prometheus.address,
+        &with_query(&format!("/api/v1/{what}"), &json!({ "query": query })),
+    )
+    .await;
+    assert_eq!(reply.status, 200, "{query}: {}", reply.text());
+    reply.json()["data"].take()
+}
+
+/// The first value of a query that is a number.
+async fn number(prometheus: &Prometheus, query: &str) -> Option<f64> {
+    let data = ask(prometheus, "query", query).await;
+    let mut values = data["result"]
+        .as_array()?
+        .iter()
+        .filter_map(|series| series["value"][1].as_str()?.parse::<f64>().ok());
+    values.find(|value| value.is_finite())
+}
+
+/// All objects within `value`.
+fn objects(value: &Value) -> Vec<&Value> {
+    match value {
+        Value::Object(fields) => fields.values().flat_map(objects).chain([value]).collect(),
+        Value::Array(items) => items.iter().flat_map(objects).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// The queries of all panels, marks and variables.
+fn dashboard_queries() -> BTreeSet<String> {
+    let mut queries = BTreeSet::new();
+    for file in fs::read_dir(format!("{FOLDER}/dashboards")).unwrap() {
+        let dashboard = serde_json::from_slice(&fs::read(file.unwrap().path()).unwrap()).unwrap();
+        for object in objects(&dashboard) {
+            let variable = || {
+                Some(
+                    object["query"]
+                        .as_str()?
+                        .strip_prefix("label_values(")?
+                        .rsplit_once(',')?
+                        .0,
+                )
+            };
+            queries.extend(object["expr"].as_str().or_else(variable).map(str::to_owned));
+        }
+    }
+    queries
+}
+
+/// The selectors within all alerts, as Prometheus parses them.
+async fn alert_selectors(prometheus: &Prometheus) -> BTreeSet<String> {
+    let mut selectors = BTreeSet::new();
+    for rule in RULES.split("expr:").skip(1) {
+        let lines = rule
+            .trim_start_matches([' ', '|'])
+            .lines()
+            .take_while(|line| !line.contains(": "));
+        let parsed = ask(prometheus, "parse_query", &lines.collect::<String>()).await;
+        for matchers in objects(&parsed)
+            .iter()
+            .filter_map(|node| node["matchers"].as_array())
+        {
+            let text = |one: &Value| {
+                format!(
+                    "{}{}{}",
+                    one["name"].as_str().unwrap(),
+                    one["type"].as_str().unwrap(),
+                    one["value"]
+                )
+            };
+            selectors.insert(format!(
+                "{{{}}}",
+                matchers.iter().map(text).collect::<Vec<_>>().join(",")
+            ));
+        }
+    }
+    selectors
+}
+
+#[test]
+fn each_alert_fires_stays_quiet_and_has_a_runbook() {
+    let tests = format!("{FOLDER}/alerts/tests.yaml");
+    let output = Prometheus::tool()
+        .args(["test", "rules", &tests])
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    for name in RULES
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- alert: "))
+    {
+        assert_has(
+            &fs::read_to_string(&tests).unwrap(),
+            &format!("alertname: {name}\n"),
+        );
+        assert_has(
+            include_str!("../../../../../docs/operations.md"),
+            &format!("### {name}\n"),
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_panel_and_each_selector_of_an_alert_has_series() {
+    let shop = AppFile::new(&manifest("pricing-sale"));
+    let own = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).unwrap();
+    let files = [("pem", own.cert.pem()), ("key", own.signing_key.serialize_pem())]
+        .map(|(name, text)| shop.beside(name, text).display().to_string());
+    let collector = TestCollector::start().await.unwrap();
+    let (lattice, servers) =
+        monitored(&["--https", "127.0.0.1:0", "--tls", &files.join(":")], &collector).await;
+    lattice.open_shop().await;
+    lattice.deploy(&post(&lattice.nats)).await;
+    // A rollback, a rollout that does not end, a drain and a condition.
+    lattice.deploy(&shop).await;
+    lattice.cli(&["rollback", "shop"]);
+    let fault = format!("\nactors:\n  fault: {{ component: {} }}\n", component(FAULT));
+    let with_trap = |pricing| {
+        manifest(pricing)
+            .replace("\nactors:\n", &fault)
+            .replace("\nroutes:\n", "\nroutes:\n  - { actor: fault, path: /trap }\n")
+    };
+    lattice.deploy(&AppFile::new(&with_trap("pricing"))).await;
+    shop.write(&(with_trap("pricing-sale") + "rollout: { steps: [50%], each: 1h, maxErrors: 100% }"));
+    lattice.cli(&["deploy", &shop.arg(), "--detach"]);
+    let many = format!(
+        "{{ apiVersion: weft/v1, name: many, actors: {{ many: {{ component: {}, placement: {{ hosts: 9 }} }} }} }}",
+        component(HELLO)
+    );
+    lattice.cli(&["deploy", &AppFile::new(&many).arg()]);
+    lattice.cli(&["drain", "h3", "--keep-data"]);
+
+    let (panels, selectors) = (dashboard_queries(), alert_selectors(&servers[0]).await);
+    assert!(
+        panels.len() > 70 && selectors.len() > 15,
+        "{} {}",
+        panels.len(),
+        selectors.len()
+    );
+    let read = names_of_readings()
+        .map(|name| format!(r#"{{__name__=~"{name}(_seconds|_bytes)?(_total|_count)?"}}"#));
+    let queries: Vec<_> = panels.into_iter().chain(selectors).chain(read).collect();
+    let (edge, started) = (&lattice.hosts[0], Instant::now());
+    for (prometheus, job, host) in [
+        (&servers[0], "weft", &*edge.monitor.to_string()),
+        (&servers[1], "default/weft", "h1"),
+    ] {
+        let variables = [
+            ("$job", job),
+            ("$host", host),
+            ("$app", "default/shop"),
+            ("$__rate_interval", "1m"),
+        ];
+        let filled = |query: &String| {
+            variables
+                .iter()
+                .fold(query.clone(), |query, (name, value)| query.replace(name, value))
+        };
+        let mut empty: Vec<_> = queries.iter().map(filled).collect();
+        while !empty.is_empty() {
+            assert!(started.elapsed() < WAIT_MAX, "without data: {empty:#?}");
+            edge.send("POST", "/api/orders", ORDER).await;
+            edge.send("POST", "/post/publish/orders.new", "rug").await;
+            edge.get("/trap").await;
+            // This commits an event.
+            edge.cli(&["get", "messages", "reader", "--payloads"]).await;
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            for query in std::mem::take(&mut empty) {
+                empty.extend(number(prometheus, &query).await.is_none().then_some(query));
+            }
+        }
+        assert_eq!(
+            number(
+                prometheus,
+                r#"min(weft_app_below_minimum{weft_app="default/many"})"#
+            )
+            .await,
+            Some(1.0)
+        );
+    }
+    let exemplars = ask(
+        &servers[0],
+        "query_exemplars",
+        "weft_call_duration_seconds_bucket",
+    )
+    .await;
+    let id = &exemplars[0]["exemplars"][0]["labels"]["trace_id"];
+    wait_until("the exemplar's trace is there", || {
+        collector
+            .spans()
+            .iter()
+            .any(|span| *id == format!("{:032x}", span.trace_id))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn top_metrics_and_prometheus_count_the_same_in_a_closed_window() {
+    let collector = TestCollector::start().await.unwrap();
+    let (lattice, servers) = monitored(&[], &collector).await;
+    lattice.deploy(&calls()).await;
+    lattice.place("callee", "h3").await;
+    for number in 0..300 {
+        let (path, status) = if number % 20 == 0 {
+            ("/trap", 500)
+        } else {
+            ("/nothing", 200)
+        };
+        assert_eq!(lattice.hosts[number % 3].get(path).await.status, status);
+    }
+    let top = lattice.json(&["top", "--window", "1h"]);
+    let mut scraped = String::new();
+    for host in &lattice.hosts {
+        scraped += get(host.monitor, "/metrics").await.text();
+    }
+    for (row, metric, actor) in [
+        (&top["routes"][0], "weft_http_route_duration_seconds", "caller"),
+        (&top["calls"][0], "weft_call_duration_seconds", "caller"),
+        (&top["actors"][0], "weft_invocation_duration_seconds", "callee"),
+    ] {
+        assert_eq!([&row["calls"], &row["errors"]], [300, 15], "{row}");
+        let label = format!(r#"weft_actor="default/calls/{actor}""#);
+        let lines = scraped
+            .lines()
+            .filter(|line| line.starts_with(&format!("{metric}_count")) && line.contains(&label));
+        assert_eq!(
+            lines
+                .map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
+                .sum::<u64>(),
+            300
+        );
+        for prometheus in &servers {
+            let counted = async {
+                while number(prometheus, &format!("sum({metric}_count{{{label}}})")).await != Some(300.0) {
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+            };
+            tokio::time::timeout(WAIT_MAX, counted).await.unwrap();
+            assert_eq!(
+                number(
+                    prometheus,
+                    &format!(r#"sum({metric}_count{{{label}, weft_outcome!="ok"}})"#)
+                )
+                .await,
+                Some(15.0)
+            );
+            let p95 = number(
+                prometheus,
+                &format!("histogram_quantile(0.95, sum by (le) ({metric}_bucket{{{label}}}))"),
+            )
+            .await;
+            assert!(
+                (p95.unwrap() * 1e3 - row["p95_ms"].as_f64().unwrap()).abs() < 0.002,
+                "{p95:?} {row}"
+            );
+        }
+    }
+    // Later requests are not in a window that has ended.
+    let until = top["end"].as_u64().unwrap().next_multiple_of(10);
+    for host in &lattice.hosts {
+        wait_until("the next sample has begun", || {
+            host.api("/v1/stats?local=true&window_s=1")["start"].as_u64() >= Some(until)
+        })
+        .await;
+    }
+    lattice.hosts[1].get("/nothing").await;
+    let counted =
+        |query: &str| lattice.hosts[0].api(&format!("/v1/stats?{query}"))["routes"][0]["calls"].take();
+    assert_eq!(
+        [
+            counted(&format!("window_s=600&until={until}")),
+            counted("window_s=600")
+        ],
+        [300, 301]
+    );
+}

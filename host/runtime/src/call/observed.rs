@@ -1,0 +1,71 @@
+//! Records a call between actors as its caller sees it: its span, its count and its duration.
+
+use std::time::Instant;
+
+use weft_observability::metrics::{CallPath, Outcome, Timing, Value};
+use weft_observability::trace::{Kind, Name, Span, service_name};
+
+use super::ImportedFunction;
+use crate::actor::ActorInfo;
+use crate::invocation::{Call, CallError};
+
+/// A call that is recorded when it is dropped.
+pub(super) struct Observed<'a> {
+    caller: &'a Call,
+    pub(super) name: &'a Name,
+    pub(super) span: Span,
+    /// `None` if nothing is linked.
+    pub(super) callee: Option<&'a ActorInfo>,
+    pub(super) path: CallPath,
+    ended: Option<(Outcome, Timing)>,
+}
+
+impl<'a> Observed<'a> {
+    pub(super) fn start(caller: &'a Call, at: ImportedFunction) -> Self {
+        let name = caller.target().actor.call_name(at.import, at.function);
+        let span = caller
+            .span
+            .child(Kind::Client, &caller.actor.caller, name, Instant::now());
+        Self {
+            caller,
+            name,
+            span,
+            callee: None,
+            path: CallPath::Local,
+            ended: None,
+        }
+    }
+
+    pub(super) fn end(&mut self, error: Option<&CallError>) {
+        self.ended = Some(match error {
+            Some(error) => (error.kind.outcome(), error.end_span(&self.span)),
+            None => (Outcome::Ok, self.span.end(Outcome::Ok, Instant::now())),
+        });
+    }
+}
+
+impl Drop for Observed<'_> {
+    fn drop(&mut self) {
+        // A call that uses up its caller's time is dropped with the caller.
+        let (outcome, timing) = self.ended.unwrap_or_else(|| {
+            let now = Instant::now();
+            let outcome = if now < self.caller.deadline {
+                Outcome::Cancelled
+            } else {
+                Outcome::Deadline
+            };
+            (outcome, self.span.end(outcome, now))
+        });
+        let metrics = &self.caller.actor.metrics;
+        metrics.call(self.path, outcome);
+        if let Some(callee) = self.callee {
+            metrics.record_call(&callee.caller, outcome.is_failure(), timing);
+            self.span.describe(|| {
+                [
+                    ("peer.service", service_name(&callee.caller).into()),
+                    ("weft.call.path", Value::Static(self.path.as_str())),
+                ]
+            });
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! `GET /v1/diagnostics`: checks the environment of all hosts, and says what to change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Json;
+use axum::extract::{Query, State};
+use futures::{StreamExt as _, stream};
+use weft_api::{Diagnostics, DiagnosticsQuery, Finding, HostFacts, NatsFacts};
+
+use super::Admin;
+use super::problem::Checked;
+
+/// Hosts that are asked at once.
+const HOSTS_AT_ONCE: usize = 32;
+/// Schedules, logs and samples are confusing from this difference between clocks on.
+const SKEW_MAX_MS: u64 = 500;
+/// These two are also those of the alerts.
+const DISK_MIN_PERCENT: u64 = 15;
+const CERTIFICATE_MIN_DAYS: u64 = 14;
+/// Watches of keys on JetStream need it.
+const NATS_VERSION_MIN: [u32; 2] = [2, 11];
+/// The default of NATS, which the limits of records, messages and values are made for.
+const NATS_PAYLOAD_MIN: usize = 1 << 20;
+
+/// A check, its problem and its remedy.
+type Found = (&'static str, String, &'static str);
+
+pub(super) async fn read(
+    State(admin): State<Admin>,
+    Checked(Query(query)): Checked<Query<DiagnosticsQuery>>,
+) -> Json<Diagnostics> {
+    let (mut hosts, mut found) = (vec![admin.status.facts()], BTreeMap::<Found, Vec<String>>::new());
+    if let Some(mesh) = admin.status.mesh.as_ref().filter(|_| !query.local) {
+        let mut others: BTreeSet<_> = mesh
+            .members()
+            .iter()
+            .map(|member| member.host.name.clone())
+            .collect();
+        others.remove(mesh.name.as_str());
+        let asked = stream::iter(others).map(|host| async move { mesh.facts_of(&host).await.ok_or(host) });
+        for answer in asked.buffered(HOSTS_AT_ONCE).collect::<Vec<_>>().await {
+            let silent = (
+                "host",
+                "not checked, as no answer came".to_owned(),
+                "see `weft get hosts`; if it is there, update it",
+            );
+            match answer {
+                Ok(facts) => hosts.push(facts),
+                Err(host) => found.entry(silent).or_default().push(host),
+            }
+        }
+        let builds = Some(mesh.builds()).filter(|builds| builds.len() > 1);
+        for ((level, version), names) in builds.into_iter().flatten() {
+            let problem = format!("builds are mixed: this one is {version} with feature level {level}");
+            found.insert(
+                (
+                    "builds",
+                    problem,
+                    "finish the upgrade, as new features wait for the oldest host",
+                ),
+                names,
+            );
+        }
+    }
+    hosts.sort_by(|a, b| a.host.cmp(&b.host));
+    for facts in &hosts {
+        for finding in check(facts, &admin.status.host_id) {
+            found.entry(finding).or_default().push(facts.host.clone());
+        }
+    }
+    let findings = found
+        .into_iter()
+        .map(|((check, problem, remedy), hosts)| Finding {
+            check: check.to_owned(),
+            hosts,
+            problem,
+            remedy: remedy.to_owned(),
+        });
+    Json(Diagnostics {
+        hosts,
+        findings: findings.collect(),
+    })
+}
+
+fn check(facts: &HostFacts, reference: &str) -> Vec<Found> {
+    let mut found = facts.nats.as_ref().map(check_nats).unwrap_or_default();
+    if facts.clock_skew_ms.unsigned_abs() > SKEW_MAX_MS {
+        let problem = format!(
+            "the clock differs by {:+.1} s from that of {reference}",
+            facts.clock_skew_ms as f64 / 1e3
+        );
+        found.push((
+            "clock",
+            problem,
+            "run chrony or systemd-timesyncd on all machines",
+        ));
+    }
+    let disk = facts.disk_available_bytes.zip(facts.disk_bytes);
+    if let Some(percent @ ..DISK_MIN_PERCENT) =
+        disk.and_then(|(available, size)| available.checked_div(size / 100))
+    {
+        let remedy = "enlarge it, or make room with `weft artifacts gc` or `weft provider move`";
+        found.push((
+            "disk",
+            format!("{percent} % of the disk with the data folder is available"),
+            remedy,
+        ));
+    }
+    if facts.may_swap == Some(true) {
+        let problem = "memory may be swapped out, which delays calls and elections, and rules out fast resets of instances";
+        found.push((
+            "swap",
+            problem.to_owned(),
+            "run `swapoff -a`, or set MemorySwapMax=0 for the service",
+        ));
+    }
+    for (name, ends) in &facts.certificates {
+        let problem = match ends
+            .checked_sub(facts.time_ms.unsigned_abs() / 1_000)
+            .map(|seconds| seconds / 86_400)
+        {
+            None => format!("the certificate of {name} has ended"),
+            Some(days @ ..CERTIFICATE_MIN_DAYS) => format!("the certificate of {name} ends in {days} days"),
+            Some(_) => continue,
+        };
+        found.push((
+            "certificate",
+            problem,
+            "replace its files: hosts read them again without a restart",
+        ));
+    }
+    found
+}
+
+fn check_nats(nats: &NatsFacts) -> Vec<Found> {
+    let NatsFacts {
+        version,
+        max_payload,
+        servers,
+        slow_consumers,
+        errors,
+        ..
+    } = nats;
+    let heard = nats.servers_heard.unwrap_or(*servers);
+    let is_old = version
+        .split('.')
+        .map_while(|part| part.parse::<u32>().ok())
+        .lt(NATS_VERSION_MIN);
+    let checks = [
+        (
+            is_old,
+            format!("the server has version {version}"),
+            "update it to 2.11 or later, which watches on JetStream need",
+        ),
+        (
+            *max_payload < NATS_PAYLOAD_MIN,
+            format!("the server takes messages of only {max_payload} bytes"),
+            "set its `max_payload` to 1MB or more",
+        ),
+        (
+            heard < *servers,
+            format!("{heard} of {servers} servers accept connections"),
+            "start the others, or correct --nats",
+        ),
+        (
+            *slow_consumers > 0,
+            format!("messages were dropped {slow_consumers} times, as they were read too slowly"),
+            "add hosts or processors",
+        ),
+        (
+            *errors > 0,
+            format!("the server has reported {errors} errors"),
+            "see `weft logs`, and check the limits and permissions of the host's user",
+        ),
+    ];
+    checks
+        .into_iter()
+        .filter(|(fails, ..)| *fails)
+        .map(|(_, problem, remedy)| ("nats", problem, remedy))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_fault_is_one_finding_and_a_healthy_host_has_none() {
+        let healthy = json!({
+            "host": "h2", "time_ms": 86_400_000, "clock_skew_ms": -500, "disk_bytes": 1_000, "disk_available_bytes": 150,
+            "may_swap": false, "certificates": { "shop": 15 * 86_400 },
+            "nats": { "version": "2.11.0-RC.1", "max_payload": 1 << 20, "servers": 3, "servers_heard": 3, "slow_consumers": 0, "errors": 0 },
+        });
+        let findings = |facts| check(&serde_json::from_value(facts).unwrap(), "h1");
+        assert_eq!(findings(healthy.clone()), []);
+        for (field, value, expected) in [
+            ("/clock_skew_ms", json!(-2_500), "-2.5 s from that of h1"),
+            ("/disk_available_bytes", json!(149), "14 %"),
+            ("/may_swap", json!(true), "swapped"),
+            ("/certificates/shop", json!(4 * 86_400), "ends in 3 days"),
+            ("/certificates/shop", json!(1), "has ended"),
+            ("/nats/version", json!("2.9.10"), "2.9.10"),
+            ("/nats/max_payload", json!(65_536), "65536"),
+            ("/nats/servers_heard", json!(2), "2 of 3"),
+            ("/nats/slow_consumers", json!(7), "7 times"),
+            ("/nats/errors", json!(2), "2 errors"),
+        ] {
+            let mut facts = healthy.clone();
+            *facts.pointer_mut(field).unwrap() = value;
+            let found = findings(facts);
+            assert!(
+                matches!(&found[..], [(_, problem, _)] if problem.contains(expected)),
+                "{found:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Who may see the payloads of calls and messages, the event of that, and which fields stay hidden.
+
+use axum::Json;
+use axum::extract::{FromRequestParts, State};
+use axum::http::{Request, StatusCode, request};
+use serde_json::{Map, Value, json};
+use weft_api::PayloadAccess;
+use weft_compose::ActorName;
+use weft_lattice::control::Transaction;
+
+use super::access::Sender;
+use super::logs::actor_of;
+use super::problem::{JsonBody, Problem};
+use super::scope::{NAMESPACE, Scope, denied};
+use super::{Admin, lattice};
+use crate::deploy::DeployError;
+use crate::events::with_event;
+use crate::mesh::service::HOST_TARGET;
+
+/// A field whose name has one of these is always hidden.
+const CREDENTIALS: [&str; 16] = [
+    "accesskey",
+    "apikey",
+    "authorization",
+    "cardnumber",
+    "cookie",
+    "credential",
+    "cvc",
+    "cvv",
+    "jwt",
+    "passphrase",
+    "passw",
+    "privatekey",
+    "secret",
+    "session",
+    "signature",
+    "token",
+];
+const HIDDEN: &str = "***";
+/// The longest text that is shown, in bytes.
+const TEXT_LEN_MAX: usize = 1_024;
+/// How deep values are shown, well within what readers of JSON accept.
+const DEPTH_MAX: usize = 32;
+
+/// Whether the sender may see payloads. A token says so; without one, only a sender with all rights may.
+#[derive(Clone, Copy)]
+pub(super) struct PayloadRight(pub(super) bool);
+
+impl<S: Sync> FromRequestParts<S> for PayloadRight {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut request::Parts, _: &S) -> Result<Self, Problem> {
+        Ok(parts
+            .extensions
+            .get()
+            .copied()
+            .unwrap_or(Self(!parts.headers.contains_key(NAMESPACE))))
+    }
+}
+
+impl PayloadRight {
+    /// Checks the right, and records its use. Nothing is shown without the event.
+    pub(super) async fn exercise(
+        self,
+        admin: &Admin,
+        sender: &Sender,
+        actor: &ActorName,
+        what: &str,
+    ) -> Result<(), Problem> {
+        if !self.0 {
+            return Err(denied(
+                "payloads need the rights of a host, or a token of `weft token create --payloads`".to_owned(),
+            ));
+        }
+        let Some(mesh) = admin.status.mesh.as_ref().filter(|mesh| !mesh.leads()) else {
+            return commit(admin, sender, actor, what).await;
+        };
+        let access = PayloadAccess {
+            actor: actor.to_string(),
+            what: what.to_owned(),
+        };
+        let recorded = async {
+            let reach = lattice::reach_soon(&*mesh.leader().await?).await?;
+            let request = Request::post("/v1/events/payloads").header("host", "localhost");
+            let (request, caller) = (
+                request.body(json!(access).to_string().into()).ok()?,
+                format!("{} at {}", sender.as_str(), mesh.name),
+            );
+            lattice::forward_to_host(&reach, HOST_TARGET, &caller, request)
+                .await
+                .status()
+                .is_success()
+                .then_some(())
+        };
+        recorded.await.ok_or_else(|| {
+            let detail =
+                "looking at payloads is an event, and no controller records it: see `weft get controllers`";
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-controller", detail)
+        })
+    }
+}
+
+pub(super) async fn record(
+    State(admin): State<Admin>,
+    scope: Scope,
+    sender: Sender,
+    JsonBody(access): JsonBody<PayloadAccess>,
+) -> Result<Json<Value>, Problem> {
+    commit(
+        &admin,
+        &sender,
+        &actor_of(&admin, &scope, &access.actor)?,
+        &access.what,
+    )
+    .await?;
+    Ok(Json(json!({})))
+}
+
+async fn commit(admin: &Admin, sender: &Sender, actor: &ActorName, what: &str) -> Result<(), Problem> {
+    let message = format!("looked at the payloads of the {what} of {actor}");
+    let event = with_event(
+        Transaction::by(sender.as_str()),
+        "payloads",
+        Some(&actor.app_name()),
+        &message,
+    );
+    admin
+        .status
+        .deployer
+        .control()
+        .commit(event)
+        .await
+        .map_err(DeployError::from)?;
+    Ok(())
+}
+
+/// Hides fields by words in their names, whatever their case and separators.
+pub(super) struct Redactor(Vec<String>);
+
+fn letters(name: &str) -> String {
+    name.chars()
+        .filter(|c| c.is_alphanumeric())
+        .flat_map(char::to_lowercase)
+        .collect()
+}
+
+impl Redactor {
+    /// Hides credentials, and `words`, which have commas between them.
+    pub(super) fn new(words: &str) -> Self {
+        Self(
+            words
+                .split(',')
+                .chain(CREDENTIALS)
+                .map(letters)
+                .filter(|word| !word.is_empty())
+                .collect(),
+        )
+    }
+
+    fn hides(&self, name: &str) -> bool {
+        let name = letters(name);
+        self.0.iter().any(|word| name.contains(word))
+    }
+
+    /// What is shown of the field `name`.
+    pub(super) fn field(&self, name: &str, value: Value, depth: usize) -> Value {
+        match value {
+            _ if depth > DEPTH_MAX || self.hides(name) => HIDDEN.into(),
+            Value::Object(fields) => self.fields(fields, depth + 1).into(),
+            // WIT has headers and maps as lists of pairs.
+            Value::Array(pair) if matches!(&pair[..], [Value::String(name), _] if self.hides(name)) => {
+                json!([self.field("", pair[0].clone(), depth + 1), HIDDEN])
+            }
+            Value::Array(items) => items
+                .into_iter()
+                .map(|item| self.field("", item, depth + 1))
+                .collect(),
+            Value::String(text) => self.text(&text, depth),
+            plain => plain,
+        }
+    }
+
+    pub(super) fn fields(&self, fields: Map<String, Value>, depth: usize) -> Map<String, Value> {
+        // As in `set(key: "password", value: …)`.
+        let label = ["key", "name"]
+            .iter()
+            .find_map(|label| fields.get(*label)?.as_str())
+            .unwrap_or_default()
+            .to_owned();
+        let shown = fields.into_iter().map(|(name, value)| {
+            let value = self.field(
+                if name == "value" && self.hides(&label) {
+                    &label
+                } else {
+                    &name
+                },
+                value,
+                depth,
+            );
+            (name, value)
+        });
+        shown.collect()
+    }
+
+    fn text(&self, text: &str, depth: usize) -> Value {
+        match serde_json::from_str(text) {
+            Ok(document @ (Value::Object(_) | Value::Array(_))) => self.field("", document, depth + 1),
+            // It may be a URL or a document of another format, with such a field.
+            _ if text.contains([':', '=', '>']) && self.hides(text) => HIDDEN.into(),
+            _ if text.len() > TEXT_LEN_MAX => format!(
+                "{}… ({} bytes)",
+                &text[..text.floor_char_boundary(TEXT_LEN_MAX)],
+                text.len()
+            )
+            .into(),
+            _ => text.into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_are_hidden_however_they_are_spelled_or_nested() {
+        let redactor = Redactor::new("e-mail, ,");
+        for value in [
+            json!({ "Password": "hunter2" }),
+            json!({ "user": [{ "X-API-Key": ["hunter2"] }] }),
+            json!({ "customerEmail": "hunter2" }),
+            json!({ "key": "session/7", "value": "hunter2" }),
+            json!([["authorization", "hunter2"]]),
+            json!(r#"{"inner": "{\"access_token\": \"hunter2\"}"}"#),
+            json!(r#"{"password": "hunter2", "cut"#),
+            json!("https://example.com/?token=hunter2"),
+            json!("<password>hunter2</password>"),
+        ] {
+            let shown = redactor
+                .field("", json!({ "product": "rug", "more": value }), 0)
+                .to_string();
+            assert!(
+                !shown.contains("hunter2") && shown.contains(HIDDEN) && shown.contains("rug"),
+                "{shown}"
+            );
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! `GET /v1/spy`: invocations of an actor on all hosts, with their payloads. Fields are hidden on the host where the
+//! invocation ran.
+
+use std::time::Duration;
+
+use axum::extract::{Query, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
+use futures::stream::{self, StreamExt as _};
+use serde_json::json;
+use weft_api::{SpiedCall, SpyQuery};
+use weft_runtime::spy::{Captured, SPIES_MAX, Spy};
+
+use super::access::Sender;
+use super::lattice::FORWARDED;
+use super::lines::{Remote, line, respond, with_keep_alive};
+use super::payloads::{PayloadRight, Redactor};
+use super::problem::{Checked, Problem, up_to};
+use super::scope::Scope;
+use super::{Admin, with_query};
+
+/// More invocations per second than anybody reads.
+const RATE_MAX: u64 = 100;
+/// Rights are only checked at the start, so a revoked token has them at most this long.
+const DURATION_MAX_S: u64 = 3_600;
+/// The longest line in bytes, half of what hosts and commands read.
+const LINE_LEN_MAX: usize = 512 << 10;
+
+pub(super) async fn follow(
+    State(admin): State<Admin>,
+    scope: Scope,
+    sender: Sender,
+    right: PayloadRight,
+    headers: HeaderMap,
+    Checked(Query(query)): Checked<Query<SpyQuery>>,
+) -> Result<Response, Problem> {
+    let actor = scope.complete(
+        "actor",
+        &query.actor,
+        admin.progress(&scope).desired.actors.keys(),
+    )?;
+    let rate = up_to("rate", query.rate.unwrap_or(10), RATE_MAX)?;
+    let duration = Duration::from_secs(up_to(
+        "duration_s",
+        query.duration_s.unwrap_or(600),
+        DURATION_MAX_S,
+    )?);
+    // The host that asks has recorded the event.
+    let is_of_host = right.0 && sender.is_of_lattice() && headers.contains_key(FORWARDED);
+    if !is_of_host {
+        right.exercise(&admin, &sender, &actor, "calls").await?;
+    }
+    let spy = Spy::start(actor.clone(), rate).ok_or_else(|| {
+        let detail = format!("{SPIES_MAX} spies run on this host already: end one");
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", detail)
+    })?;
+    let (host, redactor) = (
+        admin.status.host_id.clone(),
+        Redactor::new(query.hide.as_deref().unwrap_or_default()),
+    );
+    let started = json!({ "message": format!("watching {actor} on {host}") }).to_string();
+    let calls = stream::unfold(spy, |mut spy| async { Some((spy.next().await?, spy)) });
+    let calls = calls.map(move |(call, skipped)| shown(call, skipped, &host, &redactor));
+    let mut lines = stream::iter([started])
+        .chain(calls)
+        .map(|json| line(&json, None))
+        .boxed();
+    if let Some(mesh) = admin.status.mesh.as_ref().filter(|_| !is_of_host) {
+        let path = with_query(
+            "/v1/spy",
+            &SpyQuery {
+                actor: actor.to_string(),
+                ..query
+            },
+        );
+        let remote = Remote {
+            what: "capture",
+            follows: true,
+            scope: Scope::default(),
+            sender,
+        };
+        lines = remote.with_others(mesh, lines, |_| path.clone());
+    }
+    Ok(respond(
+        &admin,
+        true,
+        with_keep_alive(lines)
+            .take_until(tokio::time::sleep(duration))
+            .boxed(),
+    ))
+}
+
+fn shown(call: Captured, skipped: u64, host: &str, redactor: &Redactor) -> String {
+    let mut call = SpiedCall {
+        timestamp: jiff::Timestamp::now().to_string(),
+        host: host.to_owned(),
+        root_id: call.root.to_string(),
+        caller: call.caller,
+        arguments: redactor.fields(call.arguments, 0),
+        // A result is named by its function, as in `issue-token`.
+        result: call
+            .result
+            .map(|result| redactor.field(&call.function, result, 0)),
+        function: call.function,
+        outcome: call.outcome.as_str().to_owned(),
+        duration_us: u64::try_from(call.duration.as_micros()).unwrap_or(u64::MAX),
+        skipped,
+    };
+    let line = json!(call).to_string();
+    if line.len() <= LINE_LEN_MAX {
+        return line;
+    }
+    (call.arguments, call.result) = (Default::default(), Some("(too large)".into()));
+    json!(call).to_string()
+}

@@ -1,0 +1,277 @@
+//! `GET /v1/stats`: adds up the samples of all hosts in a window.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::{Query, State};
+use weft_api::{Load, Stats, StatsQuery, StatsRow, StatsSample};
+use weft_observability::stats::{Counts, RETAINED_S, STEP_S, Sample, Series};
+
+use super::access::Sender;
+use super::problem::{Checked, Problem, up_to};
+use super::scope::Scope;
+use super::{Admin, other_hosts, with_query};
+
+pub(super) async fn read(
+    State(admin): State<Admin>,
+    scope: Scope,
+    sender: Sender,
+    Checked(Query(query)): Checked<Query<StatsQuery>>,
+) -> Result<Json<Stats>, Problem> {
+    let window_s = up_to("window_s", query.window_s.unwrap_or(60), RETAINED_S)?;
+    let mut sums = Sums::of_host(&admin, &scope, &query, window_s);
+    if query.local {
+        // Most actors are idle on most hosts.
+        sums.actors
+            .retain(|_, sum| sum.counts.calls > 0 || sum.load != Some(Load::default()));
+        return Ok(Json(sums.finish(query.limit.filter(|limit| *limit == 0))));
+    }
+    let limit = query.limit.unwrap_or(20);
+    let path = with_query("/v1/stats", &StatsQuery { local: true, ..query });
+    let (others, unanswered) = other_hosts::gather(&admin, &scope, &sender, &path).await;
+    others.into_iter().for_each(|other| sums.add(other));
+    Ok(Json(Stats {
+        unanswered,
+        ..sums.finish(Some(limit))
+    }))
+}
+
+#[derive(Default)]
+struct Sums {
+    start: u64,
+    end: u64,
+    actors: Rows,
+    hosts: Rows,
+    routes: Rows,
+    calls: Rows,
+    providers: Rows,
+    history: BTreeMap<u64, StatsSample>,
+}
+
+/// By name and target.
+type Rows = BTreeMap<(String, Option<String>), Sum>;
+
+#[derive(Default)]
+struct Sum {
+    counts: Counts,
+    /// Hosts that started within the window have counted for less of it, so their rates are added.
+    rate: f64,
+    load: Option<Load>,
+}
+
+fn row<'a>(rows: &'a mut Rows, name: &str, target: Option<&str>) -> &'a mut Sum {
+    rows.entry((name.to_owned(), target.map(str::to_owned)))
+        .or_default()
+}
+
+impl Sums {
+    fn of_host(admin: &Admin, scope: &Scope, query: &StatsQuery, window_s: u64) -> Self {
+        let is_named = |name: &str| {
+            query
+                .name
+                .as_deref()
+                .is_none_or(|only| name == only || app_of(name) == only)
+        };
+        let is_wanted = |name: &str| scope.has_lines_of(Some(name)) && is_named(name);
+        let now = jiff::Timestamp::now().as_millisecond() as f64 / 1e3;
+        let until = query.until.unwrap_or(u64::MAX).min(now as u64 + 1);
+        let mut samples = admin.status.samples();
+        samples.retain(|sample| sample.end + window_s > until && sample.start < until);
+        let mut sums = Self {
+            start: samples.first().map_or(until, |first| first.start),
+            end: samples.last().map_or(until, |last| last.end),
+            ..Self::default()
+        };
+        let seconds = (now.min(sums.end as f64) - sums.start as f64).max(1.0);
+        for sample in &samples {
+            let mut invocations = Counts::default();
+            for (series, counts) in &sample.counts {
+                let sum = match series {
+                    Series::Actor(actor) if is_wanted(actor) => {
+                        invocations.add(counts);
+                        row(&mut sums.actors, actor, None)
+                    }
+                    Series::Route(actor, route) if is_wanted(actor) => {
+                        row(&mut sums.routes, actor, Some(route))
+                    }
+                    Series::Call(caller, callee) if is_wanted(caller) || is_wanted(callee) => {
+                        row(&mut sums.calls, caller, Some(callee))
+                    }
+                    Series::Provider(provider) if is_wanted(provider) => {
+                        row(&mut sums.providers, provider, None)
+                    }
+                    _ => continue,
+                };
+                sum.counts.add(counts);
+                sum.rate += counts.calls as f64 / seconds;
+            }
+            if query.history {
+                steps(sample, &invocations).for_each(|step| sums.add_sample(&step));
+            }
+        }
+        for actor in admin
+            .status
+            .state
+            .load()
+            .actors()
+            .iter()
+            .map(|state| &state.actor)
+            .filter(|actor| is_wanted(&actor.info.caller))
+        {
+            let load = Load {
+                in_flight: actor.admission.running().into(),
+                queued: actor.admission.waiting().into(),
+                instances: actor.instances(),
+            };
+            row(&mut sums.actors, &actor.info.caller, None).add(&Sum {
+                load: Some(load),
+                ..Sum::default()
+            });
+        }
+        for sum in sums.actors.values() {
+            row(&mut sums.hosts, &admin.status.host_id, None).add(sum);
+        }
+        for actor in admin
+            .status
+            .deployer
+            .progress()
+            .desired
+            .actors
+            .keys()
+            .filter(|actor| is_wanted(actor.as_str()))
+        {
+            row(&mut sums.actors, actor.as_str(), None)
+                .load
+                .get_or_insert_default();
+        }
+        sums
+    }
+
+    fn add(&mut self, other: Stats) {
+        (self.start, self.end) = (self.start.min(other.start), self.end.max(other.end));
+        for (rows, more) in [
+            (&mut self.actors, other.actors),
+            (&mut self.hosts, other.hosts),
+            (&mut self.routes, other.routes),
+            (&mut self.calls, other.calls),
+            (&mut self.providers, other.providers),
+        ] {
+            for one in more {
+                let mut counts = Counts {
+                    calls: one.calls,
+                    errors: one.errors,
+                    shed: one.shed,
+                    ..Counts::default()
+                };
+                counts.add_buckets(&one.buckets);
+                rows.entry((one.name, one.target)).or_default().add(&Sum {
+                    counts,
+                    rate: one.rate,
+                    load: one.load,
+                });
+            }
+        }
+        other.history.iter().for_each(|sample| self.add_sample(sample));
+    }
+
+    fn add_sample(&mut self, sample: &StatsSample) {
+        let sum = self.history.entry(sample.end).or_default();
+        (sum.end, sum.calls, sum.errors) = (
+            sample.end,
+            sum.calls.saturating_add(sample.calls),
+            sum.errors.saturating_add(sample.errors),
+        );
+    }
+
+    /// Without a limit, all rows with their buckets, for another host.
+    fn finish(self, limit: Option<usize>) -> Stats {
+        let mut apps = Rows::new();
+        for ((actor, _), sum) in &self.actors {
+            row(&mut apps, app_of(actor), None).add(sum);
+        }
+        let mut omitted = 0;
+        let mut list = |rows: Rows| {
+            let mut rows: Vec<_> = rows
+                .into_iter()
+                .map(|(key, sum)| sum.into_row(key, limit.is_none()))
+                .collect();
+            rows.sort_by_key(|row| std::cmp::Reverse((row.errors, row.calls)));
+            omitted += rows.drain(rows.len().min(limit.unwrap_or(usize::MAX))..).count();
+            rows
+        };
+        Stats {
+            start: self.start,
+            end: self.end,
+            apps: list(apps),
+            actors: list(self.actors),
+            hosts: list(self.hosts),
+            routes: list(self.routes),
+            calls: list(self.calls),
+            providers: list(self.providers),
+            history: self.history.into_values().collect(),
+            omitted,
+            unanswered: Vec::new(),
+        }
+    }
+}
+
+impl Sum {
+    fn add(&mut self, other: &Self) {
+        self.counts.add(&other.counts);
+        self.rate += other.rate;
+        if let Some(other) = other.load {
+            let load = self.load.get_or_insert_default();
+            load.in_flight = load.in_flight.saturating_add(other.in_flight);
+            load.queued = load.queued.saturating_add(other.queued);
+            load.instances = load.instances.saturating_add(other.instances);
+        }
+    }
+
+    fn into_row(self, (name, target): (String, Option<String>), with_buckets: bool) -> StatsRow {
+        let Counts {
+            calls,
+            errors,
+            shed,
+            buckets,
+        } = self.counts;
+        let [p50_ms, p95_ms, p99_ms] = [0.5, 0.95, 0.99].map(|share| {
+            self.counts
+                .quantile(share)
+                .map(|time| time.as_micros() as f64 / 1e3)
+        });
+        StatsRow {
+            name,
+            target,
+            calls,
+            errors,
+            shed,
+            p50_ms,
+            p95_ms,
+            p99_ms,
+            rate: (self.rate * 1e4).round() / 1e4,
+            load: self.load,
+            buckets: if with_buckets && calls > 0 {
+                buckets.into()
+            } else {
+                Vec::new()
+            },
+        }
+    }
+}
+
+fn app_of(name: &str) -> &str {
+    name.rsplit_once('/').unwrap_or_default().0
+}
+
+/// The counts of a sample, spread evenly over its steps.
+fn steps(sample: &Sample, counts: &Counts) -> impl Iterator<Item = StatsSample> {
+    let last = sample.end.div_ceil(STEP_S);
+    let len = last
+        .saturating_sub(sample.start / STEP_S)
+        .clamp(1, RETAINED_S / STEP_S);
+    (0..len).map(move |step| StatsSample {
+        end: last.saturating_sub(step) * STEP_S,
+        calls: (counts.calls + step) / len,
+        errors: (counts.errors + step) / len,
+    })
+}

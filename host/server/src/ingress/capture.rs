@@ -1,0 +1,141 @@
+//! Captures HTTP requests and responses for `weft spy`. Bodies are copied as they pass, and are not delayed.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, Request, Response};
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt as _;
+use serde_json::{Value, json};
+use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
+use weft_runtime::spy::{Capture, Captured, PAYLOAD_LEN_MAX, json_of_bytes};
+
+/// The most headers that are shown, and bytes of each.
+const HEADERS_MAX: usize = 64;
+const HEADER_LEN_MAX: usize = 1_024;
+
+pub(super) fn request<B>(capture: &Arc<Capture>, request: Request<B>) -> Request<Tee<B>> {
+    let (head, body) = request.into_parts();
+    let mut captured = capture.edit();
+    captured.function = format!("{} {}", head.method, head.uri.path());
+    captured
+        .arguments
+        .insert("headers".to_owned(), headers(&head.headers));
+    captured.arguments.extend(
+        head.uri
+            .query()
+            .map(|query| ("query".to_owned(), form(query.as_bytes()))),
+    );
+    drop(captured);
+    let body = Tee::new(body, &head.headers, capture, |captured, body| {
+        captured.arguments.insert("body".to_owned(), body);
+    });
+    Request::from_parts(head, body)
+}
+
+pub(super) fn response(
+    capture: &Arc<Capture>,
+    response: Response<HyperOutgoingBody>,
+) -> Response<HyperOutgoingBody> {
+    let (head, body) = response.into_parts();
+    capture.edit().result =
+        Some(json!({ "status": head.status.as_u16(), "headers": headers(&head.headers) }));
+    let body = Tee::new(body, &head.headers, capture, |captured, body| {
+        captured.result.get_or_insert_default()["body"] = body;
+    });
+    Response::from_parts(head, body.boxed_unsync())
+}
+
+fn headers(headers: &HeaderMap) -> Value {
+    let shown = headers
+        .iter()
+        .filter(|(name, value)| name.as_str().len() + value.len() <= HEADER_LEN_MAX);
+    shown
+        .take(HEADERS_MAX)
+        .map(|(name, value)| (name.as_str(), json_of_bytes(value.as_bytes())))
+        .collect()
+}
+
+fn form(text: &[u8]) -> Value {
+    // curl sends JSON as a form unless it is told otherwise.
+    match text.trim_ascii_start().first() {
+        Some(b'{' | b'[') => json_of_bytes(text),
+        _ => url::form_urlencoded::parse(text).collect(),
+    }
+}
+
+/// A body that adds what was read of it to a capture when it is dropped.
+pub(super) struct Tee<B> {
+    body: B,
+    len: usize,
+    read: Vec<u8>,
+    /// `None` for a media type whose fields can't be hidden.
+    decode: Option<fn(&[u8]) -> Value>,
+    capture: Arc<Capture>,
+    add: fn(&mut Captured, Value),
+}
+
+impl<B> Tee<B> {
+    fn new(body: B, headers: &HeaderMap, capture: &Arc<Capture>, add: fn(&mut Captured, Value)) -> Self {
+        let media = headers
+            .get(CONTENT_TYPE)
+            .and_then(|media| media.to_str().ok()?.split(';').next());
+        let decode: Option<fn(&[u8]) -> Value> =
+            match media.unwrap_or("text/plain").trim().to_ascii_lowercase().as_str() {
+                "application/x-www-form-urlencoded" => Some(form),
+                media if media == "text/plain" || media.ends_with("json") => Some(json_of_bytes),
+                _ => None,
+            };
+        Self {
+            body,
+            len: 0,
+            read: Vec::new(),
+            decode,
+            capture: capture.clone(),
+            add,
+        }
+    }
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Body for Tee<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        if let Some(Ok(frame)) = &frame
+            && let Some(data) = frame.data_ref()
+        {
+            self.len += data.len();
+            if self.len <= PAYLOAD_LEN_MAX {
+                self.read.extend_from_slice(data);
+            }
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl<B> Drop for Tee<B> {
+    fn drop(&mut self) {
+        let body = match self.decode {
+            _ if self.len == 0 => return,
+            Some(decode) if self.len == self.read.len() => decode(&self.read),
+            _ => format!("({} bytes)", self.len).into(),
+        };
+        (self.add)(&mut self.capture.edit(), body);
+    }
+}

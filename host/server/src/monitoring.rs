@@ -1,0 +1,204 @@
+//! What a host measures from time to time, as it takes too long for a scrape or has to be remembered: samples of its
+//! calls, sizes of stores, its clock, NATS servers, the last events. [`readings`] reports them as metrics.
+
+mod readings;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use jiff::Timestamp;
+use weft_api::HostFacts;
+use weft_capabilities::Usage;
+use weft_compose::ProviderName;
+use weft_observability::HostMetrics;
+use weft_observability::stats::{History, STEP_S, Sample, Series, Total};
+use weft_runtime::clock::unix_seconds;
+use weft_runtime::provider::data_path;
+use weft_runtime::system::may_swap;
+
+use crate::admin::HostStatus;
+use crate::data::DataDir;
+use crate::events::Marks;
+use crate::ingress::tls::Certificates;
+use crate::mesh::seconds_now;
+
+/// What is new is measured within this time.
+const TICK: Duration = Duration::from_secs(5);
+/// After this many ticks, a minute, everything is measured again: that takes requests to servers.
+const TICKS_PER_ROUND: u64 = 12;
+/// Stores that are asked at once.
+const STORES_AT_ONCE: usize = 16;
+
+pub(crate) struct Monitoring {
+    metrics: HostMetrics,
+    data: PathBuf,
+    providers: PathBuf,
+    pub(crate) certificates: OnceLock<Arc<Certificates>>,
+    history: Mutex<History>,
+    measured: Mutex<Measured>,
+}
+
+#[derive(Clone, Default)]
+struct Measured {
+    stores: BTreeMap<ProviderName, Option<Usage>>,
+    clock_skew: Option<Duration>,
+    servers_heard: Option<usize>,
+    marks: Marks,
+}
+
+/// The bytes of a file system.
+#[derive(Clone, Copy)]
+struct Disk {
+    used: u64,
+    available: u64,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Disk {
+    fn of(path: &std::path::Path) -> Option<Self> {
+        let blocks = rustix::fs::statvfs(path).ok()?;
+        Some(Self {
+            used: blocks
+                .f_blocks
+                .saturating_sub(blocks.f_bfree)
+                .saturating_mul(blocks.f_frsize),
+            available: blocks.f_bavail.saturating_mul(blocks.f_frsize),
+        })
+    }
+
+    /// Without the blocks that are reserved for others, as `df` counts its percentage.
+    fn size(self) -> u64 {
+        self.used.saturating_add(self.available)
+    }
+}
+
+impl Monitoring {
+    pub(crate) fn new(metrics: HostMetrics, data: &DataDir) -> Self {
+        Self {
+            metrics,
+            data: data.path().to_owned(),
+            providers: data.providers(),
+            certificates: OnceLock::new(),
+            history: Mutex::new(History::new(seconds_now())),
+            measured: Mutex::default(),
+        }
+    }
+}
+
+impl HostStatus {
+    /// Measures, and retains traces, until it is dropped.
+    pub(crate) async fn run_monitoring(self: Arc<Self>) {
+        let mesh = self.mesh.as_deref();
+        let own_traces = self.tracer.run(|roots| async move {
+            if let Some(mesh) = mesh {
+                mesh.announce_traces(roots).await;
+            }
+        });
+        let other_traces =
+            futures::future::OptionFuture::from(mesh.map(|mesh| mesh.retain_traces(self.tracer)));
+        tokio::join!(self.take_samples(), self.measure(), own_traces, other_traces);
+    }
+
+    /// All hosts take their samples at the same times.
+    async fn take_samples(&self) {
+        let (step_ms, now_ms) = (STEP_S * 1_000, || {
+            Timestamp::now().as_millisecond().unsigned_abs()
+        });
+        loop {
+            tokio::time::sleep(Duration::from_millis(step_ms - now_ms() % step_ms)).await;
+            lock(&self.monitoring.history).push((now_ms() + step_ms / 2) / step_ms * STEP_S, self.totals());
+        }
+    }
+
+    /// The samples of the last hour, up to this moment.
+    pub(crate) fn samples(&self) -> Vec<Arc<Sample>> {
+        lock(&self.monitoring.history).samples(seconds_now() + 1, &self.totals())
+    }
+
+    fn totals(&self) -> Vec<(Series, Total)> {
+        let (mut totals, guards) = (self.monitoring.metrics.totals(), self.deployer.progress().guards);
+        totals.extend(guards.iter().map(|(name, guard)| {
+            (
+                Series::Provider(name.as_str().into()),
+                guard.health.latency.total(),
+            )
+        }));
+        totals
+    }
+
+    async fn measure(&self) {
+        let mut measured = Measured::default();
+        for tick in 0.. {
+            tokio::time::sleep(TICK).await;
+            let is_round = tick % TICKS_PER_ROUND == 0;
+            let mut names: Vec<_> = self.deployer.progress().guards.keys().cloned().collect();
+            measured
+                .stores
+                .retain(|name, _| !is_round && names.binary_search(name).is_ok());
+            names.retain(|name| !measured.stores.contains_key(name));
+            let sizes = stream::iter(names).map(|name| async { (name.clone(), self.usage(name).await) });
+            measured
+                .stores
+                .extend(sizes.buffer_unordered(STORES_AT_ONCE).collect::<Vec<_>>().await);
+            if let Some(mesh) = self.mesh.as_ref().filter(|_| is_round) {
+                measured.servers_heard = Some(mesh.servers_heard().await);
+            }
+            if let Some(mesh) = self
+                .mesh
+                .as_ref()
+                .filter(|_| is_round || measured.clock_skew.is_none())
+            {
+                measured.clock_skew = mesh.clock_skew().await;
+            }
+            measured.marks.update(self.deployer.control()).await;
+            lock(&self.monitoring.measured).clone_from(&measured);
+        }
+    }
+
+    async fn usage(&self, name: ProviderName) -> Option<Usage> {
+        let desired = self.deployer.progress().desired;
+        let Some(path) = data_path(desired.providers.get(&name)?, &self.monitoring.providers) else {
+            let guard = self.deployer.progress().guards.get(&name)?.clone();
+            return guard.usage().await;
+        };
+        let (file, disk) = (path.metadata().ok()?, Disk::of(&path)?);
+        // Adding up a folder may take minutes.
+        let bytes = if file.is_dir() { disk.used } else { file.len() };
+        Some(Usage {
+            bytes,
+            bytes_max: Some(bytes.saturating_add(disk.available)),
+        })
+    }
+
+    /// What this host knows about its environment.
+    pub(crate) fn facts(&self) -> HostFacts {
+        let (disk, servers_heard) = (
+            Disk::of(&self.monitoring.data),
+            lock(&self.monitoring.measured).servers_heard,
+        );
+        let certificates = self
+            .monitoring
+            .certificates
+            .get()
+            .into_iter()
+            .flat_map(|all| all.expiries());
+        HostFacts {
+            host: self.host_id.clone(),
+            time_ms: Timestamp::now().as_millisecond(),
+            clock_skew_ms: 0,
+            disk_bytes: disk.map(Disk::size),
+            disk_available_bytes: disk.map(|disk| disk.available),
+            may_swap: may_swap(),
+            certificates: certificates
+                .map(|(name, ends)| (name, unix_seconds(ends)))
+                .collect(),
+            nats: self.mesh.as_ref().and_then(|mesh| mesh.nats_facts(servers_heard)),
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Reports the state of the process, of apps, stores and controllers at each collection of the metrics.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+use weft_compose::AppName;
+use weft_observability::metrics::catalog::*;
+use weft_observability::metrics::{Readings, nanos};
+use weft_runtime::system::SystemFacts;
+
+use super::{Disk, lock};
+use crate::admin::HostStatus;
+use crate::mesh::{LEVEL, Mesh};
+use crate::reconcile::Progress;
+
+impl HostStatus {
+    pub(crate) fn report(&self, system: &SystemFacts, out: &mut Readings) {
+        let progress = self.deployer.progress();
+        self.report_host(&progress, out);
+        report_process(system, Disk::of(&self.monitoring.data), out);
+        report_conditions(&progress, out);
+        for (name, app) in &progress.desired.apps {
+            out.add(&APP_REVISION, [name.as_str()], app.revision);
+        }
+        for (name, guard) in &*progress.guards {
+            out.add_latency(&PROVIDER_DURATION, name.as_str(), &guard.health.latency);
+        }
+        let measured = lock(&self.monitoring.measured).clone();
+        for (name, usage) in measured
+            .stores
+            .iter()
+            .filter_map(|(name, usage)| Some((name, (*usage)?)))
+        {
+            out.add(&PROVIDER_USAGE, [name.as_str()], usage.bytes);
+            usage
+                .bytes_max
+                .inspect(|bytes| out.add(&PROVIDER_LIMIT, [name.as_str()], *bytes));
+        }
+        for ((kind, app), at) in &measured.marks.last {
+            out.add(&EVENT_TIME, [kind, app], *at);
+        }
+        if let Some(mesh) = &self.mesh {
+            out.add(&LATTICE_BUILDS, [], mesh.builds().len() as u64);
+            out.add(&LATTICE_SERVERS, ["expected"], mesh.settings.servers.len() as u64);
+            measured
+                .servers_heard
+                .inspect(|heard| out.add(&LATTICE_SERVERS, ["heard"], *heard as u64));
+            measured
+                .clock_skew
+                .inspect(|skew| out.add(&CLOCK_SKEW, [], nanos(*skew)));
+            report_placements(mesh, &progress, out);
+            report_controllers(mesh, out);
+        }
+    }
+
+    fn report_host(&self, progress: &Progress, out: &mut Readings) {
+        let region = self
+            .mesh
+            .as_ref()
+            .map_or_else(|| "default".to_owned(), |mesh| mesh.place().region);
+        out.add(
+            &BUILD_INFO,
+            [
+                &self.host_id,
+                &region,
+                env!("CARGO_PKG_VERSION"),
+                &LEVEL.to_string(),
+            ],
+            1,
+        );
+        let cordon = self
+            .mesh
+            .as_ref()
+            .and_then(|mesh| progress.desired.cordons.get(&mesh.name));
+        let current = match (self.readiness(), cordon) {
+            (Err(state), _) => state.trim_end(),
+            (Ok(()), Some(cordon)) if cordon.drain => "draining",
+            (Ok(()), Some(_)) => "cordoned",
+            (Ok(()), None) => "ready",
+        };
+        for state in ["starting", "ready", "cordoned", "draining"] {
+            out.add(&HOST_STATE, [state], (state == current).into());
+        }
+    }
+}
+
+fn report_process(system: &SystemFacts, disk: Option<Disk>, out: &mut Readings) {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let resident_kib = status.lines().find_map(|line| {
+        line.strip_prefix("VmRSS:")?
+            .split_whitespace()
+            .next()?
+            .parse::<u64>()
+            .ok()
+    });
+    for (metric, number) in [
+        (
+            &PROCESS_CPU_TIME,
+            Duration::try_from(clock_gettime(ClockId::ProcessCPUTime))
+                .ok()
+                .map(nanos),
+        ),
+        (&PROCESS_MEMORY, resident_kib.map(|kib| kib << 10)),
+        (&PROCESS_MEMORY_LIMIT, system.memory),
+        (
+            &PROCESS_FILES,
+            fs::read_dir("/proc/self/fd")
+                .ok()
+                .map(|files| files.count() as u64),
+        ),
+        (&PROCESS_FILES_LIMIT, system.open_files),
+        (&DISK_SIZE, disk.map(Disk::size)),
+        (&DISK_AVAILABLE, disk.map(|disk| disk.available)),
+    ] {
+        number.inspect(|number| out.add(metric, [], *number));
+    }
+}
+
+fn report_conditions(progress: &Progress, out: &mut Readings) {
+    let mut counts = BTreeMap::<_, u64>::new();
+    for condition in progress.all_conditions() {
+        *counts.entry((condition.subject, condition.app)).or_default() += 1;
+    }
+    for ((subject, app), count) in &counts {
+        let kind = subject.split(' ').next().unwrap_or_default();
+        out.add(
+            &CONDITION_ACTIVE,
+            [kind, subject, app.as_ref().map_or("", AppName::as_str)],
+            *count,
+        );
+    }
+}
+
+fn report_placements(mesh: &Mesh, progress: &Progress, out: &mut Readings) {
+    let (Some(serving), desired) = (mesh.serving_hosts(), &progress.desired) else {
+        return;
+    };
+    let mut below: BTreeMap<_, u64> = desired.apps.keys().map(|app| (app.clone(), 0)).collect();
+    for (name, hosts) in &desired.placements {
+        let actor = desired
+            .actors
+            .get(name)
+            .filter(|_| !desired.manual_placements.contains_key(name));
+        let wanted = actor
+            .and_then(|actor| actor.placement.as_ref()?.hosts)
+            .unwrap_or(hosts.len().max(1));
+        let pending = progress.pending_hosts.get(name);
+        let runs = |host: &&_| {
+            serving.contains_key(*host) && pending.is_none_or(|pending| !pending.hosts.contains(*host))
+        };
+        let running = hosts.iter().filter(runs).count();
+        out.add(&PLACEMENT_HOSTS, [name.as_str(), "wanted"], wanted as u64);
+        out.add(&PLACEMENT_HOSTS, [name.as_str(), "running"], running as u64);
+        *below.entry(name.app_name()).or_default() += u64::from(running < wanted);
+    }
+    for (app, actors) in below {
+        out.add(&APP_BELOW_MINIMUM, [app.as_str()], actors);
+    }
+}
+
+fn report_controllers(mesh: &Mesh, out: &mut Readings) {
+    let Some(status) = mesh.controllers().filter(weft_control::Status::is_leader) else {
+        return;
+    };
+    let active = status
+        .voters()
+        .filter(|voter| voter.is_active != Some(false))
+        .count();
+    out.add(
+        &CONTROLLER_TOLERANCE,
+        [],
+        active.saturating_sub(status.voters().count() / 2 + 1) as u64,
+    );
+    // A host that has lost its copy is a member twice.
+    let lags: BTreeMap<_, _> = status
+        .members
+        .iter()
+        .filter_map(|member| Some((&member.name, member.behind?)))
+        .collect();
+    for (name, behind) in lags {
+        out.add(&CONTROLLER_LAG, [name], behind);
+    }
+}

@@ -1,0 +1,204 @@
+# Each `job` is a case. An alert has to fire for those that are listed under it, and for no other.
+rule_files: [rules.yaml]
+tests:
+  - input_series:
+      - { series: 'weft_lattice_connected{job="bad"}', values: 1x9 }
+      - { series: 'weft_lattice_connected{job="gone"}', values: 1x9 }
+      - { series: 'weft_lattice_connected{job="good"}', values: 1x9 }
+      - { series: 'weft_lattice_connected{job="brief"}', values: 1x9 }
+      - { series: 'weft_controller_leader{job="bad"}', values: 0x9 }
+      - { series: 'weft_controller_leader{job="good"}', values: 1x9 }
+      - { series: 'weft_controller_leader{job="brief"}', values: 1x4 0 1x3 }
+    alert_rule_test:
+      - alertname: WeftNoLeader
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: critical }
+            exp_annotations:
+              summary: "No controller leads, so nothing can be changed."
+              runbook: docs/operations.md#weftnoleader
+          - exp_labels: { job: gone, severity: critical }
+            exp_annotations:
+              summary: "No controller leads, so nothing can be changed."
+              runbook: docs/operations.md#weftnoleader
+  - input_series:
+      - { series: 'weft_controller_failure_tolerance{job="bad"}', values: 0x9 }
+      - { series: 'weft_controller_failure_tolerance{job="good"}', values: 1x9 }
+      - { series: 'weft_controller_failure_tolerance{job="single"}', values: 0x9 }
+      - { series: 'weft_controller_failure_tolerance{job="brief"}', values: 1x2 0x6 }
+      - { series: 'weft_controller_voters{job="bad"}', values: 3x9 }
+      - { series: 'weft_controller_voters{job="good"}', values: 3x9 }
+      - { series: 'weft_controller_voters{job="single"}', values: 1x9 }
+      - { series: 'weft_controller_voters{job="brief"}', values: 3x9 }
+    alert_rule_test:
+      - alertname: WeftQuorumAtRisk
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning }
+            exp_annotations:
+              summary: "The loss of one more controller ends all changes."
+              runbook: docs/operations.md#weftquorumatrisk
+  - input_series:
+      - { series: 'weft_controller_term{job="bad"}', values: 7x9 8 9 10 11x9 }
+      - { series: 'weft_controller_term{job="good"}', values: 7x9 8 9 10x9 }
+      - { series: 'weft_controller_term{instance="new", job="good"}', values: _x12 0 10x9 }
+    alert_rule_test:
+      - alertname: WeftLeaderChangesOften
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning }
+            exp_annotations:
+              summary: "The controllers had 4 or more elections in 15 minutes."
+              runbook: docs/operations.md#weftleaderchangesoften
+  - input_series:
+      - { series: 'weft_controller_sync_duration_seconds_bucket{instance="h1", le="0.5", job="bad"}', values: 0+950x20 }
+      - { series: 'weft_controller_sync_duration_seconds_bucket{instance="h1", le="0.5", job="good"}', values: 0+995x20 }
+      - { series: 'weft_controller_sync_duration_seconds_bucket{instance="h1", le="1", job="bad"}', values: 0+1000x20 }
+      - { series: 'weft_controller_sync_duration_seconds_bucket{instance="h1", le="1", job="good"}', values: 0+1000x20 }
+      - { series: 'weft_controller_sync_duration_seconds_bucket{instance="h1", le="+Inf", job="bad"}', values: 0+1000x20 }
+      - { series: 'weft_controller_sync_duration_seconds_bucket{instance="h1", le="+Inf", job="good"}', values: 0+1000x20 }
+    alert_rule_test:
+      - alertname: WeftSyncSlow
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning, instance: h1 }
+            exp_annotations:
+              summary: "Syncs of the control store on h1 take over 0.5 s."
+              runbook: docs/operations.md#weftsyncslow
+  - input_series:
+      - { series: 'weft_provider_usage_bytes{weft_provider="p", job="bad"}', values: 95x9 }
+      - { series: 'weft_provider_usage_bytes{weft_provider="p", job="good"}', values: 94x9 }
+      - { series: 'weft_provider_limit_bytes{weft_provider="p", job="bad"}', values: 100x9 }
+      - { series: 'weft_provider_limit_bytes{weft_provider="p", job="good"}', values: 100x9 }
+    alert_rule_test:
+      - alertname: WeftStoreFull
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: critical, weft_provider: p }
+            exp_annotations:
+              summary: "The store of p is 95 % full."
+              runbook: docs/operations.md#weftstorefull
+  - input_series:
+      - { series: 'weft_provider_usage_bytes{weft_provider="p", job="bad"}', values: 0+4x90 }
+      - { series: 'weft_provider_usage_bytes{weft_provider="p", job="good"}', values: 0+2x90 }
+      - { series: 'weft_provider_usage_bytes{weft_provider="p", job="shared"}', values: 10x90 }
+      - { series: 'weft_provider_limit_bytes{weft_provider="p", job="bad"}', values: 1000x90 }
+      - { series: 'weft_provider_limit_bytes{weft_provider="p", job="good"}', values: 1000x90 }
+      - { series: 'weft_provider_limit_bytes{weft_provider="p", job="shared"}', values: 1000-4x90 }
+    alert_rule_test:
+      - alertname: WeftStoreFillsUp
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning, weft_provider: p }
+            exp_annotations:
+              summary: "The store of p will be full within 4 hours."
+              runbook: docs/operations.md#weftstorefillsup
+          - exp_labels: { job: shared, severity: warning, weft_provider: p }
+            exp_annotations:
+              summary: "The store of p will be full within 4 hours."
+              runbook: docs/operations.md#weftstorefillsup
+  - input_series:
+      - { series: 'weft_disk_available_bytes{instance="h1", job="bad"}', values: 14x9 }
+      - { series: 'weft_disk_available_bytes{instance="h1", job="good"}', values: 15x9 }
+      - { series: 'weft_disk_size_bytes{instance="h1", job="bad"}', values: 100x9 }
+      - { series: 'weft_disk_size_bytes{instance="h1", job="good"}', values: 100x9 }
+    alert_rule_test:
+      - alertname: WeftDiskLow
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning, instance: h1 }
+            exp_annotations:
+              summary: "Less than 15 % of the disk of h1 is available."
+              runbook: docs/operations.md#weftdisklow
+  - input_series:
+      - { series: 'weft_lattice_builds{job="bad"}', values: 2x40 }
+      - { series: 'weft_lattice_builds{job="good"}', values: 1x40 }
+      - { series: 'weft_lattice_builds{job="brief"}', values: 1x9 2x30 }
+    alert_rule_test:
+      - alertname: WeftBuildsMixed
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning }
+            exp_annotations:
+              summary: "Hosts have run different builds for 30 minutes."
+              runbook: docs/operations.md#weftbuildsmixed
+  - input_series:
+      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="trap", job="bad"}', values: 0x9 25x5 }
+      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="trap", job="few"}', values: 0x9 15x5 }
+      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="trap", job="rare"}', values: 0+4x15 }
+      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="ok", job="bad"}', values: 0+10x15 }
+      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="ok", job="few"}', values: 0+1x15 }
+      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="ok", job="rare"}', values: 0+96x15 }
+      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="cancelled", job="few"}', values: 0+9x15 }
+    alert_rule_test:
+      - alertname: WeftActorFailing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: critical, weft_actor: a }
+            exp_annotations:
+              summary: "Over 5 % of the invocations of a failed."
+              runbook: docs/operations.md#weftactorfailing
+  - input_series:
+      - { series: 'weft_http_route_duration_seconds_count{weft_actor="a", weft_outcome="failed", job="bad"}', values: 0+6x15 }
+      - { series: 'weft_http_route_duration_seconds_count{weft_actor="a", weft_outcome="failed", job="few"}', values: 0+1x15 }
+      - { series: 'weft_http_route_duration_seconds_count{weft_actor="a", weft_outcome="failed", job="rare"}', values: 0+4x15 }
+      - { series: 'weft_http_route_duration_seconds_count{weft_actor="a", weft_outcome="ok", job="bad"}', values: 0+94x15 }
+      - { series: 'weft_http_route_duration_seconds_count{weft_actor="a", weft_outcome="ok", job="few"}', values: 0x15 }
+      - { series: 'weft_http_route_duration_seconds_count{weft_actor="a", weft_outcome="ok", job="rare"}', values: 0+96x15 }
+    alert_rule_test:
+      - alertname: WeftRouteFailing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: critical, weft_actor: a }
+            exp_annotations:
+              summary: "Over 5 % of the requests to a got a status from 500."
+              runbook: docs/operations.md#weftroutefailing
+  - input_series:
+      - { series: 'weft_app_below_minimum{weft_app="a", job="bad"}', values: 1x9 }
+      - { series: 'weft_app_below_minimum{weft_app="a", job="good"}', values: 0x9 }
+      - { series: 'weft_app_below_minimum{weft_app="a", job="brief"}', values: 0x3 1x5 }
+    alert_rule_test:
+      - alertname: WeftAppBelowMinimum
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning, weft_app: a }
+            exp_annotations:
+              summary: "a has actors on fewer hosts than wanted."
+              runbook: docs/operations.md#weftappbelowminimum
+  - input_series:
+      - { series: 'weft_tls_certificate_expiry_seconds{weft_tls_server_name="shop", job="bad"}', values: 1200000x9 }
+      - { series: 'weft_tls_certificate_expiry_seconds{weft_tls_server_name="shop", job="good"}', values: 1300000x9 }
+    alert_rule_test:
+      - alertname: WeftCertificateEnds
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning, weft_tls_server_name: shop }
+            exp_annotations:
+              summary: "The certificate of shop ends within 14 days."
+              runbook: docs/operations.md#weftcertificateends
+  - input_series:
+      - { series: 'weft_build_info{instance="h1", weft_region="eu", job="bad"}', values: 1x30 }
+      - { series: 'weft_build_info{instance="h1", weft_region="eu", job="good"}', values: 1x30 }
+      - { series: 'weft_build_info{instance="h1", weft_region="eu", job="night"}', values: 1x30 }
+      - { series: 'weft_build_info{instance="h1", weft_region="eu", job="cordoned"}', values: 1x30 }
+      - { series: 'weft_build_info{instance="h2", weft_region="eu", job="bad"}', values: 1x30 }
+      - { series: 'weft_build_info{instance="h2", weft_region="eu", job="good"}', values: 1x30 }
+      - { series: 'weft_build_info{instance="h2", weft_region="eu", job="night"}', values: 1x30 }
+      - { series: 'weft_build_info{instance="h2", weft_region="eu", job="cordoned"}', values: 1x30 }
+      - { series: 'weft_host_state{instance="h1", weft_state="ready", job="bad"}', values: 1x30 }
+      - { series: 'weft_host_state{instance="h1", weft_state="ready", job="good"}', values: 1x30 }
+      - { series: 'weft_host_state{instance="h1", weft_state="ready", job="night"}', values: 1x30 }
+      - { series: 'weft_host_state{instance="h1", weft_state="ready", job="cordoned"}', values: 0x30 }
+      - { series: 'weft_invocation_count_total{instance="h2", job="bad"}', values: 0+600x30 }
+      - { series: 'weft_invocation_count_total{instance="h2", job="good"}', values: 0+600x30 }
+      - { series: 'weft_invocation_count_total{instance="h2", job="night"}', values: 0+1x30 }
+      - { series: 'weft_invocation_count_total{instance="h2", job="cordoned"}', values: 0+600x30 }
+      - { series: 'weft_invocation_count_total{instance="h1", job="good"}', values: 0+1x30 }
+    alert_rule_test:
+      - alertname: WeftHostIdle
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning, instance: h1 }
+            exp_annotations:
+              summary: "h1 gets no calls while its region does."
+              runbook: docs/operations.md#wefthostidle

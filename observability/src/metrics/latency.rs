@@ -1,0 +1,115 @@
+//! Durations by success and failure: of one thing, and of a bounded number of named things.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
+
+use super::buckets::CALL_NANOS;
+use super::instrument::{Histogram, HistogramValue, Timing};
+use crate::stats::{Counts, Total};
+
+/// The callees of an actor that have series, and likewise its routes.
+const NAMES_PER_ACTOR_MAX: usize = 64;
+/// Callees and routes of all actors that have series: some 6 MB of text.
+pub(super) const NAMES_MAX: usize = 1_024;
+
+/// The durations of calls that succeeded, and of those that failed.
+pub struct Latency {
+    pub(super) since: SystemTime,
+    ok: Histogram,
+    failed: Histogram,
+}
+
+impl Default for Latency {
+    fn default() -> Self {
+        Self {
+            since: SystemTime::now(),
+            ok: Histogram::new(CALL_NANOS),
+            failed: Histogram::new(CALL_NANOS),
+        }
+    }
+}
+
+impl Latency {
+    pub fn record(&self, has_failed: bool, timing: Timing) {
+        if has_failed { &self.failed } else { &self.ok }.record_time(timing);
+    }
+
+    /// Both outcomes from the first call on, so that the first failure is an increase.
+    pub(super) fn values(&self) -> impl Iterator<Item = (&'static str, HistogramValue)> + use<> {
+        let both = [
+            ("ok", self.ok.value_or_zero()),
+            ("failed", self.failed.value_or_zero()),
+        ];
+        let is_used = both.iter().any(|(_, value)| value.count() > 0);
+        both.into_iter().filter(move |_| is_used)
+    }
+
+    /// All that was recorded.
+    pub fn total(&self) -> Total {
+        let (ok, failed) = (self.ok.value_or_zero(), self.failed.value_or_zero());
+        let mut counts = Counts {
+            calls: ok.count() + failed.count(),
+            errors: failed.count(),
+            ..Counts::default()
+        };
+        counts.add_buckets(&ok.buckets);
+        counts.add_buckets(&failed.buckets);
+        Total {
+            since: self.since,
+            counts,
+        }
+    }
+}
+
+type Named = (Arc<str>, Latency);
+
+/// Latencies by name, recorded without a lock. Entries are taken from the front, and never released.
+pub(super) struct Latencies {
+    named: [OnceLock<Box<Named>>; NAMES_PER_ACTOR_MAX],
+    overflow: Latency,
+}
+
+impl Default for Latencies {
+    fn default() -> Self {
+        Self {
+            named: [const { OnceLock::new() }; _],
+            overflow: Latency::default(),
+        }
+    }
+}
+
+impl Latencies {
+    /// That of the name that has these two parts, or the overflow. `used` counts the names of the whole host; without it,
+    /// there is only the overflow.
+    pub(super) fn of(&self, [start, end]: [&str; 2], used: Option<&AtomicUsize>) -> &Latency {
+        let Some(used) = used else { return &self.overflow };
+        for entry in &self.named {
+            if entry.get().is_none() && used.load(Relaxed) >= NAMES_MAX {
+                break;
+            }
+            let (name, latency) = &**entry.get_or_init(|| {
+                used.fetch_add(1, Relaxed);
+                Box::new(([start, end].concat().into(), Latency::default()))
+            });
+            if name.strip_prefix(start) == Some(end) {
+                return latency;
+            }
+        }
+        &self.overflow
+    }
+
+    /// Each with its name; `None` for the overflow.
+    pub(super) fn all(&self) -> impl Iterator<Item = (Option<&Arc<str>>, &Latency)> {
+        let named = self
+            .named
+            .iter()
+            .map_while(OnceLock::get)
+            .map(|entry| (Some(&entry.0), &entry.1));
+        named.chain([(None, &self.overflow)])
+    }
+
+    pub(super) fn names_len(&self) -> usize {
+        self.named.iter().map_while(OnceLock::get).count()
+    }
+}

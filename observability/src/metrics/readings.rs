@@ -1,0 +1,75 @@
+//! Numbers that parts of a host report at each collection. Owns the bound on their series.
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use super::latency::Latency;
+use super::snapshot::{Description, Family, Point, PointValue};
+
+/// The most series of a metric: the first that are reported.
+const SERIES_MAX: usize = 2_048;
+/// The same for a histogram, whose series have twenty lines each.
+const HISTOGRAMS_MAX: usize = 512;
+
+/// The numbers of one collection.
+pub struct Readings {
+    since: SystemTime,
+    families: BTreeMap<&'static str, Family>,
+}
+
+impl Readings {
+    pub(super) fn new(since: SystemTime) -> Self {
+        Self {
+            since,
+            families: BTreeMap::new(),
+        }
+    }
+
+    /// Reports a series of a gauge or a counter, with the values of the metric's attributes in their order.
+    pub fn add<const N: usize>(&mut self, metric: &'static Description, values: [&str; N], number: u64) {
+        self.push(metric, &values, self.since, PointValue::Number(number));
+    }
+
+    /// Reports a histogram whose attributes are a name and the outcome.
+    pub fn add_latency(&mut self, metric: &'static Description, name: &str, latency: &Latency) {
+        for (outcome, value) in latency.values() {
+            self.push(
+                metric,
+                &[name, outcome],
+                latency.since,
+                PointValue::Histogram(value),
+            );
+        }
+    }
+
+    fn push(
+        &mut self,
+        description: &'static Description,
+        values: &[&str],
+        since: SystemTime,
+        value: PointValue,
+    ) {
+        debug_assert_eq!(description.attributes.len(), values.len(), "{}", description.name);
+        let family = self.families.entry(description.name).or_insert(Family {
+            description,
+            points: Vec::new(),
+        });
+        let len_max = match value {
+            PointValue::Number(_) => SERIES_MAX,
+            PointValue::Histogram(_) => HISTOGRAMS_MAX,
+        };
+        if family.points.len() < len_max {
+            let pairs = std::iter::zip(description.attributes, values).filter(|(_, value)| !value.is_empty());
+            let attributes = pairs.map(|(key, value)| (*key, (*value).into())).collect();
+            family.points.push(Point {
+                attributes,
+                since,
+                value,
+            });
+        }
+    }
+
+    pub(super) fn into_families(self) -> impl Iterator<Item = Family> {
+        self.families.into_values()
+    }
+}

@@ -1,0 +1,77 @@
+//! Spans in OTLP: each actor is a service, so that service maps draw who calls whom.
+
+use std::collections::BTreeMap;
+use std::time::{Instant, SystemTime};
+
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+
+use super::{Export, Item, Source, attributes, unix_nanos};
+use crate::trace::{Kind, SpanRecord};
+
+impl Item for SpanRecord {
+    const SIGNAL: &str = "traces";
+    const PROCESSOR: &str = "BSP";
+
+    fn bytes(&self) -> usize {
+        // Its texts are bounded.
+        2_048
+    }
+
+    fn export(batch: &[Self], source: &Source) -> Export {
+        let now = (Instant::now(), SystemTime::now());
+        let mut by_actor = BTreeMap::<&str, Vec<Span>>::new();
+        for record in batch {
+            by_actor.entry(&record.actor).or_default().push(span(record, now));
+        }
+        let resources = by_actor.into_iter().map(|(actor, spans)| ResourceSpans {
+            resource: Some(source.resource(Some(actor))),
+            scope_spans: vec![ScopeSpans {
+                scope: Some(source.scope()),
+                spans,
+                ..Default::default()
+            }],
+            ..Default::default()
+        });
+        Export::Traces(ExportTraceServiceRequest {
+            resource_spans: resources.collect(),
+        })
+    }
+}
+
+fn span(record: &SpanRecord, now: (Instant, SystemTime)) -> Span {
+    let start = record.started_at(now);
+    let kind = match record.kind {
+        Kind::Server => SpanKind::Server,
+        Kind::Client => SpanKind::Client,
+        Kind::Producer => SpanKind::Producer,
+        Kind::Consumer => SpanKind::Consumer,
+        Kind::Internal => SpanKind::Internal,
+    };
+    Span {
+        trace_id: record.trace_id.to_be_bytes().into(),
+        span_id: record.at.span_id.to_be_bytes().into(),
+        parent_span_id: match record.parent_id {
+            0 => Vec::new(),
+            id => id.to_be_bytes().into(),
+        },
+        trace_state: record
+            .details
+            .as_ref()
+            .map(|details| details.state.clone())
+            .unwrap_or_default(),
+        flags: record.is_sampled.into(),
+        name: record.name.to_string(),
+        kind: kind.into(),
+        start_time_unix_nano: unix_nanos(start),
+        end_time_unix_nano: unix_nanos(start + record.duration),
+        attributes: attributes(record.attributes()),
+        status: record.is_error().then(|| Status {
+            code: StatusCode::Error.into(),
+            message: record.cause().unwrap_or_default().to_owned(),
+        }),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,247 @@
+//! The last hour of calls, errors and durations, in samples of what the metrics counted.
+//!
+//! Owns the samples and their bound. Must not know clocks or other hosts: times are seconds since 1970.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use crate::metrics::{BUCKETS_MAX, CALL_NANOS};
+
+/// The seconds between two samples.
+pub const STEP_S: u64 = 10;
+/// How many seconds are retained.
+pub const RETAINED_S: u64 = 3_600;
+/// The most counts in all samples, some 7 MB: an hour of 90 series that are in constant use. With more, older samples are
+/// merged, so they get coarser but lose no call.
+const COUNTS_MAX: usize = 32_768;
+
+/// What is counted.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Series {
+    /// The invocations of an actor.
+    Actor(Arc<str>),
+    /// The requests for an actor over a route.
+    Route(Arc<str>, Arc<str>),
+    /// The calls from an actor to another.
+    Call(Arc<str>, Arc<str>),
+    /// The operations of a provider.
+    Provider(Arc<str>),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub calls: u64,
+    pub errors: u64,
+    /// Errors that are refusals for overload.
+    pub shed: u64,
+    /// Calls by duration, in the buckets of the metrics.
+    pub buckets: [u64; BUCKETS_MAX],
+}
+
+/// What a series has counted since it began.
+#[derive(Debug, Clone)]
+pub struct Total {
+    pub(crate) since: SystemTime,
+    pub(crate) counts: Counts,
+}
+
+impl Counts {
+    pub fn add(&mut self, other: &Self) {
+        self.combine(other, u64::saturating_add);
+    }
+
+    pub fn add_buckets(&mut self, buckets: &[u64]) {
+        for (sum, count) in self.buckets.iter_mut().zip(buckets) {
+            *sum = sum.saturating_add(*count);
+        }
+    }
+
+    fn combine(&mut self, other: &Self, by: fn(u64, u64) -> u64) {
+        (self.calls, self.errors, self.shed) = (
+            by(self.calls, other.calls),
+            by(self.errors, other.errors),
+            by(self.shed, other.shed),
+        );
+        self.buckets = std::array::from_fn(|at| by(self.buckets[at], other.buckets[at]));
+    }
+
+    /// The duration that this share of calls stays below, interpolated as by Prometheus's `histogram_quantile`.
+    pub fn quantile(&self, share: f64) -> Option<Duration> {
+        let mut rank = share * self.buckets.iter().map(|count| *count as f64).sum::<f64>();
+        let mut lower = 0.0;
+        for (bucket, count) in self.buckets.iter().map(|count| *count as f64).enumerate() {
+            let upper = CALL_NANOS.get(bucket).map_or(lower, |bound| *bound as f64);
+            if count > 0.0 && rank <= count {
+                return Some(Duration::from_nanos(
+                    (lower + (upper - lower) * rank / count).round() as u64,
+                ));
+            }
+            (rank, lower) = (rank - count, upper);
+        }
+        None
+    }
+}
+
+/// What was counted from `start` until `end`. It has only the series that were used.
+#[derive(Debug, Clone)]
+pub struct Sample {
+    pub start: u64,
+    pub end: u64,
+    pub counts: Vec<(Series, Counts)>,
+}
+
+/// The samples of a host, without gaps.
+pub struct History {
+    samples: VecDeque<Arc<Sample>>,
+    /// When the last sample ended, and the totals then.
+    end: u64,
+    totals: BTreeMap<Series, Total>,
+}
+
+impl History {
+    pub fn new(now: u64) -> Self {
+        Self {
+            samples: VecDeque::new(),
+            end: now,
+            totals: BTreeMap::new(),
+        }
+    }
+
+    /// Ends a sample at `now`.
+    pub fn push(&mut self, now: u64, totals: Vec<(Series, Total)>) {
+        // If the clock was set back, some are in the future.
+        self.samples
+            .retain(|sample| sample.end <= now && sample.end + RETAINED_S > now);
+        self.samples.push_back(self.since_last(now, &totals));
+        (self.end, self.totals) = (now, totals.into_iter().collect());
+        while self
+            .samples
+            .iter()
+            .map(|sample| sample.counts.len())
+            .sum::<usize>()
+            > COUNTS_MAX
+            && self.merge()
+        {}
+    }
+
+    /// All samples, oldest first. The last one has what was counted since the last [`Self::push`].
+    pub fn samples(&self, now: u64, totals: &[(Series, Total)]) -> Vec<Arc<Sample>> {
+        self.samples
+            .iter()
+            .cloned()
+            .chain([self.since_last(now, totals)])
+            .collect()
+    }
+
+    fn since_last(&self, now: u64, totals: &[(Series, Total)]) -> Arc<Sample> {
+        let increases = totals.iter().filter_map(|(series, total)| {
+            let mut counts = total.counts.clone();
+            if let Some(before) = self
+                .totals
+                .get(series)
+                .filter(|before| before.since == total.since)
+            {
+                counts.combine(&before.counts, u64::saturating_sub);
+            }
+            (counts != Counts::default()).then(|| (series.clone(), counts))
+        });
+        let mut counts: Vec<_> = increases.collect();
+        counts.shrink_to_fit();
+        Arc::new(Sample {
+            start: self.end.min(now),
+            end: now,
+            counts,
+        })
+    }
+
+    /// Merges the two neighbours that are shortest for their age. Returns whether there was anything to do.
+    fn merge(&mut self) -> bool {
+        let cost = |second: &usize| {
+            let (start, end) = (self.samples[second - 1].start, self.samples[*second].end);
+            end.saturating_sub(start) * RETAINED_S / (self.end - end + STEP_S)
+        };
+        let Some(second) = (1..self.samples.len()).min_by_key(cost) else {
+            // Even one sample is too large, as thousands of names came and went.
+            return self.samples.pop_front().is_some();
+        };
+        let (older, newer) = (&self.samples[second - 1], &self.samples[second]);
+        let mut sums = BTreeMap::<Series, Counts>::new();
+        for (series, counts) in older.counts.iter().chain(&newer.counts) {
+            sums.entry(series.clone()).or_default().add(counts);
+        }
+        self.samples[second - 1] = Arc::new(Sample {
+            start: older.start,
+            end: newer.end,
+            counts: sums.into_iter().collect(),
+        });
+        self.samples.remove(second).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::Latency;
+
+    fn totals(actors: u64, calls: u64, since: u64) -> Vec<(Series, Total)> {
+        let total = Total {
+            since: SystemTime::UNIX_EPOCH + Duration::from_secs(since),
+            counts: Counts {
+                calls,
+                ..Counts::default()
+            },
+        };
+        (0..actors)
+            .map(|number| (Series::Actor(number.to_string().into()), total.clone()))
+            .collect()
+    }
+
+    fn calls(samples: &[Arc<Sample>]) -> u64 {
+        samples
+            .iter()
+            .flat_map(|sample| &sample.counts)
+            .map(|(_, counts)| counts.calls)
+            .sum()
+    }
+
+    #[test]
+    fn hour_of_many_busy_actors_stays_within_the_bound_and_loses_no_call() {
+        let mut history = History::new(0);
+        for step in 1..=360 {
+            history.push(step * STEP_S, totals(1_000, step, 0));
+        }
+        let samples = history.samples(3_600, &[]);
+        assert!(samples.iter().map(|sample| sample.counts.len()).sum::<usize>() <= COUNTS_MAX);
+        assert_eq!(calls(&samples), 360_000);
+        assert!(samples.windows(2).all(|pair| pair[0].end == pair[1].start));
+        let last_minute = samples
+            .iter()
+            .filter(|sample| (3_540..3_600).contains(&sample.start));
+        assert_eq!(last_minute.count(), 6);
+    }
+
+    #[test]
+    fn samples_survive_new_counters_and_end_after_an_hour_or_a_jump_of_the_clock() {
+        let mut history = History::new(100);
+        history.push(110, totals(1, 5, 0));
+        assert_eq!(calls(&history.samples(115, &totals(1, 7, 0))), 7);
+        assert_eq!(calls(&history.samples(115, &totals(1, 7, 112))), 12);
+        history.push(3_710, totals(1, 6, 0));
+        assert_eq!(calls(&history.samples(3_710, &[])), 1);
+        history.push(50, totals(1, 8, 0));
+        assert_eq!(calls(&history.samples(50, &[])), 2);
+    }
+
+    #[test]
+    fn quantiles_are_interpolated_within_buckets() {
+        let latency = Latency::default();
+        assert_eq!(latency.total().counts.quantile(0.5), None);
+        for millis in [7, 7, 7, 7, 60_000] {
+            latency.record(false, Duration::from_millis(millis).into());
+        }
+        let counts = latency.total().counts;
+        assert_eq!(counts.quantile(0.4), Some(Duration::from_micros(7_500)));
+        assert_eq!(counts.quantile(0.99), Some(Duration::from_secs(10)));
+    }
+}

@@ -1,0 +1,87 @@
+//! Traces: a span for each invocation, call and operation, whether its request is sampled or not.
+//!
+//! All spans go to a ring in memory. Those of a sampled request are exported at once, with their attributes. Those of a
+//! request that failed or was slow are retained for longer, and exported afterwards (`retention.rs`). Must not know
+//! other hosts: the caller of [`Tracer::run`] notifies them.
+
+mod id;
+mod record;
+mod retention;
+mod ring;
+mod span;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+pub use self::id::{InvocationId, Position};
+pub use self::record::{Kind, Name, SpanRecord, service_name};
+use self::retention::Retention;
+use self::ring::Ring;
+pub use self::span::{Current, Entered, Parent, Span, current};
+use crate::otlp::Queue;
+use crate::sampling::Sampler;
+
+/// How much of traces stays in memory.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TraceSettings {
+    /// The number of recent spans. A quarter as many are retained of failed and slow requests.
+    pub(crate) spans: usize,
+    /// The time from which a request is slow.
+    pub(crate) slow: Duration,
+}
+
+impl Default for TraceSettings {
+    fn default() -> Self {
+        Self {
+            // 5 MB: a second of a host's full load on two cores.
+            spans: 32_768,
+            slow: Duration::from_secs(1),
+        }
+    }
+}
+
+/// Starts spans, and finds those that have ended. The default one records nothing; its spans only have ids.
+#[derive(Clone, Copy, Default)]
+pub struct Tracer(Option<&'static Recorder>);
+
+/// Lives as long as the process, so that spans share no reference count.
+struct Recorder {
+    slow: Duration,
+    recent: Ring,
+    retained: Ring,
+    retention: Retention,
+    export: Option<(Sampler, Arc<Queue<SpanRecord>>)>,
+}
+
+impl Tracer {
+    pub(crate) fn new(settings: TraceSettings, export: Option<(Sampler, Arc<Queue<SpanRecord>>)>) -> Self {
+        Self(Some(Box::leak(Box::new(Recorder {
+            slow: settings.slow,
+            recent: Ring::new(settings.spans),
+            retained: Ring::new(settings.spans.div_ceil(4)),
+            retention: Retention::default(),
+            export,
+        }))))
+    }
+
+    /// Starts the span of something that arrives at this host.
+    pub fn start(self, parent: Parent, kind: Kind, actor: &Arc<str>, name: Name, at: Instant) -> Span {
+        Span::start(self.0, parent, kind, actor, name, at)
+    }
+
+    /// The newest spans in memory that are `wanted`, at most `limit`, newest first. Takes about a millisecond.
+    pub fn find(self, limit: usize, wanted: impl Fn(&SpanRecord) -> bool) -> Vec<SpanRecord> {
+        let Some(recorder) = self.0 else {
+            return Vec::new();
+        };
+        // Spans move in this direction, so none is missed; one that is seen twice is removed below.
+        let mut found = recorder.recent.find(limit, &wanted);
+        found.extend(recorder.retained.find(limit, &wanted));
+        found.sort_unstable_by_key(|span| std::cmp::Reverse((span.start, span.at.span_id)));
+        found.dedup_by_key(|span| span.at);
+        found.truncate(limit);
+        found
+    }
+}

@@ -1,0 +1,73 @@
+//! The newest spans, up to a fixed number. Memory is allocated as they come.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+
+use super::{InvocationId, SpanRecord};
+use crate::lock;
+
+/// Spans are divided by their request, so that threads seldom wait for each other or for a search.
+const SHARDS: usize = 16;
+
+pub(super) struct Ring {
+    shard_len: usize,
+    shards: [Shard; SHARDS],
+}
+
+/// Aligned to two cache lines: processors fetch them in pairs.
+#[derive(Default)]
+#[repr(align(128))]
+struct Shard(Mutex<VecDeque<SpanRecord>>);
+
+fn shard_of(root: InvocationId) -> usize {
+    root.0 as usize % SHARDS
+}
+
+impl Ring {
+    pub(super) fn new(len: usize) -> Self {
+        Self {
+            shard_len: len.div_ceil(SHARDS),
+            shards: Default::default(),
+        }
+    }
+
+    /// Whether it has room for any span.
+    pub(super) fn is_used(&self) -> bool {
+        self.shard_len > 0
+    }
+
+    pub(super) fn push(&self, span: SpanRecord) {
+        if self.is_used() {
+            let mut shard = lock(&self.shards[shard_of(span.at.root)].0);
+            if shard.len() == self.shard_len {
+                shard.pop_front();
+            }
+            shard.push_back(span);
+        }
+    }
+
+    /// Spans that are `wanted`, among them the newest `limit`.
+    pub(super) fn find(&self, limit: usize, wanted: &impl Fn(&SpanRecord) -> bool) -> Vec<SpanRecord> {
+        let mut found = Vec::new();
+        for shard in &self.shards {
+            found.extend(
+                lock(&shard.0)
+                    .iter()
+                    .rev()
+                    .filter(|span| wanted(span))
+                    .take(limit)
+                    .cloned(),
+            );
+        }
+        found
+    }
+
+    /// Removes the spans of the requests `roots`, which are sorted, and gives each to `take`.
+    pub(super) fn extract(&self, roots: &[InvocationId], take: impl Fn(&SpanRecord)) {
+        for (number, shard) in self.shards.iter().enumerate() {
+            if roots.iter().any(|root| shard_of(*root) == number) {
+                lock(&shard.0).retain(|span| roots.binary_search(&span.at.root).map(|_| take(span)).is_err());
+            }
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! A span while it runs, and the context that it passes on.
+
+use std::cell::Cell;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::{Kind, Name, Position, Recorder, SpanRecord};
+use crate::metrics::{Outcome, Timing, Value};
+use crate::{TraceContext, lock, truncated};
+
+/// The longest cause and the longest text of an attribute, in bytes: guests and clients write them.
+const TEXT_LEN_MAX: usize = 512;
+
+/// What a request, a call or a message says about its sender.
+#[derive(Debug, Clone, Default)]
+pub struct Parent {
+    /// Its W3C context.
+    pub trace: Option<TraceContext>,
+    /// The sender's span, if that is a host of the lattice.
+    pub at: Option<Position>,
+}
+
+impl From<Option<TraceContext>> for Parent {
+    fn from(trace: Option<TraceContext>) -> Self {
+        Self { trace, at: None }
+    }
+}
+
+/// A running span. It is recorded when it is dropped; as cancelled, unless it was told how it ended.
+pub struct Span {
+    at: Position,
+    /// The context that the request came with, or that it got by being sampled.
+    trace: Option<Arc<TraceContext>>,
+    is_sampled: bool,
+    start: Instant,
+    recording: Option<(&'static Recorder, Mutex<SpanRecord>)>,
+}
+
+impl Span {
+    pub(super) fn start(
+        recorder: Option<&'static Recorder>,
+        parent: Parent,
+        kind: Kind,
+        actor: &Arc<str>,
+        name: Name,
+        start: Instant,
+    ) -> Self {
+        let at = parent.at.map_or_else(Position::root, Position::next);
+        let (remote_id, sender_id) = (
+            parent.trace.as_ref().map(|trace| trace.span_id),
+            parent.at.map(|at| at.span_id),
+        );
+        let export = recorder.and_then(|recorder| recorder.export.as_ref());
+        let is_sampled = export.is_some_and(|(sampler, _)| match &parent.trace {
+            // In these two cases the sender has decided.
+            None if sender_id.is_some() => false,
+            Some(trace) if remote_id == sender_id => trace.sampled,
+            trace => sampler.decide(trace.as_ref(), at.root.0),
+        });
+        let new = || TraceContext {
+            trace_id: at.root.0,
+            span_id: at.span_id,
+            sampled: true,
+            state: None,
+        };
+        let mut span = Self {
+            at,
+            trace: parent.trace.or_else(|| is_sampled.then(new)).map(Arc::new),
+            is_sampled,
+            start,
+            recording: None,
+        };
+        if let Some(recorder) = recorder.filter(|recorder| is_sampled || recorder.recent.is_used()) {
+            // The parent of an exported span has to be one that is exported too.
+            let parent_id = sender_id.filter(|_| !is_sampled).or(remote_id);
+            let mut record = span.record(parent_id.unwrap_or_default(), kind, actor, name);
+            // Nobody waits for a message's handler, so its failure is no failure of its publisher.
+            record.is_entry = parent.at.is_none() || kind == Kind::Consumer;
+            span.recording = Some((recorder, Mutex::new(record)));
+        }
+        span
+    }
+
+    /// Starts a span within this one.
+    pub fn child(&self, kind: Kind, actor: &Arc<str>, name: &Name, start: Instant) -> Self {
+        let mut span = Self {
+            at: self.at.next(),
+            trace: self.trace.clone(),
+            is_sampled: self.is_sampled,
+            start,
+            recording: None,
+        };
+        if let Some((recorder, _)) = self.recording {
+            span.recording = Some((
+                recorder,
+                Mutex::new(span.record(self.at.span_id, kind, actor, name.clone())),
+            ));
+        }
+        span
+    }
+
+    fn record(&self, parent_id: u64, kind: Kind, actor: &Arc<str>, name: Name) -> SpanRecord {
+        SpanRecord {
+            at: self.at,
+            trace_id: self.trace_id().unwrap_or(self.at.root.0),
+            parent_id,
+            kind,
+            actor: actor.clone(),
+            name,
+            start: self.start,
+            duration: Duration::ZERO,
+            outcome: Outcome::Cancelled,
+            status: 0,
+            is_entry: false,
+            is_sampled: self.is_sampled,
+            retains: None,
+            details: None,
+        }
+    }
+
+    #[inline]
+    pub fn at(&self) -> Position {
+        self.at
+    }
+
+    #[inline]
+    pub fn started(&self) -> Instant {
+        self.start
+    }
+
+    #[inline]
+    pub fn is_sampled(&self) -> bool {
+        self.is_sampled
+    }
+
+    /// The id of its trace, if the request came with one or is sampled.
+    #[inline]
+    pub fn trace_id(&self) -> Option<u128> {
+        self.trace.as_ref().map(|trace| trace.trace_id)
+    }
+
+    /// The W3C context for other systems. They don't get a span that is not sampled, so it passes on what it received.
+    #[inline]
+    pub fn context(&self) -> Option<TraceContext> {
+        let mut context = TraceContext::clone(self.trace.as_ref()?);
+        if self.is_sampled {
+            (context.span_id, context.sampled) = (self.at.span_id, true);
+        }
+        Some(context)
+    }
+
+    /// Adds attributes, if it is sampled or has turned out to be worth retaining. Call it after it has ended.
+    pub fn describe<const N: usize>(&self, attributes: impl FnOnce() -> [(&'static str, Value); N]) {
+        let Some((_, record)) = &self.recording else {
+            return;
+        };
+        let mut record = lock(record);
+        if self.is_sampled || record.retains.is_some() || record.is_error() {
+            let bounded = attributes().map(|(key, value)| match value {
+                Value::Shared(text) if text.len() > TEXT_LEN_MAX => {
+                    (key, truncated(&text, TEXT_LEN_MAX).as_str().into())
+                }
+                value => (key, value),
+            });
+            record.details.get_or_insert_default().attributes.extend(bounded);
+        }
+    }
+
+    /// Says why it failed. The first cause stays.
+    pub fn set_cause(&self, cause: &dyn fmt::Display) {
+        let Some((_, record)) = &self.recording else {
+            return;
+        };
+        let mut record = lock(record);
+        if record.cause().is_none() {
+            record.details.get_or_insert_default().cause = truncated(&cause.to_string(), TEXT_LEN_MAX);
+        }
+    }
+
+    /// Says how it ended. The first failure stays.
+    pub fn end(&self, outcome: Outcome, now: Instant) -> Timing {
+        self.update(now, |record| {
+            if !record.outcome.is_failure() {
+                record.outcome = outcome;
+            }
+        })
+    }
+
+    /// Says that the head of its HTTP response is there. What follows, such as a stream, does not make it slow.
+    pub fn respond(&self, status: u16, now: Instant) -> Timing {
+        self.update(now, |record| record.status = status)
+    }
+
+    fn update(&self, now: Instant, change: impl FnOnce(&mut SpanRecord)) -> Timing {
+        let mut timing = Timing::from(now.saturating_duration_since(self.start));
+        let Some((recorder, record)) = &self.recording else {
+            return timing;
+        };
+        let mut record = lock(record);
+        let is_slow = record.status == 0 && timing.duration >= recorder.slow;
+        // Zero means that it has not ended.
+        record.duration = timing.duration.max(Duration::from_nanos(1));
+        change(&mut record);
+        if record.is_entry && record.retains.is_none() && (is_slow || record.is_error()) {
+            record.retains = Some(recorder.retention.admit(&record.actor, now));
+        }
+        if self.is_sampled || record.retains == Some(true) {
+            timing.span = Some((record.trace_id, self.at.span_id));
+        }
+        timing
+    }
+
+    /// Makes this the [`current`] span of the thread, whose ids log lines get.
+    #[inline]
+    pub fn enter(&self) -> Entered {
+        let current = Current {
+            at: self.at,
+            trace_id: self.trace_id().unwrap_or(self.at.root.0),
+            is_sampled: self.is_sampled,
+        };
+        Entered(CURRENT.replace(Some(current)), PhantomData)
+    }
+}
+
+impl Drop for Span {
+    fn drop(&mut self) {
+        let Some((_, record)) = &mut self.recording else {
+            return;
+        };
+        if record.get_mut().is_ok_and(|record| record.duration.is_zero()) {
+            self.end(Outcome::Cancelled, Instant::now());
+        }
+        let Some((recorder, record)) = self.recording.take() else {
+            return;
+        };
+        let mut record = record.into_inner().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, queue)) = recorder.export.as_ref().filter(|_| self.is_sampled) {
+            if let Some(state) = self
+                .trace
+                .as_ref()
+                .and_then(|trace| trace.state.as_ref()?.to_str().ok())
+            {
+                record.details.get_or_insert_default().state = state.to_owned();
+            }
+            queue.push(|| record.clone());
+        }
+        let retains = record.retains == Some(true);
+        recorder.recent.push(record);
+        if retains {
+            recorder.retention.request(self.at.root, true);
+        }
+    }
+}
+
+/// The ids of the span that a thread works for.
+#[derive(Debug, Clone, Copy)]
+pub struct Current {
+    pub at: Position,
+    pub trace_id: u128,
+    pub is_sampled: bool,
+}
+
+thread_local!(static CURRENT: Cell<Option<Current>> = const { Cell::new(None) });
+
+/// The span that was [entered](Span::enter) last on this thread.
+pub fn current() -> Option<Current> {
+    CURRENT.get()
+}
+
+/// Restores the previous span when it is dropped. It is not `Send`, so a task can't hold it while it waits.
+pub struct Entered(Option<Current>, PhantomData<*const ()>);
+
+impl Drop for Entered {
+    #[inline]
+    fn drop(&mut self) {
+        CURRENT.set(self.0);
+    }
+}

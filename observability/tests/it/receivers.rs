@@ -1,0 +1,231 @@
+//! Receivers over HTTP and TLS, and receivers that fail.
+
+use std::convert::Infallible;
+use std::io::Read as _;
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, Empty};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use prost::Message as _;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::either::Either;
+use weft_observability::{LogFormat, Telemetry};
+
+use crate::{request, start};
+
+const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
+const PROTOCOL: &str = "OTEL_EXPORTER_OTLP_PROTOCOL";
+/// In place of a status: the receiver never answers, or closes each connection.
+const HANGS: u16 = 0;
+const CLOSES: u16 = 1;
+
+struct Receiver {
+    port: u16,
+    status: Arc<AtomicU16>,
+    requests: Arc<Mutex<Vec<Request<Bytes>>>>,
+    _task: JoinSet<()>,
+}
+
+#[cfg(test)]
+impl Receiver {
+    async fn start(status: u16, tls: Option<TlsAcceptor>) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let (status, requests) = (Arc::new(AtomicU16::new(status)), Arc::<Mutex<Vec<_>>>::default());
+        let (answer, stored, accepts) = (status.clone(), requests.clone(), status.clone());
+        let service = hyper::service::service_fn(move |request: Request<hyper::body::Incoming>| {
+            let (status, stored) = (answer.load(Relaxed), stored.clone());
+            async move {
+                if status == HANGS {
+                    std::future::pending::<()>().await;
+                }
+                let (head, body) = request.into_parts();
+                let body = body.collect().await.unwrap_or_default().to_bytes();
+                stored.lock().unwrap().push(Request::from_parts(head, body));
+                Ok::<_, Infallible>(
+                    Response::builder()
+                        .status(status)
+                        .body(Empty::<Bytes>::new())
+                        .unwrap(),
+                )
+            }
+        });
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((stream, _)) = listener.accept().await {
+                let (service, tls) = (service.clone(), tls.clone());
+                if accepts.load(Relaxed) != CLOSES {
+                    connections.spawn(async move {
+                        let stream = match tls {
+                            Some(tls) => Either::Left(tls.accept(stream).await.ok()?),
+                            None => Either::Right(stream),
+                        };
+                        Builder::new(TokioExecutor::new())
+                            .serve_connection(TokioIo::new(stream), service)
+                            .await
+                            .ok()
+                    });
+                }
+            }
+        });
+        Self {
+            port,
+            status,
+            requests,
+            _task: task,
+        }
+    }
+}
+
+fn count(telemetry: &Telemetry, signal: &str, outcome: &str) -> Option<u64> {
+    let series =
+        format!("weft_telemetry_items_total{{weft_signal=\"{signal}\",weft_outcome=\"{outcome}\"}} ");
+    telemetry
+        .prometheus_text()
+        .lines()
+        .find_map(|line| line.strip_prefix(&series)?.parse().ok())
+}
+
+#[tokio::test]
+async fn all_signals_arrive_over_http_with_whole_headers() {
+    let receiver = Receiver::start(200, None).await;
+    let address = format!("http://127.0.0.1:{}", receiver.port);
+    let variables = [
+        (ENDPOINT, &*format!("{address}/otlp/")),
+        (
+            "OTEL_EXPORTER_OTLP_METRICS_ENDPOINT",
+            &*format!("{address}/as/given"),
+        ),
+        (PROTOCOL, "http/protobuf"),
+        ("OTEL_EXPORTER_OTLP_COMPRESSION", "gzip"),
+        (
+            "OTEL_EXPORTER_OTLP_HEADERS",
+            "Authorization=Basic%20abc=%3D, x-tenant = one ,",
+        ),
+    ];
+    let (telemetry, dispatch, _) = start(&variables, LogFormat::Text).unwrap();
+    drop(request(&telemetry, None));
+    tracing::dispatcher::with_default(&dispatch, || tracing::info!("a line"));
+    telemetry.shutdown().await;
+
+    let mut requests = receiver.requests.lock().unwrap();
+    requests.sort_by_key(|request| request.uri().to_string());
+    let paths: Vec<_> = requests.iter().map(|request| request.uri().path()).collect();
+    assert_eq!(paths, ["/as/given", "/otlp/v1/logs", "/otlp/v1/traces"]);
+    for request in &*requests {
+        assert_eq!(request.headers()["authorization"], "Basic abc==");
+        assert_eq!(request.headers()["x-tenant"], "one");
+    }
+    let mut body = Vec::new();
+    flate2::read::GzDecoder::new(&**requests[2].body())
+        .read_to_end(&mut body)
+        .unwrap();
+    let traces = ExportTraceServiceRequest::decode(&*body).unwrap();
+    assert_eq!(traces.resource_spans[0].scope_spans[0].spans[0].name, "GET");
+}
+
+#[tokio::test]
+async fn receiver_with_a_private_certificate_gets_data_only_if_that_is_trusted() {
+    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, own.cert.pem()).unwrap();
+    let key = own.signing_key.serialize_der().try_into().unwrap();
+    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let mut config = config
+        .with_single_cert(vec![own.cert.der().clone()], key)
+        .unwrap();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let tls = TlsAcceptor::from(Arc::new(config));
+    for protocol in ["grpc", "http/protobuf"] {
+        for (trusted, requests) in [
+            (file.path().to_str().unwrap(), Some(1)),
+            ("", Some(0)),
+            ("missing.pem", None),
+        ] {
+            let receiver = Receiver::start(200, Some(tls.clone())).await;
+            let address = format!("https://127.0.0.1:{}", receiver.port);
+            let variables = [
+                (ENDPOINT, &*address),
+                (PROTOCOL, protocol),
+                ("OTEL_EXPORTER_OTLP_CERTIFICATE", trusted),
+            ];
+            match start(&variables, LogFormat::Text) {
+                Ok((telemetry, ..)) => {
+                    telemetry.shutdown().await;
+                    assert_eq!(
+                        Some(receiver.requests.lock().unwrap().len()),
+                        requests,
+                        "{protocol}"
+                    );
+                }
+                Err(error) => assert!(
+                    requests.is_none() && error.to_string().contains("CERTIFICATE"),
+                    "{error}"
+                ),
+            }
+        }
+    }
+}
+
+/// Time is simulated, and the test has one thread: recording that waited for the exporter would never return.
+#[tokio::test]
+async fn ten_minutes_without_a_receiver_hold_a_bounded_number_and_count_the_rest() {
+    for protocol in ["grpc", "http/protobuf"] {
+        for status in [CLOSES, HANGS, 503, 401] {
+            let receiver = Receiver::start(status, None).await;
+            let address = format!("http://127.0.0.1:{}", receiver.port);
+            let variables = [
+                (ENDPOINT, &*address),
+                (PROTOCOL, protocol),
+                ("OTEL_METRICS_EXPORTER", "none"),
+                ("OTEL_BSP_MAX_QUEUE_SIZE", "20"),
+                ("OTEL_BLRP_MAX_QUEUE_SIZE", "20"),
+            ];
+            let (telemetry, dispatch, lines) = start(&variables, LogFormat::Text).unwrap();
+            let _logs = tracing::dispatcher::set_default(&dispatch);
+            tokio::time::pause();
+            for _ in 0..600 {
+                drop(request(&telemetry, None));
+                tracing::info!("a line");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            for signal in ["traces", "logs"] {
+                let dropped = count(&telemetry, signal, "dropped").unwrap();
+                // The queue and one batch are held. Two lines report the outage.
+                assert!(
+                    (560..=602).contains(&dropped),
+                    "{protocol} {status} {signal}: {dropped}"
+                );
+                assert_eq!(
+                    lines
+                        .text()
+                        .matches(&format!("failed to export {signal}"))
+                        .count(),
+                    1
+                );
+            }
+            // This receiver speaks no gRPC.
+            if protocol != "grpc" {
+                receiver.status.store(200, Relaxed);
+                for _ in 0..100_000 {
+                    if lines.text().contains("traces are exported again") {
+                        break;
+                    }
+                    drop(request(&telemetry, None));
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+                assert_ne!(count(&telemetry, "traces", "exported").unwrap(), 0, "{status}");
+            }
+            tokio::time::resume();
+        }
+    }
+}
