@@ -18,12 +18,12 @@ mod redis;
 mod registry;
 mod s3;
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -43,18 +43,20 @@ pub use crate::s3::{S3, S3At};
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(5);
 
-/// Returns a port that was free a moment ago.
+/// Returns a TCP port that no other test gets while this process runs, also not while its server restarts.
 pub fn free_port() -> u16 {
-    // The system may give a port again before the first server listens on it.
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let mut given = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
-    loop {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let port = listener.local_addr().unwrap().port();
-        if given.insert(port) {
-            return port;
-        }
-    }
+    /// Below those that the system gives to outgoing connections and for port 0.
+    const PORTS: Range<u16> = 10_000..30_000;
+    /// The UDP port of the same number is the lock.
+    static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
+    let first = std::process::id() as usize * 16 % PORTS.len();
+    let reserve = |port| {
+        let lock = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+        RESERVED.lock().unwrap().push(lock);
+        Some(port)
+    };
+    PORTS.skip(first).chain(PORTS).find_map(reserve).unwrap()
 }
 
 /// Polls `is_so` until it returns true.
@@ -76,6 +78,12 @@ fn cache() -> PathBuf {
         .or_else(|| Some(folder("XDG_CACHE_HOME")?.join("weft")))
         .or_else(|| Some(folder("HOME")?.join(".cache/weft")))
         .unwrap_or_default()
+}
+
+/// The program of a browser without a window.
+pub fn chromium() -> PathBuf {
+    let named = std::env::var_os("WEFT_CHROMIUM").map(PathBuf::from);
+    named.unwrap_or_else(|| find("chromium", &[cache().join("chromium")]))
 }
 
 /// Finds `program` in `PATH`, then in these folders.

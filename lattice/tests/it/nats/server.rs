@@ -1,11 +1,10 @@
 //! A real nats-server, and a proxy in front of it that can drop the traffic.
 
-use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener as StdListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -25,38 +24,8 @@ pub(super) struct Server {
     process: Option<Child>,
 }
 
-/// Ports that are free at the moment. If another process takes one before the server does, the test fails.
 pub(super) fn free_ports<const N: usize>() -> [u16; N] {
-    // The system may give a port again before the first server listens on it.
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let mut given = GIVEN.lock().unwrap();
-    let mut taken = Vec::new();
-    [(); N].map(|()| {
-        loop {
-            let listener = StdListener::bind("127.0.0.1:0").unwrap();
-            let port = listener.local_addr().unwrap().port();
-            taken.push(listener);
-            if given.insert(port) {
-                return port;
-            }
-        }
-    })
-}
-
-fn program() -> PathBuf {
-    let named = std::env::var_os("WEFT_NATS_SERVER").map(PathBuf::from);
-    let cache = || {
-        let folder = |name| std::env::var_os(name).map(PathBuf::from);
-        let root = folder("WEFT_CACHE_DIR")
-            .or_else(|| Some(folder("XDG_CACHE_HOME")?.join("weft")))
-            .or_else(|| Some(folder("HOME")?.join(".cache/weft")))?;
-        let tools = std::fs::read_dir(root.join("tools")).ok()?;
-        let programs = tools.filter_map(|tool| Some(tool.ok()?.path().join("nats-server")));
-        programs.filter(|program| program.is_file()).max()
-    };
-    let program = named.or_else(cache);
-    program
-        .expect("nats-server is missing: get it by `cargo xtask setup nats`, or name it in WEFT_NATS_SERVER")
+    [(); N].map(|()| weft_servers::free_port())
 }
 
 impl Server {
@@ -68,7 +37,7 @@ impl Server {
         let text = format!("listen: \"127.0.0.1:{port}\"\nhttp: \"127.0.0.1:{monitor}\"\n{config}\n");
         std::fs::write(folder.path().join("nats.conf"), text).unwrap();
         let mut server = Self {
-            program: program(),
+            program: weft_servers::Nats::program(),
             folder,
             port,
             monitor,
