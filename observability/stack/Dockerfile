@@ -1,0 +1,24 @@
+# The image of a host. Its context is the project's root; docs/deployment.md has the commands.
+ARG RUST=rust:1.95.0-bookworm
+ARG BASE=debian:bookworm-slim
+
+FROM ${RUST} AS build
+WORKDIR /src
+COPY . .
+RUN --mount=type=cache,target=/src/target --mount=type=cache,target=/usr/local/cargo/registry \
+    CARGO_PROFILE_RELEASE_DEBUG=false cargo build --locked --release --package weft && cp target/release/weft /weft
+
+FROM ${BASE}
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates tini tzdata \
+    && rm -rf /var/lib/apt/lists/* \
+    && useradd --uid 10001 --home-dir /var/lib/weft weft \
+    && install --directory --owner weft --group weft /var/lib/weft /etc/weft
+COPY --from=build /weft /usr/local/bin/weft
+USER 10001:10001
+WORKDIR /var/lib/weft
+# The data folder is below the volume's root, which may belong to another user.
+ENV WEFT_DATA=/var/lib/weft/data WEFT_HTTP=0.0.0.0:8080 WEFT_MONITOR=0.0.0.0:9464 WEFT_LOG_FORMAT=json
+EXPOSE 8080 9464
+# tini reaps what the processes of providers leave behind.
+ENTRYPOINT ["tini", "--", "weft"]
+CMD ["host"]

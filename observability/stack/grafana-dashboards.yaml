@@ -1,0 +1,3 @@
+apiVersion: 1
+providers:
+  - { name: Weft, folder: Weft, type: file, options: { path: /etc/dashboards } }

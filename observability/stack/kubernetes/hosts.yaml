@@ -1,0 +1,97 @@
+# Three controllers, and hosts that can be scaled. They are one list so that they can share their pod.
+apiVersion: v1
+kind: List
+items:
+  - apiVersion: apps/v1
+    kind: StatefulSet
+    metadata: { name: weft-controller }
+    spec:
+      replicas: 3
+      serviceName: weft-hosts
+      # The first ones wait for each other.
+      podManagementPolicy: Parallel
+      minReadySeconds: 10
+      selector:
+        matchLabels: &controllers { app: weft, controller: "true" }
+      volumeClaimTemplates: &claims
+        - metadata: { name: data }
+          spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 20Gi } } }
+      template:
+        metadata: { labels: *controllers }
+        spec: &pod
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          # Longer than the delay and --drain-timeout together.
+          terminationGracePeriodSeconds: 60
+          securityContext:
+            runAsNonRoot: true
+            fsGroup: 10001
+            # Otherwise each start makes keys readable for the group.
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile: { type: RuntimeDefault }
+          topologySpreadConstraints:
+            - &spread
+              topologyKey: topology.kubernetes.io/zone
+              maxSkew: 1
+              whenUnsatisfiable: ScheduleAnyway
+              labelSelector: { matchLabels: { app: weft } }
+              matchLabelKeys: [controller]
+            - { <<: *spread, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor }
+          containers:
+            - name: host
+              image: weft
+              env:
+                - { name: WEFT_HOST_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+                - { name: WEFT_CONTROLLER, valueFrom: { fieldRef: { fieldPath: "metadata.labels['controller']" } } }
+                - { name: WEFT_BOOTSTRAP_EXPECT, value: "3" }
+                - { name: WEFT_LABELS, value: region=eu }
+                - { name: WEFT_NATS, value: "nats://nats:4222" }
+                - { name: WEFT_NATS_TOKEN, valueFrom: { secretKeyRef: { name: weft, key: nats-token } } }
+                - { name: WEFT_ROOT_KEY_FILE, value: /etc/weft/root.key }
+                - { name: WEFT_SHUTDOWN_DELAY, value: 15s }
+              ports:
+                - { name: http, containerPort: 8080 }
+                - { name: monitor, containerPort: 9464 }
+              startupProbe: { httpGet: { path: /live, port: monitor }, periodSeconds: 2, failureThreshold: 150 }
+              livenessProbe: { httpGet: { path: /live, port: monitor }, timeoutSeconds: 5, failureThreshold: 6 }
+              readinessProbe: { httpGet: { path: /ready, port: monitor }, periodSeconds: 3, timeoutSeconds: 2 }
+              # The host refuses calls before it reaches the limit.
+              resources: { requests: { cpu: "1" }, limits: { memory: 2Gi } }
+              securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+              volumeMounts:
+                - { name: data, mountPath: /var/lib/weft }
+                - { name: secret, mountPath: /etc/weft }
+                - { name: tmp, mountPath: /tmp }
+          volumes:
+            - { name: secret, secret: { secretName: weft, defaultMode: 0440 } }
+            - { name: tmp, emptyDir: {} }
+
+  # Without `replicas`, so that applying this does not undo scaling.
+  - apiVersion: apps/v1
+    kind: StatefulSet
+    metadata: { name: weft-eu }
+    spec:
+      serviceName: weft-hosts
+      podManagementPolicy: Parallel
+      minReadySeconds: 10
+      selector:
+        matchLabels: &others { app: weft, controller: "false" }
+      volumeClaimTemplates: *claims
+      template: { metadata: { labels: *others }, spec: *pod }
+
+  # One host at a time leaves a majority of the controllers, and a host for each actor that has two.
+  - apiVersion: policy/v1
+    kind: PodDisruptionBudget
+    metadata: { name: weft }
+    spec: { maxUnavailable: 1, selector: { matchLabels: { app: weft } } }
+
+  - apiVersion: v1
+    kind: Service
+    metadata: { name: weft }
+    spec: { selector: { app: weft }, ports: [{ name: http, port: 80, targetPort: http }] }
+
+  # What Prometheus scrapes.
+  - apiVersion: v1
+    kind: Service
+    metadata: { name: weft-hosts, labels: { app: weft } }
+    spec: { clusterIP: None, publishNotReadyAddresses: true, selector: { app: weft }, ports: [{ name: monitor, port: 9464 }] }

@@ -1,0 +1,7 @@
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+namespace: weft
+resources: [nats.yaml, hosts.yaml]
+images:
+  # Where you have pushed the image.
+  - { name: weft, newName: registry.example.com/weft, newTag: 0.1.0 }
