@@ -3,6 +3,7 @@
 //! Each module has an `ensure` function, which returns the tool and installs it first if it is missing.
 
 pub(crate) mod bench;
+pub(crate) mod console;
 mod debian;
 pub(crate) mod js;
 pub(crate) mod nats;
@@ -25,6 +26,8 @@ pub(crate) enum What {
     Python,
     /// What the benchmarks compare with and measure by: wasmtime's command and wrk
     Bench,
+    /// What checks and tests the console: packages from npm, and Chromium unless the machine has it
+    Console,
     /// nats-server, from PyPI
     Nats,
     /// nats-py and cbor2, from PyPI, for the example of an external provider in Python
@@ -41,7 +44,7 @@ pub(crate) enum What {
     Registry,
     /// s3s-fs, a server of S3's protocol, compiled by cargo
     S3,
-    /// azure, postgres, prometheus, redis, registry and s3, which tests start
+    /// azure, postgres, prometheus, redis, registry, s3 and console, which tests start
     Servers,
     /// wasm, js and python
     Guests,
@@ -55,6 +58,7 @@ pub(crate) fn run<'a>(project: &Project, what: impl IntoIterator<Item = &'a What
             What::Js => js(project, &cache)?,
             What::Python => python(project, &cache)?,
             What::Bench => bench(&cache)?,
+            What::Console => console(project, &cache)?,
             What::Nats => nats(&cache)?,
             What::Provider => provider(project, &cache)?,
             What::Azure => server(&cache, Server::Azure)?,
@@ -67,6 +71,7 @@ pub(crate) fn run<'a>(project: &Project, what: impl IntoIterator<Item = &'a What
                 servers(&cache)?;
                 server(&cache, Server::Azure)?;
                 server(&cache, Server::Prometheus)?;
+                console(project, &cache)?;
             }
             What::Guests => guests(project, &cache)?,
         }
@@ -105,6 +110,12 @@ fn python(project: &Project, cache: &Cache) -> anyhow::Result<()> {
 fn bench(cache: &Cache) -> anyhow::Result<()> {
     let (wrk, wasmtime) = (bench::wrk(cache)?, bench::wasmtime(cache)?);
     eprintln!("ready: {}, {}", wasmtime.display(), wrk.display());
+    Ok(())
+}
+
+fn console(project: &Project, cache: &Cache) -> anyhow::Result<()> {
+    console::packages(project)?;
+    eprintln!("ready: {}", console::chromium(cache)?.display());
     Ok(())
 }
 

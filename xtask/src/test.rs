@@ -3,6 +3,7 @@
 mod selection;
 mod sources;
 
+use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
@@ -109,6 +110,7 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
         // Checks the guests for this machine instead of Wasm: clippy can't read a standard library from another
         // compiler, which the guests' may be (setup/wasm.rs), and their bindings compile here too.
         guest_clippy(project),
+        console_check(project)?,
     ];
     match sh::which("cargo-deny") {
         // Without advisories: they come from a server, and a new one would fail a commit that changed nothing.
@@ -152,6 +154,13 @@ fn check_of(project: &Project, first: &[&str], last: &[&str]) -> Command {
     cargo
 }
 
+fn console_check(project: &Project) -> anyhow::Result<Command> {
+    let mut npm = Command::new("npm");
+    npm.args(["run", "--silent", "check"])
+        .current_dir(setup::console::packages(project)?);
+    Ok(npm)
+}
+
 fn guest_clippy(project: &Project) -> Command {
     let mut cargo = guest_cargo(project);
     cargo.env("CARGO_TARGET_DIR", project.guest_build());
@@ -169,5 +178,6 @@ fn guest_cargo(project: &Project) -> Command {
 
 fn described(command: &Command) -> String {
     let args: Vec<_> = command.get_args().map(|arg| arg.to_string_lossy()).collect();
-    format!("cargo {}", args.join(" "))
+    let program = Path::new(command.get_program()).file_name().unwrap_or_default();
+    format!("{} {}", program.display(), args.join(" "))
 }

@@ -1,7 +1,8 @@
 //! Reads the configuration over HTTP by each version of `wasi:config`: `GET /KEY` returns one line for each version,
 //! `GET /` all keys.
 //!
-//! Two keys make a bad release of it: with `trap` each request traps, and with `sleep-ms` each takes that long.
+//! Keys make a bad release of it: with `trap` each request traps, with `trap-percent` that share of them, and with
+//! `sleep-ms` each takes that long.
 
 wit_bindgen::generate!({
     world: "weft:config-test/config",
@@ -29,6 +30,10 @@ impl Guest for Config {
     fn handle(request: IncomingRequest, response_out: ResponseOutparam) {
         let setting = |key| config0_2_0_rc_1::store::get(key).ok().flatten();
         assert!(setting("trap").is_none(), "the configuration says so");
+        if let Some(percent) = setting("trap-percent").and_then(|percent| percent.parse::<u64>().ok()) {
+            let drawn = wasip2::random::random::get_random_u64() % 100;
+            assert!(drawn >= percent, "the configuration says so");
+        }
         if let Some(ms) = setting("sleep-ms").and_then(|ms| ms.parse().ok()) {
             weft_guest_support::sleep(std::time::Duration::from_millis(ms));
         }

@@ -143,6 +143,9 @@ pub struct Condition {
     pub reason: String,
     /// When the condition began, in seconds since 1970.
     pub since: u64,
+    /// How often the host has tried since then; absent if it only waits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attempts: Option<u64>,
     /// With `hosts`: names of the hosts that have the condition.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,

@@ -101,4 +101,6 @@ pub struct StatsSample {
     pub calls: u64,
     /// Those that failed.
     pub errors: u64,
+    /// HTTP requests that were answered with a status of 500 or more.
+    pub failed_requests: u64,
 }

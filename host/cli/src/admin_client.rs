@@ -5,14 +5,14 @@ use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use axum::body::{Body, to_bytes};
 use bytes::Bytes;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
 use http::header::{AUTHORIZATION, CONTENT_RANGE, HeaderValue};
 use http::request::Builder;
 use http::{Method, Request, Response, StatusCode};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
@@ -21,6 +21,7 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Runtime;
+use tokio::sync::OnceCell;
 use weft_api::{Problem, Pushed};
 use weft_host::admin::problem::DETAIL;
 use weft_host::data::{admin_socket, socket_address};
@@ -28,7 +29,8 @@ use weft_host::mesh::LatticeSettings;
 use weft_runtime::component::COMPONENT_LEN_MAX;
 
 use super::lattice_args::LatticeArgs;
-use super::{Exit, Failure, lattice_client};
+use super::lattice_client::LatticeConnection;
+use super::{Exit, Failure};
 
 /// The longest accepted line of a log. Hosts truncate guests' lines far below this length.
 const LINE_LEN_MAX: usize = 1 << 20;
@@ -156,10 +158,7 @@ impl HostArgs {
         let mut faults = Vec::new();
         let settings = flags.lattice.settings(BTreeMap::new(), false, &mut faults);
         match settings.filter(|_| faults.is_empty()) {
-            Some(settings) => AdminClient::of(match &flags.namespace {
-                None => Endpoint::Lattice(Box::new(settings)),
-                Some(namespace) => Endpoint::Tool(Box::new(settings), namespace.clone()),
-            }),
+            Some(settings) => AdminClient::of(Endpoint::Lattice(Box::new(settings), flags.namespace.clone())),
             None => Err(Failure::text(Exit::Usage, faults.join("\n"))),
         }
     }
@@ -183,19 +182,14 @@ fn tcp_endpoint(server: &str) -> Result<Endpoint, Failure> {
 }
 
 /// How the client connects.
-enum Endpoint {
+pub(super) enum Endpoint {
     /// To a host, over the socket in its data folder.
     Socket(PathBuf),
     /// To a host at this address, with this `Authorization`.
     Tcp(String, HeaderValue),
-    /// To the controller of a lattice, over NATS.
-    Lattice(Box<LatticeSettings>),
-    /// To any host of a lattice, over NATS with rights for one namespace.
-    Tool(Box<LatticeSettings>, String),
+    /// Over NATS: to the controller of a lattice, or to any host with rights for this namespace.
+    Lattice(Box<LatticeSettings>, Option<String>),
 }
-
-/// The body of a response.
-pub(super) type Body = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
 
 /// A response for commands that print it as JSON or as text: the JSON as the host sent it, which may have fields that
 /// this build does not know. [`Answer::read`] returns it as its type.
@@ -221,8 +215,8 @@ impl<T: DeserializeOwned> Answer<T> {
 }
 
 pub(super) struct AdminClient {
-    endpoint: Endpoint,
-    runtime: Runtime,
+    pub(super) endpoint: Endpoint,
+    pub(super) runtime: Runtime,
 }
 
 impl AdminClient {
@@ -271,7 +265,7 @@ impl AdminClient {
     /// Uploads a component; in several requests if each has to fit into one message.
     pub(super) fn put(&self, path: &str, bytes: Bytes) -> Result<Pushed, Failure> {
         let total = bytes.len();
-        let is_split = matches!(self.endpoint, Endpoint::Tool(..)) && total > UPLOAD_CHUNK_LEN;
+        let is_split = matches!(self.endpoint, Endpoint::Lattice(_, Some(_))) && total > UPLOAD_CHUNK_LEN;
         if !is_split {
             return self.json(Method::PUT, path, bytes);
         }
@@ -307,8 +301,9 @@ impl AdminClient {
                 return Err(refused(status, &read_body(response).await?));
             }
             let len_max = usize::try_from(COMPONENT_LEN_MAX).unwrap_or(usize::MAX);
-            let body = Limited::new(response.into_body(), len_max).collect().await;
-            body.map(|body| body.to_bytes()).map_err(incomplete_response)
+            to_bytes(response.into_body(), len_max)
+                .await
+                .map_err(incomplete_response)
         })
     }
 
@@ -400,29 +395,40 @@ impl AdminClient {
         body: Bytes,
         read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
+        self.runtime
+            .block_on(self.endpoint.exchange(request, body, None, read))
+    }
+}
+
+impl Endpoint {
+    /// Sends one request. Over NATS, it uses the connection in `shared`, or without that one of its own.
+    pub(super) async fn exchange<T>(
+        &self,
+        request: Builder,
+        body: Bytes,
+        shared: Option<&OnceCell<LatticeConnection>>,
+        read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let mut request = request
             .header("host", "localhost")
             .body(Full::new(body))
             .map_err(|error| Failure::new(Exit::Usage, &error))?;
-        match &self.endpoint {
-            Endpoint::Socket(socket) => self.runtime.block_on(over_socket(socket, request, read)),
-            Endpoint::Tcp(address, authorization) => {
+        match self {
+            Self::Socket(socket) => over_socket(socket, request, read).await,
+            Self::Tcp(address, authorization) => {
                 request.headers_mut().insert(AUTHORIZATION, authorization.clone());
-                self.runtime.block_on(over_tcp(address, request, read))
+                over_tcp(address, request, read).await
             }
-            Endpoint::Lattice(settings) => self.runtime.block_on(async {
-                let (asked, response) = lattice_client::send_to_controller(settings, request).await?;
-                let read = read(response.map(|body| body.map_err(Into::into).boxed_unsync())).await;
-                asked.close().await;
+            Self::Lattice(settings, namespace) => {
+                let own = OnceCell::new();
+                let open = || LatticeConnection::open(settings, namespace.as_deref());
+                let connection = shared.unwrap_or(&own).get_or_try_init(open).await?;
+                let read = async { read(connection.send(settings, request).await?).await }.await;
+                if let Some(connection) = own.into_inner() {
+                    connection.close().await;
+                }
                 read
-            }),
-            Endpoint::Tool(settings, namespace) => self.runtime.block_on(async {
-                let (asked, response) =
-                    lattice_client::send_with_namespace_rights(settings, namespace, request).await?;
-                let read = read(response).await;
-                asked.close().await;
-                read
-            }),
+            }
         }
     }
 }
@@ -482,7 +488,7 @@ async fn over_stream<T>(
         let response = response
             .map_err(|_| unresponsive_host(address))?
             .map_err(connection_failed)?;
-        read(response.map(|body| body.map_err(Into::into).boxed_unsync())).await
+        read(response.map(Body::new)).await
     };
     let drive = async {
         // If the connection ends, `talk` gets the error when it reads.
@@ -507,14 +513,15 @@ fn connection_failed(error: hyper::Error) -> Failure {
     Failure::new(Exit::Unreachable, &error)
 }
 
-fn incomplete_response(error: Box<dyn std::error::Error + Send + Sync>) -> Failure {
+fn incomplete_response(error: axum::Error) -> Failure {
     Failure::text(Exit::Unreachable, format!("the host's answer broke off: {error}"))
 }
 
 /// Reads the body of a response to its end.
-async fn read_body(response: Response<Body>) -> Result<Bytes, Failure> {
-    let body = Limited::new(response.into_body(), ANSWER_LEN_MAX).collect().await;
-    body.map(|body| body.to_bytes()).map_err(incomplete_response)
+pub(super) async fn read_body(response: Response<Body>) -> Result<Bytes, Failure> {
+    to_bytes(response.into_body(), ANSWER_LEN_MAX)
+        .await
+        .map_err(incomplete_response)
 }
 
 /// The body of a response is not of the expected type.

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Body;
 use bytes::Bytes;
 use futures::stream;
 use http::{HeaderValue, Method, Request, Response};
-use http_body::Frame;
-use http_body_util::{BodyExt as _, Full, StreamBody};
+use http_body_util::{BodyExt as _, Full};
 use tokio::time::{Instant, sleep};
 use wasmtime_wasi_http::Error;
 use weft_host::admin::forward::is_made_once;
@@ -16,7 +16,7 @@ use weft_host::admin::lattice::call;
 use weft_host::deploy::repeat::{REQUEST_ID, RequestId};
 use weft_host::mesh::LatticeSettings;
 use weft_host::mesh::continuation::{CONTINUATION, CONTINUATION_FUNCTION, PARTS};
-use weft_host::mesh::http::{HostBody, send};
+use weft_host::mesh::http::send;
 use weft_host::mesh::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HOST_TARGET};
 use weft_lattice::envelope::{Failure as CallFailure, FailureKind, Header, HttpRequest, HttpResponse};
 use weft_lattice::rpc::{Candidate, Client, Locality, MonotonicClock, Targets};
@@ -27,7 +27,6 @@ use weft_lattice::transport::nats::{NatsTransport, Role};
 use weft_runtime::group::GroupClient;
 use weft_runtime::group::HOST_NAMESPACE;
 
-use super::admin_client::Body;
 use super::{Exit, Failure};
 
 /// How long a controller may take to return its address.
@@ -48,37 +47,82 @@ const PART_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval of checks whether the NATS server has refused a message.
 const REFUSAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The connection that a response arrives on. The caller closes it after reading the response.
+/// A connection for any number of requests. The caller closes it after reading the last response.
 pub(super) struct LatticeConnection {
     transport: NatsTransport,
-    _reach: Option<GroupClient>,
+    client: Client,
+    rights: Rights,
+}
+
+enum Rights {
+    Host(Streams),
+    Namespace(String),
 }
 
 impl LatticeConnection {
+    pub(super) async fn open(settings: &LatticeSettings, namespace: Option<&str>) -> Result<Self, Failure> {
+        let failed = |error: &dyn std::error::Error| Failure::new(Exit::Unreachable, error);
+        let subjects = settings.subjects.clone();
+        // The inbox starts with this name, so that operators can grant rights for it. All clients with rights for a
+        // namespace can read each other's responses: each of them may request the same data anyway.
+        let (kind, name) = match namespace {
+            Some(namespace) => {
+                subjects.api_read(namespace).map_err(wrong_namespace)?;
+                ("tool", format!("tool_{namespace}"))
+            }
+            None => ("cli", "cli".to_owned()),
+        };
+        let transport = NatsTransport::connect(&settings.nats(&name, Role::Calls))
+            .await
+            .map_err(|error| failed(&error))?;
+        // Not the id of the process, which is the same in each container.
+        let address = Address::new(kind, rand::random::<u32>().into()).map_err(|error| failed(&error))?;
+        let shared: Arc<dyn Transport> = Arc::new(transport.clone());
+        let rights = match namespace {
+            Some(namespace) => Rights::Namespace(namespace.to_owned()),
+            None => {
+                let streams = Streams::start(shared.clone(), subjects.clone(), &address).await;
+                Rights::Host(streams.map_err(|error| failed(&error))?)
+            }
+        };
+        let stamps = MonotonicClock::starting_at(0);
+        let client = Client::new(shared, subjects, address, Locality::default(), stamps, 0);
+        Ok(Self {
+            transport,
+            client,
+            rights,
+        })
+    }
+
+    pub(super) async fn send(
+        &self,
+        settings: &LatticeSettings,
+        request: Request<Full<Bytes>>,
+    ) -> Result<Response<Body>, Failure> {
+        match &self.rights {
+            Rights::Host(streams) => send_to_controller(&self.client, streams, settings, request).await,
+            Rights::Namespace(namespace) => {
+                send_with_namespace_rights(self, settings, namespace, request).await
+            }
+        }
+    }
+
     pub(super) async fn close(self) {
         self.transport.close().await;
     }
 }
 
+fn wrong_namespace(error: impl std::fmt::Display) -> Failure {
+    Failure::text(Exit::Usage, format!("--namespace: {error}"))
+}
+
 /// Sends a request to a controller, and to the next one if it falls silent.
-pub(super) async fn send_to_controller(
+async fn send_to_controller(
+    client: &Client,
+    streams: &Streams,
     settings: &LatticeSettings,
     mut request: Request<Full<Bytes>>,
-) -> Result<(LatticeConnection, Response<HostBody>), Failure> {
-    let failed = |error: &dyn std::error::Error| Failure::new(Exit::Unreachable, error);
-    // The inbox starts with this name, so that operators can grant rights for it.
-    let name = "cli".to_owned();
-    let transport = NatsTransport::connect(&settings.nats(&name, Role::Calls))
-        .await
-        .map_err(|error| failed(&error))?;
-    let address = Address::new(&name, u64::from(std::process::id())).map_err(|error| failed(&error))?;
-    let shared: Arc<dyn Transport> = Arc::new(transport.clone());
-    let subjects = settings.subjects.clone();
-    let streams = Streams::start(shared.clone(), subjects.clone(), &address)
-        .await
-        .map_err(|error| failed(&error))?;
-    let stamps = MonotonicClock::starting_at(0);
-    let client = Client::new(shared, subjects.clone(), address, Locality::default(), stamps, 0);
+) -> Result<Response<Body>, Failure> {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
     if !reads {
         let id = RequestId::random().header();
@@ -89,7 +133,7 @@ pub(super) async fn send_to_controller(
         reads || *request.method() == Method::PUT || is_made_once(request.method(), request.uri().path());
     let mut silent_since: Option<(Instant, String)> = None;
     loop {
-        let targets = controller(&client, settings, reads).await;
+        let targets = controller(client, settings, reads).await;
         let targets = match (targets, silent_since.clone()) {
             (Ok(targets), _) => targets,
             (Err(failure), None) => return Err(failure),
@@ -109,13 +153,7 @@ pub(super) async fn send_to_controller(
             .clone()
             .map(|body| body.map_err(|never| -> Error { match never {} }));
         match send(&reach, call(HOST_TARGET, &caller()), false, request).await {
-            Ok((response, _)) => {
-                let asked = LatticeConnection {
-                    transport,
-                    _reach: Some(reach),
-                };
-                return Ok((asked, response));
-            }
+            Ok((response, _)) => return Ok(response.map(Body::new)),
             Err(failure) => {
                 let first = || (Instant::now(), failure.to_string());
                 let (since, _) = silent_since.get_or_insert_with(first);
@@ -176,30 +214,21 @@ async fn controller(client: &Client, settings: &LatticeSettings, reads: bool) ->
 
 /// Sends a request to any host, with rights for `namespace` only. These allow one message for the request and one for
 /// the response. A response that is longer, or has no end yet, is requested part by part.
-pub(super) async fn send_with_namespace_rights(
+async fn send_with_namespace_rights(
+    LatticeConnection {
+        transport, client, ..
+    }: &LatticeConnection,
     settings: &LatticeSettings,
     namespace: &str,
     mut request: Request<Full<Bytes>>,
-) -> Result<(LatticeConnection, Response<Body>), Failure> {
+) -> Result<Response<Body>, Failure> {
     let failed = |error: &dyn std::error::Error| Failure::new(Exit::Unreachable, error);
-    // All clients with rights for the namespace share this name, so they can read each other's responses: each of them
-    // may request the same data anyway.
-    let name = format!("tool_{namespace}");
-    let subjects = settings.subjects.clone();
     let writes = !matches!(*request.method(), Method::GET | Method::HEAD);
-    let wrong = |error| Failure::text(Exit::Usage, format!("--namespace: {error}"));
-    let reads = subjects.api_read(namespace).map_err(wrong)?;
+    let reads = settings.subjects.api_read(namespace).map_err(wrong_namespace)?;
     let subject = match writes {
-        true => subjects.api_write(namespace).map_err(wrong)?,
+        true => settings.subjects.api_write(namespace).map_err(wrong_namespace)?,
         false => reads.clone(),
     };
-    let transport = NatsTransport::connect(&settings.nats(&name, Role::Calls))
-        .await
-        .map_err(|error| failed(&error))?;
-    let address = Address::new("tool", u64::from(std::process::id())).map_err(|error| failed(&error))?;
-    let shared: Arc<dyn Transport> = Arc::new(transport.clone());
-    let stamps = MonotonicClock::starting_at(0);
-    let client = Client::new(shared, subjects, address, Locality::default(), stamps, 0);
     request.headers_mut().insert(PARTS, HeaderValue::from_static("1"));
     let target = format!("{namespace}/weft/api");
     let mut asked = call(&target, &caller());
@@ -207,7 +236,7 @@ pub(super) async fn send_with_namespace_rights(
     let asking = client.subject_targets(subject.clone());
     let answered = tokio::select! {
         answered = client.call(&asking, asked) => answered,
-        () = refused(&transport) => {
+        () = refused(transport, transport.stats().server_errors) => {
             let text = format!(
                 "the NATS server does not let this user publish to `{subject}`: it needs that right{}",
                 if writes { " to change something" } else { "" }
@@ -232,26 +261,19 @@ pub(super) async fn send_with_namespace_rights(
     } = HttpResponse::decode(&answer.body).map_err(|error| failed(&error))?;
     let parts = ResponseParts {
         asking: client.subject_targets(reads),
-        client,
+        client: client.clone(),
         target,
         first: Some(body.unwrap_or_default()),
         rest: rest_of(&headers),
     };
     let parts = stream::try_unfold(parts, |mut parts| async move {
         let part = parts.next().await;
-        part.map(|part| part.map(|part| (Frame::data(part), parts)))
+        part.map(|part| part.map(|part| (part, parts)))
     });
-    // Boxed, since the future of a request can't be moved once it was polled.
-    let body = StreamBody::new(Box::pin(parts)).boxed_unsync();
-    let response = Response::builder()
+    Response::builder()
         .status(status)
-        .body(body)
-        .map_err(|error| failed(&error))?;
-    let asked = LatticeConnection {
-        transport,
-        _reach: None,
-    };
-    Ok((asked, response))
+        .body(Body::from_stream(parts))
+        .map_err(|error| failed(&error))
 }
 
 /// A response that arrives in parts.
@@ -320,8 +342,8 @@ async fn encoded(request: Request<Full<Bytes>>) -> Result<Bytes, Failure> {
 
 /// Waits until the NATS server has refused a message. The server drops what a user may not publish, and reports that as
 /// an error of the connection, not as a reply.
-async fn refused(transport: &NatsTransport) {
-    while transport.stats().server_errors == 0 {
+async fn refused(transport: &NatsTransport, errors_before: u64) {
+    while transport.stats().server_errors == errors_before {
         tokio::time::sleep(REFUSAL_POLL_INTERVAL).await;
     }
 }

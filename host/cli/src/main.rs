@@ -10,6 +10,7 @@ mod args;
 mod artifacts;
 mod call;
 mod completions;
+mod console;
 mod controller;
 mod cordon;
 mod delete;
@@ -236,6 +237,8 @@ enum Command {
     Logs(logs::Logs),
     /// Show rates, errors and durations of all hosts as they change.
     Top(top::Top),
+    /// Open a page that shows what is wrong, and who calls whom.
+    Console(console::ConsoleArgs),
     /// Draw what a request did on all hosts.
     Trace(trace::TraceArgs),
     /// Print the invocations of an actor with their arguments and results.
@@ -312,6 +315,7 @@ fn main() -> ExitCode {
         Command::Schema => validate::schema(),
         Command::Logs(logs) => logs::run(&logs, output),
         Command::Top(top) => top::run(&top, output),
+        Command::Console(console) => console::run(console, output),
         Command::Trace(trace) => trace::run(&trace, output),
         Command::Spy(spy) => spy::run(&spy, output),
         Command::Messages(messages) => messages::run(&messages, output),

@@ -34,7 +34,7 @@ mod rollouts;
 mod schedules;
 pub(crate) mod scope;
 mod secrets;
-mod server;
+pub mod server;
 mod spy;
 mod stats;
 mod tokens;

@@ -428,6 +428,7 @@ impl Deployer {
                     APPLY_TIMEOUT.as_secs()
                 ),
                 since: 0,
+                attempts: None,
             }],
         }
     }

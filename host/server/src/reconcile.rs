@@ -77,6 +77,8 @@ pub(crate) struct Condition {
     pub reason: String,
     /// When it began, in seconds since 1970.
     pub since: u64,
+    /// How often it was tried since then.
+    pub attempts: Option<u64>,
 }
 
 impl From<Condition> for weft_api::Condition {
@@ -87,6 +89,7 @@ impl From<Condition> for weft_api::Condition {
             reason: condition.reason,
             hosts: Vec::new(),
             since: condition.since,
+            attempts: condition.attempts,
         }
     }
 }
@@ -687,6 +690,7 @@ impl Reconciler {
             }
             Condition {
                 since: known.map_or(now, |known| known.since),
+                attempts: Some(known.and_then(|known| known.attempts).unwrap_or(0) + 1),
                 app,
                 subject,
                 reason,

@@ -31,28 +31,29 @@ pub(crate) struct Packages<'a> {
 
 /// Unpacks packages into `to`. apt downloads them to `work`, where they stay for the next attempt if this one fails.
 pub(crate) fn unpack(what: &str, packages: &Packages<'_>, work: &Path, to: &Path) -> anyhow::Result<()> {
-    for program in PROGRAMS {
-        ensure!(
-            sh::which(program).is_some(),
-            "{program} is missing: this system is not Debian"
-        );
-    }
-    let apt = Apt::prepare(work)?;
-    apt.update()?;
-    let names = apt.names(packages)?;
-    apt.download(what, &names)?;
-    // One command for all packages, so that progress shows a single step.
-    let mut shell = Command::new("sh");
-    shell
-        .args([
-            "-e",
-            "-c",
-            "for package; do dpkg-deb -x \"$package\" \"$0\"; done",
-        ])
-        .arg(to)
-        .args(apt.files()?);
-    sh::run("Unpacking them", UNPACK_LIMIT, &mut shell)?;
-    cache::remove(work)
+    let apt = Apt::prepare(work, &own_source()?)?;
+    apt.download(what, &apt.names(packages)?)?;
+    apt.unpack(to)
+}
+
+/// The same from the machine's own release, with only those dependencies that it lacks. For programs that start
+/// themselves again, and so can't run with another C library.
+pub(crate) fn unpack_missing(what: &str, names: &[&str], work: &Path, to: &Path) -> anyhow::Result<()> {
+    let source = own_source()?.replace(
+        &format!("Suites: {SUITE}"),
+        &format!("Suites: {}", own_codename()?),
+    );
+    let apt = Apt::prepare(work, &source)?;
+    fs::copy("/var/lib/dpkg/status", work.join("status"))?;
+    let mut plan = apt.command("apt-get");
+    plan.args(["install", "--simulate", "--no-install-recommends"])
+        .args(names);
+    let plan = sh::read(LOOKUP_LIMIT, &mut plan)?;
+    let missing = plan
+        .lines()
+        .filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next());
+    apt.download(what, &missing.map(str::to_owned).collect::<Vec<_>>())?;
+    apt.unpack(to)
 }
 
 /// Writes a script that starts `program` from the packages unpacked into `root`. Both paths are relative: `root` to the
@@ -69,7 +70,7 @@ pub(crate) fn write_starter(script: &Path, root: &str, program: &str) -> anyhow:
     write_script(script, &text)
 }
 
-fn write_script(path: &Path, text: &str) -> anyhow::Result<()> {
+pub(super) fn write_script(path: &Path, text: &str) -> anyhow::Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     let context = || format!("failed to write {}", path.display());
     fs::write(path, text).with_context(context)?;
@@ -77,7 +78,7 @@ fn write_script(path: &Path, text: &str) -> anyhow::Result<()> {
 }
 
 /// Debian's name for this machine's architecture, as in the path of its library folder.
-fn library_folder() -> anyhow::Result<&'static str> {
+pub(super) fn library_folder() -> anyhow::Result<&'static str> {
     match std::env::consts::ARCH {
         "x86_64" => Ok("x86_64-linux-gnu"),
         "aarch64" => Ok("aarch64-linux-gnu"),
@@ -116,15 +117,23 @@ struct Apt {
 }
 
 impl Apt {
-    fn prepare(work: &Path) -> anyhow::Result<Self> {
+    fn prepare(work: &Path, source: &str) -> anyhow::Result<Self> {
+        for program in PROGRAMS {
+            ensure!(
+                sh::which(program).is_some(),
+                "{program} is missing: this system is not Debian"
+            );
+        }
         for folder in ["state/lists/partial", "cache/archives/partial", "packages"] {
             fs::create_dir_all(work.join(folder))?;
         }
         fs::write(work.join("status"), "")?;
-        fs::write(work.join("debian.sources"), own_source()?)?;
-        Ok(Self {
+        fs::write(work.join("debian.sources"), source)?;
+        let apt = Self {
             work: work.to_owned(),
-        })
+        };
+        apt.update()?;
+        Ok(apt)
     }
 
     fn command(&self, program: &str) -> Command {
@@ -152,7 +161,7 @@ impl Apt {
         let mut update = self.command("apt-get");
         // Without this option, apt only warns if it can't fetch a list.
         update.args(["update", "--error-on=any"]);
-        sh::run(&format!("Reading Debian's list of packages ({SUITE})"), UPDATE_LIMIT, &mut update).context(
+        sh::run("Reading Debian's list of packages", UPDATE_LIMIT, &mut update).context(
             "if a signature could not be checked, install a newer debian-archive-keyring, as the suite's keys may be \
              newer than the machine's",
         )
@@ -178,6 +187,21 @@ impl Apt {
         )
     }
 
+    fn unpack(self, to: &Path) -> anyhow::Result<()> {
+        // One command for all packages, so that progress shows a single step.
+        let mut shell = Command::new("sh");
+        shell
+            .args([
+                "-e",
+                "-c",
+                "for package; do dpkg-deb -x \"$package\" \"$0\"; done",
+            ])
+            .arg(to)
+            .args(self.files()?);
+        sh::run("Unpacking them", UNPACK_LIMIT, &mut shell)?;
+        cache::remove(&self.work)
+    }
+
     fn files(&self) -> anyhow::Result<Vec<PathBuf>> {
         let entries = fs::read_dir(self.work.join("packages"))?;
         let files = entries
@@ -201,8 +225,7 @@ fn closure(answer: &str) -> impl Iterator<Item = String> {
 
 /// The machine's Debian package source, with the suite changed.
 fn own_source() -> anyhow::Result<String> {
-    let release = fs::read_to_string("/etc/os-release").context("failed to read /etc/os-release")?;
-    let codename = codename(&release).context("this is no Debian")?;
+    let codename = own_codename()?;
     let apt = Path::new("/etc/apt");
     let mut files = vec![apt.join("sources.list")];
     let parts = fs::read_dir(apt.join("sources.list.d")).into_iter().flatten();
@@ -217,6 +240,11 @@ fn own_source() -> anyhow::Result<String> {
     });
     let source = sources.into_iter().next();
     source.with_context(|| format!("apt's sources name no mirror of Debian's {codename}"))
+}
+
+fn own_codename() -> anyhow::Result<String> {
+    let release = fs::read_to_string("/etc/os-release").context("failed to read /etc/os-release")?;
+    codename(&release).context("this is no Debian")
 }
 
 fn codename(release: &str) -> Option<String> {

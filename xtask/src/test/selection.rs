@@ -23,7 +23,7 @@ const HOST_NAMES: &[&str] = &["guest", "Weft", "CARGO_BIN_EXE_weft"];
 /// The package that starts servers for tests, and how they import it.
 const SERVERS: &str = "weft-servers";
 const SERVERS_IMPORT: &str = "weft_servers::";
-/// The types of that package that start a server.
+/// The items of that package that need a program.
 const SERVER_TYPES: &[(&str, What)] = &[
     ("Azure", What::Azure),
     ("Nats", What::Nats),
@@ -33,6 +33,7 @@ const SERVER_TYPES: &[(&str, What)] = &[
     ("Registry", What::Registry),
     ("S3", What::S3),
     ("S3At", What::S3),
+    ("chromium", What::Console),
 ];
 /// Helpers that look for a program by themselves name the command that installs it.
 const INSTALLED_BY: &str = "cargo xtask setup ";

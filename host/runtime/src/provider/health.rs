@@ -25,7 +25,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The number of consecutive checks that must fail before a backend counts as down: one may fail because a connection
 /// is being re-established.
-const DOWN_AFTER: u32 = 2;
+const DOWN_AFTER: u64 = 2;
 /// How long another host may take to open a new store: it learns of it at the same time as this one.
 const STARTUP_GRACE: Duration = Duration::from_secs(5);
 /// The pause after a failed check, which doubles with each one up to the maximum.
@@ -229,6 +229,7 @@ pub struct Health {
     call_failed: Notify,
     /// The durations of its operations.
     pub latency: Latency,
+    failed_checks: AtomicU64,
     downs: AtomicU64,
     refused: AtomicU64,
     /// When a failed call was last logged.
@@ -270,6 +271,7 @@ impl Health {
             answered: AtomicBool::new(false),
             call_failed: Notify::new(),
             latency: Latency::default(),
+            failed_checks: AtomicU64::new(0),
             downs: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             failure_logged: Mutex::new(None),
@@ -304,6 +306,11 @@ impl Health {
     /// allowed to make.
     pub fn is_open(&self) -> bool {
         self.open.load(Relaxed)
+    }
+
+    /// Checks that have failed since the last one that passed.
+    pub fn failed_checks(&self) -> u64 {
+        self.failed_checks.load(Relaxed)
     }
 
     /// Counts since the provider was opened.
@@ -379,7 +386,7 @@ impl Health {
         interval: Option<Duration>,
         probe: impl Fn() -> F,
     ) {
-        let (mut backoff, mut failures) = (Backoff::new(BACKOFF_MIN, BACKOFF_MAX), 0);
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         let mut is_due = interval.is_some();
         if !is_due {
             self.set(Ok(()));
@@ -394,7 +401,7 @@ impl Health {
                     Err(_) => Err((format!("it did not answer within {CHECK_TIMEOUT:?}"), false)),
                 };
                 if answer.is_err() {
-                    failures += 1;
+                    let failures = self.failed_checks.fetch_add(1, Relaxed) + 1;
                     if failures >= DOWN_AFTER && !self.is_starting() {
                         self.set(answer);
                     }
@@ -402,7 +409,7 @@ impl Health {
                     continue;
                 }
                 self.set(answer);
-                failures = 0;
+                self.failed_checks.store(0, Relaxed);
                 backoff.reset();
                 sleep(CHECK_INTERVAL_MIN).await;
             }

@@ -60,6 +60,7 @@ fn merged(of_hosts: Vec<(String, Vec<Condition>)>) -> Vec<Condition> {
             let key = (condition.subject.clone(), condition.reason.clone());
             let known = all.entry(key).or_insert_with(|| condition.clone());
             known.since = known.since.min(condition.since);
+            known.attempts = known.attempts.max(condition.attempts);
             known.hosts.push(host.clone());
         }
     }
@@ -82,6 +83,7 @@ mod tests {
             subject: subject.to_owned(),
             reason: "it fails".to_owned(),
             since,
+            attempts: None,
             hosts: Vec::new(),
         }
     }

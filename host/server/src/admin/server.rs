@@ -1,4 +1,4 @@
-//! Listeners and connections of the monitor and the admin API.
+//! Listeners and connections of the monitor, the admin API and the console.
 //!
 //! Owns their limits in number and time. A server keeps running while the host drains, so that the drain can be
 //! observed, and stops last.
@@ -62,6 +62,16 @@ impl Listener {
             }
         }
     }
+}
+
+/// Serves `router` outside of a host, until `stop` is done.
+pub async fn serve_until(listener: TcpListener, router: Router, stop: impl Future) {
+    let shutdown = Shutdown::default();
+    serve(Listener::Tcp(listener), router, &shutdown);
+    stop.await;
+    shutdown.end.cancel();
+    shutdown.servers.close();
+    shutdown.servers.wait().await;
 }
 
 /// Serves `router` until the host stops.

@@ -84,7 +84,7 @@ impl Sums {
         };
         let seconds = (now.min(sums.end as f64) - sums.start as f64).max(1.0);
         for sample in &samples {
-            let mut invocations = Counts::default();
+            let (mut invocations, mut failed_requests) = (Counts::default(), 0);
             for (series, counts) in &sample.counts {
                 let sum = match series {
                     Series::Actor(actor) if is_wanted(actor) => {
@@ -92,6 +92,7 @@ impl Sums {
                         row(&mut sums.actors, actor, None)
                     }
                     Series::Route(actor, route) if is_wanted(actor) => {
+                        failed_requests += counts.errors;
                         row(&mut sums.routes, actor, Some(route))
                     }
                     Series::Call(caller, callee) if is_wanted(caller) || is_wanted(callee) => {
@@ -106,7 +107,7 @@ impl Sums {
                 sum.rate += counts.calls as f64 / seconds;
             }
             if query.history {
-                steps(sample, &invocations).for_each(|step| sums.add_sample(&step));
+                steps(sample, &invocations, failed_requests).for_each(|step| sums.add_sample(&step));
             }
         }
         for actor in admin
@@ -176,11 +177,10 @@ impl Sums {
 
     fn add_sample(&mut self, sample: &StatsSample) {
         let sum = self.history.entry(sample.end).or_default();
-        (sum.end, sum.calls, sum.errors) = (
-            sample.end,
-            sum.calls.saturating_add(sample.calls),
-            sum.errors.saturating_add(sample.errors),
-        );
+        sum.end = sample.end;
+        sum.calls = sum.calls.saturating_add(sample.calls);
+        sum.errors = sum.errors.saturating_add(sample.errors);
+        sum.failed_requests = sum.failed_requests.saturating_add(sample.failed_requests);
     }
 
     /// Without a limit, all rows with their buckets, for another host.
@@ -264,7 +264,7 @@ fn app_of(name: &str) -> &str {
 }
 
 /// The counts of a sample, spread evenly over its steps.
-fn steps(sample: &Sample, counts: &Counts) -> impl Iterator<Item = StatsSample> {
+fn steps(sample: &Sample, counts: &Counts, failed_requests: u64) -> impl Iterator<Item = StatsSample> {
     let last = sample.end.div_ceil(STEP_S);
     let len = last
         .saturating_sub(sample.start / STEP_S)
@@ -273,5 +273,6 @@ fn steps(sample: &Sample, counts: &Counts) -> impl Iterator<Item = StatsSample> 
         end: last.saturating_sub(step) * STEP_S,
         calls: (counts.calls + step) / len,
         errors: (counts.errors + step) / len,
+        failed_requests: (failed_requests + step) / len,
     })
 }

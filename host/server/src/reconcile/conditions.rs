@@ -22,6 +22,7 @@ impl Progress {
             subject: "lattice".to_owned(),
             reason,
             since,
+            attempts: None,
         }));
         if let Some(since) = self.desired.plans.values().map(|plan| plan.at).max()
             && let Some(Err(reason)) = mesh
@@ -33,6 +34,7 @@ impl Progress {
                 subject: "placements".to_owned(),
                 reason,
                 since,
+                attempts: None,
             });
         }
         conditions.extend(self.unplaced());
@@ -47,6 +49,7 @@ impl Progress {
                     hosts.join(", ")
                 ),
                 since: pending_hosts.since,
+                attempts: None,
             }
         }));
         for (namespace, quota) in &*self.quotas {
@@ -56,6 +59,7 @@ impl Progress {
                 subject: format!("quota {namespace}"),
                 reason,
                 since,
+                attempts: None,
             }));
         }
         let processes = self.commands.iter().flat_map(|commands| commands.conditions());
@@ -64,6 +68,7 @@ impl Progress {
             subject: format!("provider {name}"),
             reason,
             since,
+            attempts: None,
         }));
         let unreachable = mesh
             .map(|mesh| mesh.unreachable_homes(&self.desired))
@@ -76,6 +81,7 @@ impl Progress {
                  one take its place with a backup or an empty store by `weft provider move {name} --to HOST --no-copy`"
             ),
             since: *since,
+            attempts: None,
         }));
         for (name, guard) in &*self.guards {
             let HealthState::Down { reason, since, .. } = guard.health.state() else {
@@ -87,6 +93,7 @@ impl Progress {
                     subject: format!("provider {name}"),
                     reason: format!("it does not answer: {reason}"),
                     since,
+                    attempts: Some(guard.health.failed_checks()),
                 });
             }
             let links = self.desired.links.values().flat_map(|links| links.iter());
@@ -98,6 +105,7 @@ impl Progress {
                 subject: link_subject(link),
                 reason: format!("the provider {name} does not answer: {reason}"),
                 since,
+                attempts: Some(guard.health.failed_checks()),
             }));
         }
         conditions
@@ -121,6 +129,7 @@ impl Progress {
                     plan.unmet.as_ref()?
                 ),
                 since: plan.at,
+                attempts: None,
             })
         });
         let conditions = unplaced.map(|(name, since)| {
@@ -135,6 +144,7 @@ impl Progress {
                     hosts.join(", ")
                 ),
                 since,
+                attempts: None,
             }
         });
         conditions.chain(unmet).collect()

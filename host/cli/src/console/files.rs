@@ -1,0 +1,51 @@
+//! The files of the page, which are part of the binary.
+
+use axum::response::IntoResponse;
+use http::header::CONTENT_TYPE;
+use http::{StatusCode, Uri};
+
+macro_rules! files {
+    ($($path:literal,)*) => {
+        &[$(($path, include_str!(concat!("../../../../observability/console/src", $path)))),*]
+    };
+}
+
+const FILES: &[(&str, &str)] = files![
+    "/api.js",
+    "/format.js",
+    "/icon.svg",
+    "/index.html",
+    "/issues.js",
+    "/main.js",
+    "/map.js",
+    "/style.css",
+    "/timeline.js",
+    "/ui.js",
+    "/vendor/dagre.esm.js",
+    "/vendor/lit-html.js",
+    "/views/actor.js",
+    "/views/apps.js",
+    "/views/hosts.js",
+    "/views/lists.js",
+    "/views/overview.js",
+    "/views/traces.js",
+];
+
+pub(super) async fn serve(uri: Uri) -> Result<impl IntoResponse, StatusCode> {
+    let wanted = if uri.path() == "/" {
+        "/index.html"
+    } else {
+        uri.path()
+    };
+    let (path, text) = FILES
+        .iter()
+        .find(|(path, _)| *path == wanted)
+        .ok_or(StatusCode::NOT_FOUND)?;
+    let kind = match path.rsplit('.').next() {
+        Some("html") => "text/html",
+        Some("css") => "text/css",
+        Some("svg") => "image/svg+xml",
+        _ => "text/javascript",
+    };
+    Ok(([(CONTENT_TYPE, kind)], *text))
+}

@@ -1,0 +1,97 @@
+//! The console in a real browser. The scenarios are in `observability/console/tests/`; this starts their servers.
+
+use std::process::Command;
+
+use weft_servers::{Nats, Postgres, Redis, chromium};
+
+use crate::support::guest;
+
+/// Runs a script with these arguments.
+fn run(args: &[&str]) {
+    let (nats, folder) = (Nats::start_with_jetstream(""), tempfile::tempdir().unwrap());
+    let status = Command::new("node")
+        .args(args)
+        .current_dir(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../observability/console/tests"
+        ))
+        .env("TEST_WEFT", env!("CARGO_BIN_EXE_weft"))
+        .env("TEST_GUESTS", guest("hello").parent().unwrap())
+        .env("TEST_CACHE", concat!(env!("CARGO_TARGET_TMPDIR"), "/cache"))
+        .env("TEST_NATS", nats.url())
+        .env("TEST_FOLDER", folder.path())
+        .env("TEST_CHROMIUM", chromium())
+        .status();
+    assert!(status.unwrap().success());
+}
+
+#[test]
+fn names_a_slow_database() {
+    run(&["faults.js", "slow", &Postgres::start().url()]);
+}
+
+#[test]
+fn names_a_store_that_is_away() {
+    run(&["faults.js", "away", &Redis::start().url()]);
+}
+
+#[test]
+fn names_a_release_that_fails_some_calls() {
+    run(&["faults.js", "release"]);
+}
+
+#[test]
+fn names_a_full_disk() {
+    run(&["faults.js", "disk"]);
+}
+
+#[test]
+fn names_a_dead_host() {
+    run(&["faults.js", "dead"]);
+}
+
+#[test]
+fn names_a_saturated_actor() {
+    run(&["faults.js", "saturated"]);
+}
+
+#[test]
+fn has_the_figures_of_top_and_of_the_metrics() {
+    run(&["pages.js", "figures"]);
+}
+
+#[test]
+fn keeps_filters_pauses_and_takes_keys() {
+    run(&["pages.js", "navigation"]);
+}
+
+#[test]
+fn changes_only_what_its_rights_allow() {
+    run(&["pages.js", "rights"]);
+}
+
+#[test]
+fn shows_pauses_and_aborts_a_rollout() {
+    run(&["pages.js", "rollout"]);
+}
+
+#[test]
+fn is_accessible_fits_a_phone_and_shows_text_as_text() {
+    run(&["pages.js", "looks"]);
+}
+
+#[test]
+fn stays_small_with_a_thousand_actors() {
+    run(&["pages.js", "large"]);
+}
+
+#[test]
+fn takes_only_its_own_page_in_a_browser_that_signed_in() {
+    run(&["access.js"]);
+}
+
+#[test]
+#[ignore = "it rewrites the pictures in docs/console, and takes minutes"]
+fn screenshots() {
+    run(&["screenshots.js", &Redis::start().url()]);
+}

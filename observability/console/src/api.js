@@ -1,0 +1,125 @@
+// Requests to the admin API, through `weft console`.
+
+/** Longer than the console waits for a host. */
+const TIMEOUT_MS = 20_000;
+/** Answers that are cached: several pages' worth. */
+const CACHED_MAX = 64;
+/** An answer is asked for again after this many times what it took, so that a large lattice is not kept busy. */
+const REST = 2;
+/** The length of a sample. */
+const STEP_S = 10;
+
+/** @type {Map<string, { at: number, took: number, answer: Promise<any> }>} */
+const cache = new Map();
+
+export class ApiError extends Error {
+  /** @param {number} status @param {string} code @param {string} detail */
+  constructor(status, code, detail) {
+    super(detail);
+    this.status = status;
+    this.code = code;
+  }
+}
+
+/** @param {Query} query */
+export function search(query) {
+  const set = Object.entries(query).filter(([, value]) => value || value === 0);
+  return `?${new URLSearchParams(set.map(([name, value]) => [name, String(value)]))}`;
+}
+
+/** @param {string} address @param {RequestInit} options */
+async function request(address, options) {
+  const headers = { "weft-console-key": localStorage.getItem("key") ?? "" };
+  const response = await fetch(address, { ...options, headers }).catch(() => {
+    throw new ApiError(0, "unreachable", "`weft console` does not answer: is it still running?");
+  });
+  if (!response.ok) {
+    const problem = await response.json().catch(() => ({}));
+    throw new ApiError(response.status, problem.code, problem.detail ?? response.statusText);
+  }
+  if (!address.startsWith("/v1/logs")) return response.json();
+  return (await response.text())
+    .split("\n")
+    .filter(Boolean)
+    .map((line) => JSON.parse(line));
+}
+
+/** @param {keyof Routes | "/session"} path @param {object} body */
+export function post(path, body) {
+  return request(path, { method: "POST", body: JSON.stringify(body) }).finally(() => cache.clear());
+}
+
+/** Reads the API for one refresh of a page, and notes what could not be read. */
+export class Reader {
+  /** What is missing from the page. @type {Set<string>} */
+  gaps = new Set();
+  /** Hosts that did not answer. @type {Set<string>} */
+  silent = new Set();
+
+  /** @param {boolean} isPaused Whether cached answers are used however old they are. */
+  constructor(isPaused) {
+    this.isPaused = isPaused;
+  }
+
+  /**
+   * @template {keyof Routes} Path
+   * @param {Path} path
+   * @param {Query} query
+   * @param {number} ageMaxS How old the answer may be.
+   * @returns {Promise<Answer<Path>>}
+   */
+  async get(path, query = {}, ageMaxS = 1) {
+    const address = path + search(query);
+    let entry = cache.get(address);
+    if (!entry || (!this.isPaused && Date.now() - entry.at > Math.max(ageMaxS * 1000, entry.took * REST))) {
+      const own = {
+        at: Date.now(),
+        took: Infinity,
+        answer: request(address, { signal: AbortSignal.timeout(TIMEOUT_MS) }),
+      };
+      own.answer.then(
+        () => (own.took = Date.now() - own.at),
+        () => cache.delete(address),
+      );
+      cache.delete(address);
+      cache.set(address, (entry = own));
+      if (cache.size > CACHED_MAX) cache.delete([...cache.keys()][0]);
+    }
+    const answer = await entry.answer;
+    for (const host of answer.unanswered ?? []) this.silent.add(host);
+    return answer;
+  }
+
+  /**
+   * The same for what a page can do without.
+   * @template {keyof Routes} Path
+   * @param {Path} path
+   * @param {Query} [query]
+   * @param {number} [ageMaxS]
+   */
+  optional(path, query, ageMaxS) {
+    return this.get(path, query, ageMaxS).catch((error) => {
+      // Rights for one namespace don't include hosts.
+      if (error.status !== 403) this.gaps.add(`${path.slice("/v1/".length)}: ${error.message}`);
+      return undefined;
+    });
+  }
+
+  /** All rows of a window, of everything or of one app or actor. @param {number | string} [windowS] @param {string} [name] */
+  stats(windowS = 60, name) {
+    return this.get("/v1/stats", { window_s: windowS, name, limit: 5000 });
+  }
+
+  /** The samples of the last hour. @param {string} [name] */
+  async history(name) {
+    const stats = await this.optional("/v1/stats", { window_s: 3600, history: true, limit: 0, name }, 4);
+    // The last one is not over.
+    return (
+      stats?.history?.map((sample) => ({
+        ...sample,
+        start: sample.end - STEP_S,
+        end: Math.min(sample.end, stats.end),
+      })) ?? []
+    );
+  }
+}

@@ -1,0 +1,49 @@
+// Names, numbers and times for people. Figures look as in `weft top`.
+
+/** @param {string} name */
+export const short = (name) => name.replace(/^default\//, "");
+
+/** Begins a sentence with a capital, unless it begins with a name such as `shop/orders`. @param {string} text */
+export const capital = (text) => text.replace(/^[a-z](?=[a-z]*( |$))/, (first) => first.toUpperCase());
+
+/** The app of an actor or a provider. @param {string} name */
+export const appOf = (name) => name.slice(0, name.lastIndexOf("/"));
+
+/** Seconds since 1970, of the present or of a time in RFC 3339. @param {string} [time] */
+export const seconds = (time) => (time ? Date.parse(time) : Date.now()) / 1000;
+
+/** @param {number} number @param {string} thing */
+export const count = (number, thing) => `${number.toLocaleString("en")} ${thing}${number === 1 ? "" : "s"}`;
+
+/** @param {{ errors: number, calls: number }} row */
+export const percent = (row) => `${((100 * row.errors) / Math.max(row.calls, 1)).toFixed(1)}%`;
+
+/** @param {number} perSecond */
+export const rate = (perSecond) => `${perSecond.toFixed(1)}/s`;
+
+/** @param {number | null | undefined} ms */
+export function duration(ms) {
+  if (ms == null) return "–";
+  if (ms < 1) return `${(ms * 1000).toFixed(0)} µs`;
+  return ms < 1000 ? `${ms.toFixed(1)} ms` : `${(ms / 1000).toFixed(2)} s`;
+}
+
+/** @param {number} length In seconds. */
+export function span(length) {
+  if (length < 90) return `${Math.max(0, Math.round(length))} s`;
+  if (length < 5400) return `${Math.round(length / 60)} min`;
+  return length < 172_800 ? `${Math.round(length / 3600)} h` : `${Math.round(length / 86_400)} days`;
+}
+
+/** @param {number} bytes */
+export function size(bytes) {
+  const power = Math.min(4, Math.floor(Math.log2(bytes || 1) / 10));
+  return `${Number((bytes / 1024 ** power).toFixed(1))} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+/** The local time, with its date unless that is today's. @param {number} at */
+export function clock(at) {
+  const time = new Date(at * 1000);
+  const day = time.toDateString() === new Date().toDateString() ? "" : `${time.toLocaleDateString()} `;
+  return day + time.toTimeString().slice(0, 8);
+}

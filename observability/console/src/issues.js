@@ -1,0 +1,325 @@
+// Finds what is wrong, and puts causes before what follows from them. docs/console.md lists the rules.
+
+import { appOf, capital, count, duration, percent, seconds, short, span } from "./format.js";
+
+const ORDER = [
+  "host",
+  "disk",
+  "store",
+  "slow",
+  "release",
+  "condition",
+  "saturated",
+  "failing",
+  "route",
+  "rollout",
+  "waiting",
+  "messages",
+  "advice",
+];
+/** From this kind on, no call has to be affected. */
+const FIRST_MINOR = ORDER.indexOf("rollout");
+/** Calls fail if at least this share and number do. */
+const FAILING = { share: 0.01, errors: 3 };
+/** A store is slow if this many operations have this 95th percentile. */
+const SLOW = { calls: 5, p95Ms: 250 };
+/** Failures that begin within this many seconds after a deploy are put down to it. */
+const AFTER_DEPLOY_S = 900;
+/** What is over, such as a rollout that was undone, is shown for this many seconds. */
+const RECENT_S = 3600;
+/** Failing actors whose history and last failure are looked up. */
+const EXAMINED_MAX = 5;
+/** Seconds without errors after which failures have begun anew. */
+const QUIET_S = 60;
+
+/** @param {Issue} issue */
+export const isMinor = (issue) => ORDER.indexOf(issue.kind) >= FIRST_MINOR;
+
+/** @param {import("./api.js").Reader} reader @returns {Promise<Issue[]>} */
+export async function findIssues(reader) {
+  // The short window shows a fault before it weighs enough in the long one.
+  const [minute, moment, { conditions }, { apps }, { providers }, hosts, diagnostics, rollouts, schedules, dead] =
+    await Promise.all([
+      reader.stats(),
+      reader.stats(2),
+      reader.get("/v1/conditions", { hosts: true }),
+      reader.get("/v1/apps"),
+      reader.get("/v1/providers"),
+      reader.optional("/v1/hosts"),
+      reader.optional("/v1/diagnostics", {}, 4),
+      reader.optional("/v1/rollouts", { hosts: true }),
+      reader.optional("/v1/schedules", {}, 10),
+      reader.optional("/v1/messages/dead", { limit: 20 }, 30),
+    ]);
+  /** @type {Find} */
+  const find = (list, holds) => {
+    const rows = [minute, moment].flatMap((stats) => stats[list].filter((row) => holds(row, stats)));
+    return [...Map.groupBy(rows, (row) => row.name).values()].map(([first]) => first);
+  };
+  const all = [
+    ...ofHosts(hosts, reader.silent),
+    ...ofFindings(diagnostics?.findings ?? []),
+    ...ofConditions(conditions),
+    ...ofProviders(find, providers, conditions),
+    ...ofSaturation(find),
+    ...(await ofFailures(reader, find, apps, rollouts?.rollouts ?? [])),
+    ...(rollouts?.rollouts ?? []).flatMap(ofRollout),
+    ...ofTriggers(schedules?.schedules ?? [], dead?.messages ?? []),
+  ];
+  return all.toSorted((a, b) => ORDER.indexOf(a.kind) - ORDER.indexOf(b.kind));
+}
+
+/** @typedef {(list: "actors" | "routes" | "providers", holds: (row: Api["StatsRow"], stats: Api["Stats"]) => boolean) => Api["StatsRow"][]} Find */
+
+/** @param {number} errors @param {number} calls */
+const fails = (errors, calls) => errors >= FAILING.errors && errors >= calls * FAILING.share;
+
+/** @param {Api["Hosts"] | undefined} hosts @param {Set<string>} silent @returns {Generator<Issue>} */
+function* ofHosts(hosts, silent) {
+  const [kind, page] = ["host", { view: "hosts" }];
+  const gone = (hosts?.gone ?? []).filter((host) => seconds() - host.since < RECENT_S);
+  if (gone.length) {
+    const [names, actors] = [gone.map((host) => host.host), new Set(gone.flatMap((host) => host.actors.map(short)))];
+    yield {
+      kind,
+      page,
+      hosts: names,
+      title: names.length > 1 ? `${names.length} hosts are gone` : `Host ${names[0]} is gone`,
+      reason: `No heartbeats arrive.${actors.size ? ` Placed there: ${some([...actors])}.` : ""}`,
+      remedy: `Start it again, or forget it with \`weft delete host ${names[0]}\`.`,
+      since: Math.min(...gone.map((host) => host.since)),
+    };
+  }
+  const names = [...silent].filter((name) => !gone.some((host) => host.host === name));
+  if (names.length) {
+    const title = names.length > 1 ? `${names.length} hosts do not answer` : `Host ${names[0]} does not answer`;
+    yield {
+      kind,
+      page,
+      title,
+      hosts: names,
+      reason: "It is dead, cut off, overloaded, or runs an older version.",
+      remedy: "Check its process and its connection to NATS.",
+    };
+  }
+}
+
+/** The first few names. @param {string[]} names */
+export const some = (names) => names.slice(0, 5).join(", ") + (names.length > 5 ? ` and ${names.length - 5} more` : "");
+
+/** @param {Api["Finding"][]} findings @returns {Issue[]} */
+function ofFindings(findings) {
+  return findings
+    .filter(({ check }) => check !== "host")
+    .map(({ check, hosts, problem, remedy }) => ({
+      kind: check === "disk" ? "disk" : "advice",
+      title:
+        check === "disk"
+          ? `Disk of ${some(hosts)} is ${problem.startsWith("0 ") ? "" : "nearly "}full`
+          : `Check ${check} of ${some(hosts)}`,
+      reason: problem,
+      remedy,
+    }));
+}
+
+/** @param {Api["Condition"][]} conditions @returns {Generator<Issue>} */
+function* ofConditions(conditions) {
+  // Links fail with their provider.
+  const subjectOf = (/** @type {Api["Condition"]} */ one) =>
+    /^the (provider \S+) does not answer/.exec(one.reason)?.[1] ?? one.subject;
+  for (const [subject, all] of Map.groupBy(conditions, subjectOf)) {
+    const [own, links] = [all.filter((one) => one.subject === subject), all.filter((one) => one.subject !== subject)];
+    const { reason, since, app, attempts } = own[0] ?? all[0];
+    const isStore = subject.startsWith("provider ");
+    const name = subject.replaceAll("default/", "");
+    const affected = [...new Set(links.map((link) => link.subject.replaceAll("default/", "")))];
+    yield {
+      kind: isStore ? "store" : "condition",
+      title: capital(name) + (isStore ? " is not available" : ""),
+      reason:
+        [...new Set([reason, ...own.map((one) => one.reason)])].slice(0, 3).join("; ") +
+        (links.length ? `. Affected: ${some(affected)}.` : ""),
+      // Other reasons end with their remedy.
+      remedy: reason.includes("does not answer")
+        ? "Check its server and address, or link its actors to another one with `weft link put`."
+        : undefined,
+      since,
+      attempts,
+      hosts: [...new Set(all.flatMap((one) => one.hosts ?? []))],
+      page: app ? { view: "app", name: app } : { view: "hosts" },
+    };
+  }
+}
+
+/** @param {Find} find @param {Api["Provider"][]} providers @param {Api["Condition"][]} conditions @returns {Generator<Issue>} */
+function* ofProviders(find, providers, conditions) {
+  const failing = find("providers", (row) => fails(row.errors, row.calls));
+  const slow = find("providers", (row) => row.calls >= SLOW.calls && (row.p95_ms ?? 0) >= SLOW.p95Ms);
+  for (const { name, backend, linked_by, move: moving } of providers) {
+    const [title, page] = [`Provider ${short(name)} (${backend})`, { view: "app", name: appOf(name) }];
+    const [failed, late] = [failing, slow].map((rows) => rows.find((row) => row.name === name));
+    const users = linked_by.length ? ` Used by ${some(linked_by.map(short))}.` : "";
+    if (conditions.some((one) => one.subject === `provider ${name}`)) continue;
+    if (failed) {
+      yield {
+        kind: "store",
+        page,
+        title: `${title} fails`,
+        reason: `${percent(failed)} of its operations failed.${users}`,
+        remedy: "`weft logs` has the reason that its backend gave.",
+      };
+    } else if (late) {
+      const reason = `One in twenty operations takes ${duration(late.p95_ms)} or more.${users}`;
+      yield {
+        kind: "slow",
+        page,
+        title: `${title} is slow`,
+        reason,
+        remedy: "Check the load and locks of its server or disk, and the network to it.",
+      };
+    }
+    const obstacle = moving?.reason ?? moving?.waiting;
+    if (moving && obstacle) {
+      const remedy = `It goes on by itself, unless you run \`weft provider cancel ${short(name)}\`.`;
+      yield {
+        kind: "waiting",
+        page,
+        title: `Migration of ${short(name)} waits`,
+        reason: obstacle,
+        since: seconds(moving.at),
+        remedy,
+      };
+    }
+  }
+}
+
+/** @param {Find} find @returns {Issue[]} */
+function ofSaturation(find) {
+  return find("actors", (row) => row.shed > 0 || (row.load?.queued ?? 0) > (row.load?.in_flight ?? 0)).map(
+    ({ name, shed, load }) => ({
+      kind: "saturated",
+      title: `${short(name)} is saturated`,
+      reason: `Refused: ${count(shed, "call")}. In flight: ${load?.in_flight}. Waiting for a slot: ${load?.queued}.`,
+      remedy: "Unless it waits for something slow, raise its `concurrency` or give it more hosts.",
+      page: { view: "actor", name },
+    }),
+  );
+}
+
+/** @param {import("./api.js").Reader} reader @param {Find} find @param {Api["App"][]} apps @param {Api["Rollout"][]} rollouts */
+function ofFailures(reader, find, apps, rollouts) {
+  const sum = (/** @type {Api["StatsRow"][]} */ rows) => rows.reduce((sum, row) => sum + row.errors, 0);
+  // A caller fails with its callee, and a route with its actor. Only the last one that fails is listed.
+  const actors = find("actors", (row, stats) => {
+    if (!fails(row.errors - row.shed, row.calls)) return false;
+    const callees = stats.calls.filter((call) => call.name === row.name && call.target !== row.name);
+    const blamed = callees.filter((call) =>
+      stats.actors.some((callee) => callee.name === call.target && fails(callee.errors, callee.calls)),
+    );
+    return 2 * sum(blamed) < row.errors;
+  });
+  const routes = find(
+    "routes",
+    (row, stats) =>
+      fails(row.errors, row.calls) &&
+      !stats.actors.some((actor) => actor.name === row.name && fails(actor.errors, actor.calls)),
+  );
+  return Promise.all(
+    [...actors, ...routes].map(async (row, at) => {
+      const { name, target } = row;
+      const [history, listed] =
+        at < EXAMINED_MAX
+          ? await Promise.all([
+              reader.history(name),
+              reader.optional("/v1/traces", { actor: name, failed: true, limit: 1 }, 10),
+            ])
+          : [[]];
+      const [last, began] = [listed?.traces[0], onset(history, target ? "failed_requests" : "errors")];
+      /** @type {Issue} */
+      const issue = {
+        kind: target ? "route" : "failing",
+        title: target
+          ? `${short(name)} answers ${percent(row)} of its requests with an error`
+          : `${short(name)} fails ${percent(row)} of its calls`,
+        reason: `${row.errors} of ${count(row.calls, "call")}${target ? ` of the route \`${target}\`` : ""} failed.${last ? ` The last one: ${last.cause ?? last.outcome}.` : ""}`,
+        remedy: "Its failed traces and its log have the cause.",
+        since: began?.start,
+        page: { view: "actor", name },
+      };
+      const canary = rollouts.find((rollout) => rollout.app === appOf(name) && rollout.phase === "progressing");
+      const release = canary ?? apps.find((app) => app.name === appOf(name) && app.revision > 1);
+      const after = began && release ? began.end - seconds(release.at) : -1;
+      if (!release || after < 0 || after > AFTER_DEPLOY_S) return issue;
+      return {
+        ...issue,
+        kind: "release",
+        title: `${issue.title} since revision ${release.revision}`,
+        reason: `${issue.reason} Failures began within ${span(Math.ceil(after))} of the deploy by ${release.by}.`,
+        remedy: `If nothing else explains it: \`weft ${canary ? "rollout abort" : "rollback"} ${short(appOf(name))}\`.`,
+        since: Math.max(issue.since ?? 0, seconds(release.at)),
+        page: { view: "app", name: appOf(name) },
+      };
+    }),
+  );
+}
+
+/** The sample with which the last run of errors began. @param {Sample[]} history @param {"errors" | "failed_requests"} errors */
+function onset(history, errors) {
+  const failed = history.filter((sample) => sample[errors]);
+  return failed.findLast(({ start }, at) => at === 0 || start - failed[at - 1].end > QUIET_S);
+}
+
+/** @param {Api["Rollout"]} rollout @returns {Issue[]} */
+function ofRollout({ app, revision, phase, reason, at, hosts, paused }) {
+  const common = { page: { view: "app", name: app }, since: seconds(at) };
+  const title = `Revision ${revision} of ${short(app)}`;
+  if (phase === "failed" && seconds() - seconds(at) < RECENT_S) {
+    return [
+      {
+        ...common,
+        kind: "rollout",
+        title: `${title} was undone`,
+        reason: reason ?? "",
+        remedy: "The previous one serves. Fix it, and deploy again.",
+      },
+    ];
+  }
+  const waiting = hosts.filter((host) => host.waiting);
+  if (!["probing", "progressing"].includes(phase) || !(paused || waiting.length)) return [];
+  return [
+    {
+      ...common,
+      kind: "waiting",
+      title: `${title} waits`,
+      reason: waiting[0]?.waiting ?? "Its rollout is paused.",
+      hosts: waiting.map((host) => host.host),
+      remedy: "Wait, or resume or abort its rollout.",
+    },
+  ];
+}
+
+/** @param {Api["Schedule"][]} schedules @param {Api["DeadMessage"][]} dead @returns {Generator<Issue>} */
+function* ofTriggers(schedules, dead) {
+  for (const { name, last } of schedules) {
+    if (last?.outcome !== "failed") continue;
+    yield {
+      kind: "messages",
+      title: `Schedule ${short(name)} failed`,
+      reason: last.detail,
+      since: last.at,
+      remedy: "Fix the cause, and run it again.",
+      page: { view: "schedules" },
+    };
+  }
+  for (const [actor, [{ reason, attempts, at }]] of Map.groupBy(dead, (message) => message.actor)) {
+    yield {
+      kind: "messages",
+      title: `${short(actor)} has dead messages`,
+      reason,
+      attempts,
+      since: seconds(at),
+      remedy: "Fix the cause, and retry them.",
+      page: { view: "messages" },
+    };
+  }
+}

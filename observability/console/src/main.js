@@ -1,0 +1,132 @@
+// Signs in, chooses the page by the address, and refreshes it.
+
+import { ApiError, post, Reader } from "./api.js";
+import { clock, seconds } from "./format.js";
+import { address, params, prose, set } from "./ui.js";
+import { html, render } from "./vendor/lit-html.js";
+import { actor } from "./views/actor.js";
+import { app, apps } from "./views/apps.js";
+import { hosts } from "./views/hosts.js";
+import { events, messages, schedules } from "./views/lists.js";
+import { overview } from "./views/overview.js";
+import { trace, traces } from "./views/traces.js";
+
+const REFRESH_MS = 2000;
+/** A refresh that takes longer is said to hang. */
+const LATE_MS = 5000;
+const MENU = { overview, hosts, apps, traces, schedules, messages, events };
+const VIEWS = new Map(Object.entries({ ...MENU, app, actor, trace }));
+
+const page = { content: /** @type {unknown} */ (""), warnings: /** @type {string[]} */ ([]), notice: "", updated: 0 };
+let timer = 0;
+/** Counts refreshes: only the last one is shown. */
+let latest = 0;
+
+async function refresh() {
+  const [own, wanted] = [++latest, params()];
+  const reader = new Reader(Boolean(wanted.paused));
+  const stale = (/** @type {string} */ why) => [
+    page.updated ? `${why}. This is the state of ${clock(page.updated)}.` : why,
+  ];
+  clearTimeout(timer);
+  timer = window.setTimeout(() => draw({ warnings: stale("Waiting for the lattice") }), LATE_MS);
+  const changes = await (VIEWS.get(wanted.view) ?? overview)(reader, wanted).then(
+    (content) => {
+      const silent = reader.silent.size ? [`no answer from ${[...reader.silent].join(", ")}`] : [];
+      const warnings = [...silent, ...reader.gaps].map((gap) => `Incomplete: ${gap}`);
+      return { content, warnings, updated: (wanted.paused && page.updated) || seconds() };
+    },
+    (error) =>
+      error instanceof ApiError && error.code === "session" ? signedOut() : { warnings: stale(error.message) },
+  );
+  if (own !== latest) return;
+  clearTimeout(timer);
+  draw(changes);
+  if (!wanted.paused && !document.hidden) timer = window.setTimeout(refresh, REFRESH_MS);
+}
+
+function signedOut() {
+  localStorage.setItem("wanted", location.search);
+  const content = html`<h1>Sign in</h1>
+    <p>Open the last link that <code>weft console</code> has printed. Each link works once.</p>`;
+  return { content, warnings: [], updated: 0 };
+}
+
+/** Trades the code of a link for a session, and returns to the page that was opened before. */
+async function signIn() {
+  const code = new URLSearchParams(location.hash.slice(1)).get("code");
+  if (!code) return;
+  history.replaceState(null, "", `/${location.search || localStorage.getItem("wanted") || ""}`);
+  localStorage.removeItem("wanted");
+  // With a used link, the page asks for another one, unless this browser is signed in.
+  const session = await post("/session", { code }).catch(() => undefined);
+  if (session) localStorage.setItem("key", session.key);
+}
+
+/** @param {Partial<typeof page>} changes */
+function draw(changes) {
+  Object.assign(page, changes);
+  const { view = "overview", name, paused } = params();
+  const current = { app: "apps", actor: "apps", trace: "traces" }[view] ?? view;
+  const menu = Object.keys(MENU).map(
+    (view) => html`<a href=${address({ view })} aria-current=${view === current}>${view}</a>`,
+  );
+  document.title = `${name ?? view} · Weft`;
+  document.documentElement.style.colorScheme = localStorage.getItem("theme") ?? "";
+  render(
+    html`<header>
+        <b><img src="/icon.svg" alt="" />Weft</b>
+        <nav>${menu}</nav>
+        <span class="muted">${page.updated ? clock(page.updated) : ""}</span>
+        <button class=${paused ? "warn" : ""} @click=${() => set({ paused: !paused })}>
+          ${paused ? "Resume" : "Pause"}
+        </button>
+        <button @click=${switchTheme}>${isDark() ? "Light" : "Dark"}</button>
+      </header>
+      <main tabindex="-1">
+        <div role="status">
+          ${[page.notice, ...page.warnings].filter(Boolean).map((text) => html`<p>${prose(text)}</p>`)}
+        </div>
+        ${page.content}
+      </main>`,
+    document.body,
+  );
+}
+
+function isDark() {
+  const chosen = localStorage.getItem("theme");
+  return chosen ? chosen === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
+}
+
+function switchTheme() {
+  localStorage.setItem("theme", isDark() ? "light" : "dark");
+  draw({});
+}
+
+async function open() {
+  await signIn();
+  draw({ content: "", warnings: [], notice: "", updated: 0 });
+  await refresh();
+}
+
+addEventListener("click", (event) => {
+  const target = event.target instanceof Element && event.target.closest("a")?.getAttribute("href");
+  if (!target || event.ctrlKey || event.metaKey || event.shiftKey) return;
+  event.preventDefault();
+  history.pushState(null, "", target);
+  document.querySelector("main")?.focus();
+  open();
+});
+addEventListener("keydown", (event) => {
+  const filter = document.querySelector("input");
+  if (event.key !== "/" || !filter || event.target instanceof HTMLInputElement) return;
+  event.preventDefault();
+  filter.focus();
+});
+addEventListener("refresh", (event) => {
+  draw(event instanceof CustomEvent ? { notice: event.detail } : {});
+  refresh();
+});
+addEventListener("popstate", open);
+addEventListener("visibilitychange", refresh);
+open();

@@ -1,0 +1,93 @@
+// Who calls whom in an app: routes, actors and providers, with their figures on the arrows.
+
+import { appOf, duration, percent, rate, short } from "./format.js";
+import { address, matches } from "./ui.js";
+import { Graph, layout } from "./vendor/dagre.esm.js";
+import { html, svg } from "./vendor/lit-html.js";
+
+/** More arrows can't be followed by eye. */
+const ARROWS_MAX = 40;
+const [NODE_HEIGHT, CHARACTER_WIDTH, NAME_LEN_MAX] = [44, 8, 28];
+
+/** Nodes are named `KIND NAME`. @typedef {{ from: string, to: string, row?: Api["StatsRow"] }} Arrow */
+
+/** @param {Api["App"]} app @param {Api["Link"][]} links @param {Api["Subscription"][]} subscriptions @param {Api["Stats"]} stats */
+function arrowsOf(app, links, subscriptions, stats) {
+  /** @type {Map<string, Arrow>} */
+  const arrows = new Map();
+  /** @param {string} from @param {string} to @param {Api["StatsRow"]} [row] */
+  const add = (from, to, row) => arrows.set(`${from} ${to}`, { from, to, row });
+  for (const { host, path, actor } of app.routes) add(`route ${host ?? ""}${path}`, `actor ${actor}`);
+  for (const { actor, provider } of subscriptions)
+    if (appOf(actor) === app.name) add(`provider ${provider}`, `actor ${actor}`);
+  const users = Map.groupBy(links, ({ target }) => ("name" in target ? `${target.kind} ${target.name}` : ""));
+  for (const [to, all] of users) {
+    for (const { actor } of all.filter((link) => to && appOf(link.actor) === app.name)) add(`actor ${actor}`, to);
+  }
+  for (const row of stats.routes) add(`route ${row.target}`, `actor ${row.name}`, row);
+  for (const row of stats.calls) add(`actor ${row.name}`, `actor ${row.target}`, row);
+  return [...arrows.values()];
+}
+
+/** @param {Api["App"]} app @param {Api["Link"][]} links @param {Api["Subscription"][]} subscriptions @param {Api["Stats"]} stats */
+export function map(app, links, subscriptions, stats) {
+  const all = arrowsOf(app, links, subscriptions, stats).filter(({ from, to }) => matches(from, to));
+  if (!all.length) return html`<p class="muted">No routes or links.</p>`;
+  const weight = (/** @type {Arrow} */ { row }) => (row?.errors ? 2 : row ? 1 : 0);
+  const shown = new Set(all.toSorted((a, b) => weight(b) - weight(a)).slice(0, ARROWS_MAX));
+  const graph = new Graph().setGraph({ rankdir: "LR", nodesep: 16, ranksep: 36, marginx: 4, marginy: 4 });
+  // In the order of the links, so that the layout does not change with the figures.
+  for (const { from, to, row } of all.filter((arrow) => shown.has(arrow))) {
+    for (const id of [from, to]) graph.setNode(id, nodeOf(id, app, stats));
+    graph.setEdge(from, to, { row, labelpos: "c", width: to.startsWith("actor") ? 116 : 0, height: 32 });
+  }
+  layout(graph);
+  const { width, height } = graph.graph();
+  return html`<div class="card scroll" tabindex="0" role="group" aria-label="map">
+      <svg class="map" width=${width} height=${height}>
+        <marker id="tip" viewBox="0 0 8 8" refX="8" refY="4" markerWidth="6" markerHeight="6" orient="auto">
+          <path d="M0 0L8 4L0 8z" />
+        </marker>
+        ${graph.edges().map((edge) => arrow(graph.edge(edge)))}${graph.nodes().map((id) => node(graph.node(id)))}
+      </svg>
+    </div>
+    <p class="muted">
+      Rate · 95th
+      percentile.${all.length > shown.size ? ` ${shown.size} of ${all.length} arrows, failing ones first: filter to see others.` : ""}
+    </p>`;
+}
+
+/** @param {Api["StatsRow"]} row */
+const figures = (row) => `${rate(row.rate)} · ${duration(row.p95_ms)}`;
+
+/** @param {string} id @param {Api["App"]} app @param {Api["Stats"]} stats */
+function nodeOf(id, app, stats) {
+  const [kind, name] = id.split(" ");
+  const label = short(name.replace(`${app.name}/`, "")).slice(-NAME_LEN_MAX);
+  const row = (kind === "actor" ? stats.actors : stats.providers).find((row) => row.name === name);
+  const detail = row?.errors ? `${percent(row)} errors` : kind === "provider" && row ? figures(row) : kind;
+  const width = Math.max(kind === "provider" ? 136 : 104, label.length * CHARACTER_WIDTH + 24);
+  return { kind, name, label, detail, isFailing: Boolean(row?.errors), width, height: NODE_HEIGHT };
+}
+
+/** @param {ReturnType<typeof nodeOf> & { x: number, y: number }} node */
+function node({ kind, name, label, detail, isFailing, width, height, x, y }) {
+  const box = svg`<g class="node ${kind} ${isFailing ? "failing" : ""}" transform="translate(${x} ${y})">
+    <rect x=${-width / 2} y=${-height / 2} width=${width} height=${height} rx=${kind === "provider" ? 22 : 6} />
+    <text class="name" y="-3">${label}</text><text y="13">${detail}</text></g>`;
+  return kind === "actor" ? svg`<a href=${address({ view: "actor", name })}>${box}</a>` : box;
+}
+
+/** @param {{ row?: Api["StatsRow"], points: { x: number, y: number }[], x: number, y: number }} edge */
+function arrow({ row, points, x, y }) {
+  // The line is level below its label.
+  const corners = points.flatMap((at) =>
+    at.x === x && at.y === y ? [-50, 50].map((by) => ({ x: x + by * Math.sign(x - points[0].x), y })) : at,
+  );
+  const label =
+    row &&
+    svg`<text x=${x} y=${y - 6}>${figures(row)}</text>
+    <text x=${x} y=${y + 15}>${row.errors ? `${percent(row)} errors` : ""}</text>`;
+  return svg`<g class="arrow ${row?.errors ? "failing" : ""}">
+    <polyline points=${corners.map((at) => `${at.x},${at.y}`).join(" ")} marker-end="url(#tip)" />${label}</g>`;
+}

@@ -1,0 +1,164 @@
+// Parts that all pages use. The address has the whole state of a page.
+
+import { post, search } from "./api.js";
+import { count, duration, percent, rate, short } from "./format.js";
+import { html } from "./vendor/lit-html.js";
+
+/** Rows of a table before it asks for a filter. */
+const ROWS_MAX = 100;
+
+export const params = () => Object.fromEntries(new URLSearchParams(location.search));
+
+/** Changes parameters of the current page. @param {Query} changes */
+export function set(changes) {
+  history.replaceState(null, "", search({ ...params(), ...changes }));
+  dispatchEvent(new Event("refresh"));
+}
+
+/** The address of another page, with the same window. @param {Query} page */
+export const address = (page) => search({ ...page, window: params().window });
+
+/** @param {Query} page @param {unknown} content */
+export const link = (page, content) => html`<a href=${address(page)}>${content}</a>`;
+
+/** @param {"app" | "actor"} view @param {string} name */
+export const named = (view, name) => link({ view, name }, short(name));
+
+/** Text whose parts in backticks are commands or names. @param {string} text */
+export const prose = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+
+/** @param {string} title @param {unknown} content */
+export const section = (title, content) =>
+  html`<section>
+    <h2>${title}</h2>
+    ${content}
+  </section>`;
+
+/** @param {unknown} text @param {"good" | "bad" | "warn" | ""} tone */
+export const badge = (text, tone = "") => html`<span class="badge ${tone}">${text}</span>`;
+
+/** Whether the page's filter is in one of `texts`. @param {...unknown} texts */
+export const matches = (...texts) =>
+  texts
+    .join(" ")
+    .toLowerCase()
+    .includes((params().q ?? "").trim().toLowerCase());
+
+/** @param {string} label @param {string} name The parameter. */
+export function input(label, name = "q") {
+  const change = (/** @type {{ target: HTMLInputElement }} */ event) => set({ [name]: event.target.value });
+  return html`<input
+    type="search"
+    aria-label=${label}
+    placeholder=${label}
+    .value=${params()[name] ?? ""}
+    @input=${change}
+  />`;
+}
+
+/** @param {string} label @param {string} name The parameter. @param {string[][]} options Values and their texts. */
+export function select(label, name, options) {
+  const change = (/** @type {{ target: HTMLSelectElement }} */ event) => set({ [name]: event.target.value });
+  const items = options.map(
+    ([value, text]) => html`<option value=${value} .selected=${value === (params()[name] ?? "")}>${text}</option>`,
+  );
+  return html`<select aria-label=${label} @change=${change}>
+    ${items}
+  </select>`;
+}
+
+export const windows = () =>
+  select("Window", "window", [
+    ["", "Last minute"],
+    ["600", "Last 10 minutes"],
+    ["3600", "Last hour"],
+  ]);
+
+/** @param {unknown} title @param {...unknown} controls */
+export const heading = (title, ...controls) =>
+  html`<div class="heading">
+    <h1>${title}</h1>
+    ${controls}
+  </div>`;
+
+/** A button that changes something after a question. @param {string} label @param {string} question @param {keyof Routes} path @param {object} body */
+export function action(label, question, path, body) {
+  const notify = (/** @type {string} */ detail) => dispatchEvent(new CustomEvent("refresh", { detail }));
+  const run = () => {
+    if (!confirm(`${question}?`)) return;
+    notify(`${question} …`);
+    post(path, body).then(
+      () => notify(`${question}: done.`),
+      (error) => notify(`${question} failed: ${error.message}`),
+    );
+  };
+  return html`<button @click=${run} title=${question}>${label}</button>`;
+}
+
+/**
+ * @template Row
+ * @param {string} things What the rows are.
+ * @param {Row[]} rows
+ * @param {Column<Row>[]} columns
+ */
+export function table(things, rows, columns, rowsMax = ROWS_MAX) {
+  if (!rows.length) return html`<p class="muted">No ${things}.</p>`;
+  const shown = params().all ? rows : rows.slice(0, rowsMax);
+  const more = html`<p><button @click=${() => set({ all: true })}>Show all ${count(rows.length, "row")}</button></p>`;
+  return html`<div class="scroll" tabindex="0" role="group" aria-label=${things}>
+      <table>
+        <thead>
+          <tr>
+            ${columns.map(([title, , kind]) => html`<th class=${kind ?? ""}>${title}</th>`)}
+          </tr>
+        </thead>
+        <tbody>
+          ${shown.map(
+            (row) =>
+              html`<tr>
+                ${columns.map(([, cell, kind]) => html`<td class=${kind ?? ""}>${cell(row)}</td>`)}
+              </tr>`,
+          )}
+        </tbody>
+      </table>
+    </div>
+    ${shown.length < rows.length ? more : ""}`;
+}
+
+/** @type {Column<Api["StatsRow"]>[]} */
+export const FIGURES = [
+  ["Calls", (row) => row.calls.toLocaleString("en"), "number wide"],
+  ["Rate", (row) => rate(row.rate), "number"],
+  ["Errors", (row) => (row.errors ? html`<b class="bad">${row.errors} (${percent(row)})</b>` : 0), "number"],
+  ["p50", (row) => duration(row.p50_ms), "number wide"],
+  ["p95", (row) => duration(row.p95_ms), "number"],
+];
+
+/** @type {Column<Api["StatsRow"]>[]} */
+export const LOAD = [
+  ["In flight", (row) => row.load?.in_flight, "number wide"],
+  ["Queued", (row) => row.load?.queued, "number wide"],
+  ["Shed", (row) => row.shed, "number wide"],
+];
+
+/** The figures of `name`, or zeros. @param {Api["StatsRow"][]} rows @param {string} name @returns {Api["StatsRow"]} */
+export function figuresOf(rows, name) {
+  return (
+    rows.find((row) => row.name === name) ?? {
+      name,
+      calls: 0,
+      errors: 0,
+      shed: 0,
+      rate: 0,
+      p50_ms: null,
+      p95_ms: null,
+      p99_ms: null,
+    }
+  );
+}
+
+/** Those with errors first, and otherwise by name, so that rows stay in place. @param {Api["StatsRow"][]} rows */
+export function ordered(rows) {
+  const key = (/** @type {Api["StatsRow"]} */ row) => `${row.errors ? 0 : 1} ${row.name} ${row.target}`;
+  return rows.toSorted((a, b) => (key(a) < key(b) ? -1 : 1));
+}

@@ -1,0 +1,174 @@
+// All apps, and one app with its map and its releases.
+
+import { appOf, clock, count, percent, seconds, short } from "../format.js";
+import { map } from "../map.js";
+import { timeline } from "../timeline.js";
+import {
+  action,
+  badge,
+  FIGURES,
+  figuresOf,
+  heading,
+  input,
+  link,
+  LOAD,
+  matches,
+  named,
+  ordered,
+  prose,
+  section,
+  table,
+  windows,
+} from "../ui.js";
+import { html } from "../vendor/lit-html.js";
+
+/** @param {Api["App"][]} apps @param {Api["Stats"]} stats @param {number} [rowsMax] */
+export function appTable(apps, stats, rowsMax) {
+  const known = new Map(apps.map((app) => [app.name, app]));
+  const routes = Map.groupBy(stats.routes, (route) => appOf(route.name));
+  const failed = (/** @type {Api["StatsRow"]} */ { name }) =>
+    routes.get(name)?.reduce((sum, route) => sum + route.errors, 0) ?? 0;
+  const rows = ordered(apps.map((app) => figuresOf(stats.apps, app.name))).sort(
+    (a, b) => Math.sign(failed(b)) - Math.sign(failed(a)),
+  );
+  return table(
+    "apps",
+    rows,
+    [
+      ["App", (row) => named("app", row.name), "name"],
+      ["Revision", (row) => known.get(row.name)?.revision, "number wide"],
+      ["Actors", (row) => known.get(row.name)?.actors.length, "number wide"],
+      ...FIGURES,
+      ["HTTP 5xx", (row) => failed(row) && html`<b class="bad">${failed(row)}</b>`, "number"],
+    ],
+    rowsMax,
+  );
+}
+
+/** @param {Api["Stats"]} stats */
+function actorTable(stats) {
+  const rows = ordered(stats.actors.filter((row) => matches(row.name)));
+  return table("actors", rows, [["Actor", (row) => named("actor", row.name), "name"], ...FIGURES, ...LOAD]);
+}
+
+/** @type {View} */
+export async function apps(reader, { window }) {
+  const [listed, stats] = await Promise.all([reader.get("/v1/apps"), reader.stats(window)]);
+  return [
+    heading("Apps", input("Filter by name"), windows()),
+    appTable(
+      listed.apps.filter((app) => matches(app.name, ...app.actors)),
+      stats,
+      25,
+    ),
+    section("Actors", actorTable(stats)),
+  ];
+}
+
+/** @type {View} */
+export async function app(reader, params) {
+  const [app] = (await reader.get("/v1/apps", { name: params.name })).apps;
+  const { name } = app;
+  const [
+    stats,
+    history,
+    { links },
+    { subscriptions },
+    { providers },
+    { revisions },
+    { rollouts },
+    { conditions },
+    changes,
+  ] = await Promise.all([
+    reader.stats(params.window, name),
+    reader.history(name),
+    reader.get("/v1/links", {}, 4),
+    reader.get("/v1/subscriptions", {}, 4),
+    reader.get("/v1/providers"),
+    reader.get("/v1/revisions", { name }),
+    reader.get("/v1/rollouts", { name, hosts: true }),
+    reader.get("/v1/conditions", { hosts: true }),
+    reader.optional("/v1/events", { name, tail: 200 }, 4),
+  ]);
+  const own = providers
+    .filter((one) => appOf(one.name) === name && matches(one.name))
+    .map((one) => ({ ...one, ...figuresOf(stats.providers, one.name) }));
+  const back = (/** @type {number} */ to) =>
+    action("Roll back", `Roll ${short(name)} back to revision ${to}`, "/v1/rollback", { app: name, to, by: "console" });
+  return [
+    heading(short(name), input("Filter by name"), windows()),
+    html`<p class="muted">${app.description}</p>`,
+    map(app, links, subscriptions, stats),
+    section("Releases", [
+      rollouts.map(rollout),
+      table(
+        "revisions",
+        revisions.toSorted((a, b) => b.revision - a.revision),
+        [
+          ["Revision", (row) => [row.revision, row.version && ` (${row.version})`]],
+          ["Deployed", (row) => clock(seconds(row.at))],
+          ["By", (row) => row.by, "text wide"],
+          ["State", (row) => (row.current ? badge("current", "good") : back(row.revision)), "number"],
+        ],
+        5,
+      ),
+    ]),
+    section("Changes and errors", timeline(history, changes?.events ?? [])),
+    section("Actors", actorTable(stats)),
+    section(
+      "Providers",
+      table("providers", own, [
+        ["Provider", (row) => short(row.name), "name"],
+        [
+          "Backend",
+          (row) => [
+            row.backend,
+            row.host && ` on ${row.host}`,
+            row.move && `, moving to ${row.move.to_host ?? row.move.to}`,
+          ],
+          "wide",
+        ],
+        ["State", (row) => health(row, conditions)],
+        ...FIGURES,
+      ]),
+    ),
+  ];
+}
+
+/** Its `state` is only that on the host that answered. @param {Api["Provider"]} provider @param {Api["Condition"][]} conditions */
+function health({ name, state }, conditions) {
+  if (conditions.some((one) => one.subject === `provider ${name}`))
+    return link({ view: "overview" }, badge("down", "bad"));
+  return badge(state ?? "closed", state === "up" ? "good" : "");
+}
+
+/** @param {Api["Rollout"]} rollout */
+function rollout({ app, revision, phase, paused, percent: share, reason, hosts }) {
+  if (phase === "promoted") return "";
+  if (phase === "failed" || phase === "aborted")
+    return html`<p class="card">${badge(phase, "warn")} Revision ${revision}: ${prose(reason ?? "")}</p>`;
+  const total = hosts.reduce((sum, host) => ({ calls: sum.calls + host.calls, errors: sum.errors + host.errors }), {
+    calls: 0,
+    errors: 0,
+  });
+  const buttons = [paused ? "Resume" : "Pause", "Promote", "Abort"].map((verb) =>
+    action(`${verb} rollout`, `${verb} revision ${revision} of ${short(app)}`, "/v1/rollouts", {
+      app,
+      action: verb.toLowerCase(),
+      by: "console",
+    }),
+  );
+  const waiting = hosts
+    .filter((host) => host.waiting)
+    .slice(0, 5)
+    .map((host) => html`<p>${host.host} waits: ${host.waiting}</p>`);
+  return html`<div class="card">
+    <p>
+      ${badge(paused ? "paused" : phase, "warn")} Revision ${revision} has ${share}% of the calls. Of
+      ${count(total.calls, "call")}, ${percent(total)} failed.
+    </p>
+    <progress max="100" value=${share} aria-label="Share of the calls"></progress>
+    ${waiting}
+    <div class="row">${buttons}</div>
+  </div>`;
+}

@@ -1,0 +1,76 @@
+// Hosts by region.
+
+import { clock, count, size } from "../format.js";
+import { badge, FIGURES, figuresOf, heading, input, link, matches, section, table, windows } from "../ui.js";
+import { html } from "../vendor/lit-html.js";
+
+/** Those that are there and those that are gone, by region. @param {Api["Hosts"]} listed */
+function byRegion({ hosts, gone = [] }) {
+  const there = hosts.map((host) => {
+    const [state] = [
+      host.standing === "suspect" && "suspect",
+      host.conditions && count(host.conditions, "condition"),
+      host.cordoned && "cordoned",
+      host.state,
+    ].filter(Boolean);
+    return { ...host, state, tone: /** @type {"good" | "warn" | "bad"} */ (state === "ready" ? "good" : "warn") };
+  });
+  const all = [
+    ...gone.map((host) => ({
+      ...host,
+      controller: false,
+      state: `gone since ${clock(host.since)}`,
+      tone: /** @type {const} */ ("bad"),
+    })),
+    ...there,
+  ];
+  return [...Map.groupBy(all, (host) => host.labels?.region ?? "default")].sort(([a], [b]) => a.localeCompare(b));
+}
+
+/** @param {Api["Hosts"]} listed */
+export function regions(listed) {
+  const cards = byRegion(listed).map(([region, hosts]) => {
+    const each = hosts.map(({ host, state, tone }) =>
+      link({ view: "hosts", q: host }, badge(tone === "good" ? host : `${host}: ${state}`, tone)),
+    );
+    return html`<div class="card">
+      <h3>${region} <span class="muted">${count(hosts.length, "host")}</span></h3>
+      <div class="row">${each}</div>
+    </div>`;
+  });
+  return html`<div class="grid">${cards}</div>`;
+}
+
+/** @type {View} */
+export async function hosts(reader, { window }) {
+  const [listed, stats, diagnostics] = await Promise.all([
+    reader.get("/v1/hosts"),
+    reader.stats(window),
+    reader.optional("/v1/diagnostics", {}, 10),
+  ]);
+  const controllers = listed.hosts.some((host) => host.controller)
+    ? await reader.optional("/v1/controllers")
+    : undefined;
+  const tables = byRegion(listed).map(([region, all]) => {
+    const rows = all
+      .filter((host) => matches(host.host, host.state, ...Object.values(host.labels ?? {})))
+      .map((host) => ({ ...host, ...figuresOf(stats.hosts, host.host) }));
+    const disk = (/** @type {string} */ name) =>
+      diagnostics?.hosts.find((facts) => facts.host === name)?.disk_available_bytes;
+    return rows.length
+      ? section(
+          region,
+          table(`hosts in ${region}`, rows, [
+            ["Host", (row) => row.host, "name"],
+            ["State", (row) => badge(row.state, row.tone)],
+            ["Controller", (row) => controllers?.controllers.find((one) => one.name === row.host)?.role, "wide"],
+            ["Zone", (row) => row.labels?.zone, "wide"],
+            ["Version", (row) => row.version, "wide"],
+            ["Disk left", (row) => (disk(row.host) == null ? "–" : size(Number(disk(row.host)))), "number wide"],
+            ...FIGURES,
+          ]),
+        )
+      : "";
+  });
+  return [heading("Hosts", input("Filter hosts"), windows()), tables];
+}

@@ -1,0 +1,97 @@
+// Events, schedules and dead messages.
+
+import { clock, count, seconds, short, size } from "../format.js";
+import { timeline } from "../timeline.js";
+import { action, badge, heading, input, link, matches, named, prose, section, table } from "../ui.js";
+import { html } from "../vendor/lit-html.js";
+
+/** @param {Api["Event"][]} events */
+export function eventTable(events) {
+  return table("events", events.toReversed(), [
+    ["At", (event) => clock(event.at), "name"],
+    ["App", (event) => event.app && named("app", event.app), "name wide"],
+    [
+      "Change",
+      ({ message }) => {
+        const [main, ...rest] = message
+          .replace(/^[-+~]/, (sign) => ({ "+": "added", "-": "removed" })[sign] ?? "changed")
+          .split("; ");
+        return rest.length
+          ? html`<details>
+              <summary>${main}</summary>
+              <pre>${rest.join("\n")}</pre>
+            </details>`
+          : prose(main);
+      },
+      "text",
+    ],
+    ["By", (event) => event.by, "name wide"],
+  ]);
+}
+
+/** @type {View} */
+export async function events(reader) {
+  const [listed, history] = await Promise.all([reader.get("/v1/events", { tail: 1000 }, 4), reader.history()]);
+  const shown = listed.events.filter((event) => matches(event.app, event.by, event.message));
+  return [heading("Events", input("Filter events")), timeline(history, shown), eventTable(shown)];
+}
+
+/** @type {View} */
+export async function schedules(reader) {
+  const rows = (await reader.get("/v1/schedules")).schedules.filter((row) => matches(row.name, row.actor));
+  return [
+    heading("Schedules", input("Filter schedules")),
+    table("schedules", rows, [
+      ["Schedule", (row) => link({ view: "actor", name: row.actor }, short(row.name)), "name"],
+      ["Every", (row) => `${row.every} ${row.timezone}`, "name wide"],
+      [
+        "Last run",
+        ({ last }) =>
+          last && [badge(last.outcome, last.outcome === "ok" ? "good" : "warn"), ` ${clock(last.at)} ${last.detail}`],
+        "text",
+      ],
+      ["Next", (row) => row.next && clock(row.next), "name"],
+      ["Action", ({ name }) => action("Run", `Run ${short(name)} once`, "/v1/schedules/run", { name, by: "console" })],
+    ]),
+  ];
+}
+
+/** @type {View} */
+export async function messages(reader) {
+  const listed = await reader.get("/v1/messages/dead", { limit: 200 }, 4);
+  for (const error of listed.errors) reader.gaps.add(error);
+  const shown = listed.messages.filter((row) => matches(row.actor, row.subject, row.reason));
+  const tables = [...Map.groupBy(shown, (row) => row.actor)].map(([actor, rows]) => {
+    const retry = (/** @type {string} */ label, /** @type {number[]} */ ids) =>
+      action(label, `Deliver ${count(ids.length, "message")} to ${short(actor)} again`, "/v1/messages/retry", {
+        actor,
+        ids,
+      });
+    return section(short(actor), [
+      table(`messages of ${actor}`, rows, [
+        [
+          "At",
+          ({ at, root_id: id }) => (id ? link({ view: "trace", id }, clock(seconds(at))) : clock(seconds(at))),
+          "name",
+        ],
+        ["Subject", (row) => row.subject, "name"],
+        ["Reason", (row) => row.reason, "text"],
+        ["Attempts", (row) => row.attempts, "number"],
+        ["Size", (row) => size(row.bytes), "number wide"],
+        ["Action", (row) => retry("Retry", [row.id])],
+      ]),
+      rows.length > 1
+        ? retry(
+            `Retry these ${rows.length}`,
+            rows.map((row) => row.id),
+          )
+        : "",
+    ]);
+  });
+  const note = listed.is_truncated
+    ? "These are the oldest ones: `weft messages retry ACTOR --all` retries all."
+    : shown.length
+      ? ""
+      : "No dead messages.";
+  return [heading("Dead messages", input("Filter messages")), html`<p class="muted">${prose(note)}</p>`, tables];
+}

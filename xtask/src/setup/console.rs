@@ -1,0 +1,47 @@
+//! Installs what checks and tests the console: packages from npm, and Chromium.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+
+use super::{debian, js};
+use crate::actors::stamp::Stamp;
+use crate::cache::Cache;
+use crate::project::Project;
+use crate::sh;
+
+/// Installs the packages of the lock file, and returns the console's folder.
+pub(crate) fn packages(project: &Project) -> anyhow::Result<PathBuf> {
+    js::check_node()?;
+    let folder = project.root().join("observability/console");
+    let (mut stamp, installed) = (Stamp::new(), folder.join("node_modules/.stamp"));
+    stamp.file(&folder.join("package-lock.json"))?;
+    if fs::read_to_string(&installed).ok() != Some(stamp.to_string()) {
+        js::install("the console's tools", &folder, &[])?;
+        fs::write(installed, stamp.to_string())?;
+    }
+    Ok(folder)
+}
+
+pub(super) fn chromium(cache: &Cache) -> anyhow::Result<PathBuf> {
+    let named = std::env::var_os("WEFT_CHROMIUM").map(PathBuf::from);
+    if let Some(program) = named.or_else(|| sh::which("chromium")) {
+        return Ok(program);
+    }
+    let folder = cache.entry("chromium", |folder| {
+        let packages = ["chromium-headless-shell", "fonts-liberation"];
+        debian::unpack_missing("Chromium", &packages, &cache.path("apt-chromium"), folder)?;
+        let libraries = format!("$usr/lib/{}", debian::library_folder()?);
+        let script = format!(
+            "#!/bin/sh\n\
+             usr=\"${{0%/*}}/usr\"\n\
+             export LD_LIBRARY_PATH=\"{libraries}:{libraries}/pulseaudio\" XDG_DATA_HOME=\"$usr/share\"\n\
+             exec \"$usr/lib/chromium/chromium-headless-shell\" \"$@\"\n"
+        );
+        debian::write_script(&folder.join("chromium"), &script)
+    });
+    let remedy =
+        "Chromium is missing. Install it (Debian: apt-get install chromium), or name it in WEFT_CHROMIUM";
+    Ok(folder.context(remedy)?.join("chromium"))
+}
