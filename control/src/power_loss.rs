@@ -106,7 +106,7 @@ impl Disk {
         };
         for write in &state.unsynced {
             match write {
-                Write::Len(len) if keep() => image.resize(*len, 0),
+                Write::Len(len) if keep() => resize(&mut image, *len),
                 Write::Len(_) => {}
                 Write::Bytes { offset, data } => {
                     for (at, sector) in data.chunks(SECTOR_LEN).enumerate() {
@@ -184,7 +184,7 @@ impl StorageBackend for Disk {
         let len = in_memory(len)?;
         let (reaches, done) = state.step();
         if reaches {
-            state.seen.resize(len, 0);
+            resize(&mut state.seen, len);
             state.unsynced.push(Write::Len(len));
         }
         done
@@ -202,7 +202,7 @@ impl StorageBackend for Disk {
         let State { safe, unsynced, .. } = &mut *state;
         for write in unsynced.drain(..) {
             match write {
-                Write::Len(len) => safe.resize(len, 0),
+                Write::Len(len) => resize(safe, len),
                 Write::Bytes { offset, data } => put(safe, offset, &data),
             }
         }
@@ -224,10 +224,16 @@ impl StorageBackend for Disk {
     }
 }
 
+/// Without optimization, `Vec::resize` writes byte by byte.
+fn resize(image: &mut Vec<u8>, len: usize) {
+    image.truncate(len);
+    image.append(&mut vec![0; len - image.len()]);
+}
+
 fn put(image: &mut Vec<u8>, offset: usize, data: &[u8]) {
     let end = offset + data.len();
     if image.len() < end {
-        image.resize(end, 0);
+        resize(image, end);
     }
     image[offset..end].copy_from_slice(data);
 }

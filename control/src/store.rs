@@ -592,3 +592,12 @@ fn open_error(path: &Path, error: redb::Error) -> OpenError {
         source => OpenError::Storage { path, source },
     }
 }
+
+/// A random number that is not 0. In a simulation it derives from the seed.
+fn random_id() -> u64 {
+    #[cfg(test)]
+    if let Some(id) = simulation::next_id() {
+        return id;
+    }
+    rand::random::<u64>().max(1)
+}

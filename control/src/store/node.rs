@@ -30,7 +30,7 @@ use super::log::Log;
 use super::logger::logger;
 use super::snapshot::{self, Cursor, Head, Page, Received};
 use super::state::{self, Answer, Consensus, Members, Tables};
-use super::{Committed, Shared};
+use super::{Committed, Shared, random_id};
 use crate::member::{CAUGHT_UP, Member, NodeId, Role, Status};
 
 /// How long a follower follows a silent leader, in ticks. It stands for election within twice this.
@@ -188,7 +188,7 @@ pub(super) fn open(
 /// the last commit that this adds.
 pub(super) fn recover(db: &Database, wanted: &TakeOver, host: &str) -> Result<Option<Index>, redb::Error> {
     let mut consensus = Consensus {
-        node: rand::random::<u64>().max(1),
+        node: random_id(),
         ..Consensus::default()
     };
     consensus.form(host);
@@ -203,7 +203,7 @@ pub(super) fn recover(db: &Database, wanted: &TakeOver, host: &str) -> Result<Op
         last = event.map(|event| event.index).or(last);
     }
     tables.close()?;
-    state::take_over(&txn, wanted, rand::random::<u64>().max(1))?;
+    state::take_over(&txn, wanted, random_id())?;
     if state::home(db)?.is_empty() {
         state::set_home(&txn, host)?;
     }
@@ -227,7 +227,7 @@ impl Node {
             Some(found) => found,
             None => {
                 let mut consensus = Consensus {
-                    node: rand::random::<u64>().max(1),
+                    node: random_id(),
                     ..Consensus::default()
                 };
                 let txn = state::begin(&db)?;
@@ -262,13 +262,13 @@ impl Node {
             shared,
             committed,
             name: name.to_owned(),
-            epoch: rand::random::<u64>().max(1),
+            epoch: random_id(),
             now: 0,
             heard: BTreeMap::new(),
             waiting: BTreeMap::new(),
             reads: BTreeMap::new(),
             // An answer to a read of an earlier run must not be taken for one of this run.
-            next_read: u64::from(rand::random::<u32>()) << 32,
+            next_read: random_id() << 32,
             incoming: None,
             joining: None,
             digests,
@@ -333,7 +333,7 @@ impl Node {
     pub(super) fn abandon(self) -> Result<Self> {
         // The others may still count on what the old id has confirmed.
         let consensus = Consensus {
-            node: rand::random::<u64>().max(1),
+            node: random_id(),
             ..Consensus::default()
         };
         let txn = state::begin(&self.db)?;

@@ -1,18 +1,22 @@
 //! Many controllers in one thread, with a network and disks that fail: whatever happens, all end with the same state, and
 //! no acknowledged change is lost.
 //!
-//! Every acknowledged transaction has the index of its commit, so linearizability can be checked without a search: the
-//! indexes must agree with the order in which calls ended and began.
+//! [`lattice`] runs them on the lattice's simulated network instead, beside membership and calls.
 
+mod lattice;
+mod linearizability;
+
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Mutex;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::oneshot;
 use weft_lattice::control::{CommandId, Entry, Expected};
+use weft_lattice::testing::scenario::replay;
 
+use self::linearizability::{Ended, is_linearizable};
 use super::node::{Node, NodeError};
 use super::state::Answer;
 use super::*;
@@ -30,6 +34,15 @@ const COMPARE_STEPS: u64 = 1_600;
 
 /// Steps of a tick: a message takes a fraction of one.
 const TICK_STEPS: u64 = 4;
+
+thread_local! {
+    static IDS: RefCell<Option<StdRng>> = const { RefCell::new(None) };
+}
+
+/// Ids decide the order in which controllers stand for election.
+pub(super) fn next_id() -> Option<u64> {
+    IDS.with_borrow_mut(|ids| Some(ids.as_mut()?.random_range(1..u64::MAX)))
+}
 
 /// What happens in a run.
 #[derive(Clone, Copy)]
@@ -92,13 +105,6 @@ struct Synced {
     begun: u64,
 }
 
-/// A call that has ended, with the index that it got.
-struct Ended {
-    begun: u64,
-    ended: u64,
-    index: u64,
-}
-
 struct Run {
     rng: StdRng,
     faults: Faults,
@@ -149,6 +155,7 @@ impl Host {
 
 impl Run {
     fn new(seed: u64, count: usize, faults: Faults) -> Self {
+        IDS.set(Some(StdRng::seed_from_u64(!seed)));
         Self {
             rng: StdRng::seed_from_u64(seed),
             faults,
@@ -525,8 +532,8 @@ fn entries(host: &Host) -> Vec<Entry> {
     }
 }
 
-/// Runs hosts under faults, heals them, and checks what must hold. Returns how many changes were acknowledged.
-fn run(seed: u64, count: usize, faults: Faults) -> usize {
+/// Runs hosts under faults, and heals them.
+fn run(seed: u64, count: usize, faults: Faults) -> Run {
     let mut run = Run::new(seed, count, faults);
     while run.step < FAULTY_STEPS {
         run.advance(true);
@@ -555,7 +562,11 @@ fn run(seed: u64, count: usize, faults: Faults) -> usize {
         );
         run.advance(false);
     }
+    run
+}
 
+/// Checks what must hold for settled hosts. Returns how many changes were acknowledged.
+fn check(mut run: Run) -> usize {
     let all = entries(&run.hosts[0]);
     let origin = run.hosts[0].shared.origin.load_full();
     for host in &run.hosts[1..] {
@@ -583,37 +594,15 @@ fn run(seed: u64, count: usize, faults: Faults) -> usize {
     for id in &run.refused {
         assert_eq!(modified(id), None, "the refused change {id} was made");
     }
-    // What ended before another call began comes before it.
-    let mut by_end: Vec<(u64, u64)> = run
-        .commits
-        .values()
-        .map(|call| (call.ended, call.index))
-        .collect();
-    by_end.sort_unstable();
-    let newest_before = |step: u64| {
-        by_end
-            .iter()
-            .take_while(|(ended, _)| *ended < step)
-            .map(|(_, index)| *index)
-            .max()
-    };
-    for call in run.commits.values() {
-        assert!(
-            newest_before(call.begun).is_none_or(|index| index < call.index),
-            "a change went back in time"
-        );
-    }
-    for read in &run.reads {
-        assert!(
-            newest_before(read.begun).is_none_or(|index| index <= read.index),
-            "a read went back in time"
-        );
-    }
+    assert!(
+        is_linearizable(run.commits.values(), &run.reads),
+        "a change or a read went back in time"
+    );
     // After a pause, no controller needs the others to have its records again.
     for _ in 0..5 * TICK_STEPS {
         run.advance(false);
     }
-    for at in 0..count {
+    for at in 0..run.hosts.len() {
         run.crash(at, 0);
     }
     run.restart();
@@ -624,34 +613,26 @@ fn run(seed: u64, count: usize, faults: Faults) -> usize {
     run.commits.len()
 }
 
-/// The seeds to run: `count` from 0, or those that the environment asks for: one to repeat, or each tenth of so many, as
-/// each takes as long as ten of the lattice's simulations, which read the same variable.
-fn seeds(count: u64) -> Vec<u64> {
+/// Runs `count` seeds, or those that the environment asks for: one to repeat, or each `step`th of so many.
+fn run_seeds(count: u64, step: usize, scenario: impl AsyncFn(u64) -> usize) {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    match number("WEFT_SIM_SEED") {
-        Some(seed) => vec![seed],
-        None => match number("WEFT_SIM_SEEDS") {
-            Some(all) => (0..all).step_by(10).collect(),
-            None => (0..count).collect(),
-        },
-    }
-}
-
-fn run_all(name: &str, count: u64, hosts: usize, faults: Faults) {
-    let seeds = seeds(count);
-    let runs_all = seeds.len() as u64 >= count;
-    let mut acknowledged = 0;
-    for seed in seeds {
-        let ended = catch_unwind(AssertUnwindSafe(|| run(seed, hosts, faults)));
-        acknowledged += ended.unwrap_or_else(|panic| {
-            eprintln!("to repeat it: WEFT_SIM_SEED={seed} cargo nextest run -p weft-control {name}");
-            resume_unwind(panic)
-        });
-    }
+    let seeds: Vec<u64> = match (number("WEFT_SIM_SEED"), number("WEFT_SIM_SEEDS")) {
+        (Some(seed), _) => vec![seed],
+        (None, Some(all)) => (0..all).step_by(step).collect(),
+        (None, None) => (0..count).collect(),
+    };
+    let test = std::thread::current();
+    let run = |seed: &u64| replay(test.name().unwrap_or_default(), *seed, |seed| scenario(seed));
+    let acknowledged: usize = seeds.iter().map(run).sum();
     assert!(
-        !runs_all || acknowledged > 50,
+        seeds.len() == 1 || acknowledged > 25 * seeds.len(),
         "only {acknowledged} changes were made"
     );
+}
+
+/// Each takes as long as ten of the lattice's simulations, which read the same variable.
+fn run_all(count: u64, hosts: usize, faults: Faults) {
+    run_seeds(count, 10, async |seed| check(run(seed, hosts, faults)));
 }
 
 const CALM: Faults = Faults {
@@ -673,17 +654,12 @@ const LOSSY: Faults = Faults {
 
 #[test]
 fn controllers_grow_to_three_voters_and_agree() {
-    run_all("controllers_grow_to_three_voters_and_agree", 2, 3, CALM);
+    run_all(2, 3, CALM);
 }
 
 #[test]
 fn agrees_over_a_network_that_loses_doubles_and_reorders() {
-    run_all(
-        "agrees_over_a_network_that_loses_doubles_and_reorders",
-        10,
-        3,
-        LOSSY,
-    );
+    run_all(10, 3, LOSSY);
 }
 
 #[test]
@@ -693,8 +669,8 @@ fn agrees_after_crashes_and_partitions() {
         partitions: true,
         ..LOSSY
     };
-    run_all("agrees_after_crashes_and_partitions", 8, 3, faults);
-    run_all("agrees_after_crashes_and_partitions", 3, 5, faults);
+    run_all(8, 3, faults);
+    run_all(3, 5, faults);
 }
 
 #[test]
@@ -704,12 +680,7 @@ fn a_controller_with_other_records_gets_those_of_the_others() {
         damage: true,
         ..LOSSY
     };
-    run_all(
-        "a_controller_with_other_records_gets_those_of_the_others",
-        4,
-        3,
-        faults,
-    );
+    run_all(4, 3, faults);
 }
 
 #[test]
@@ -719,5 +690,15 @@ fn agrees_while_lost_disks_are_replaced() {
         losses: true,
         ..LOSSY
     };
-    run_all("agrees_while_lost_disks_are_replaced", 4, 5, faults);
+    run_all(4, 5, faults);
+}
+
+#[test]
+fn a_seed_gives_the_same_run_each_time() {
+    let faults = Faults {
+        crashes: true,
+        partitions: true,
+        ..LOSSY
+    };
+    assert_eq!(run(7, 3, faults).commits, run(7, 3, faults).commits);
 }

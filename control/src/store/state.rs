@@ -126,7 +126,7 @@ pub(super) fn initialize(db: &Database) -> Result<()> {
 
 /// An id that no other store has.
 fn new_id() -> String {
-    format!("{:016x}", rand::random::<u64>())
+    format!("{:016x}", super::random_id())
 }
 
 fn name(txn: &WriteTransaction, id: &str) -> Result<()> {

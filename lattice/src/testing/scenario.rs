@@ -32,7 +32,7 @@ pub fn replay<F: Future>(name: &str, seed: u64, scenario: impl FnOnce(u64) -> F)
             reason = "a test's output is where a person looks for the seed"
         )]
         {
-            eprintln!("to repeat it: WEFT_SIM_SEED={seed} cargo nextest run -p weft-lattice {name}");
+            eprintln!("to repeat it: WEFT_SIM_SEED={seed} cargo xtask test {name}");
         }
         resume_unwind(panic)
     })

@@ -5,7 +5,7 @@
 //! the faults end.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use crate::testing::sim::{Faults, Sim, SimTransport};
 use crate::transport::Served;
 
 /// How long hosts call each other under faults.
-const FAULTS_DURATION: Duration = Duration::from_secs(20);
+pub const FAULTS_DURATION: Duration = Duration::from_secs(20);
 
 /// A call may end this much after its deadline: timers have milliseconds.
 const SLACK: Duration = Duration::from_millis(3);
@@ -132,6 +132,9 @@ struct Host {
     callers: JoinSet<()>,
 }
 
+/// A host has started, at first or after a crash: its number, its address and its connection.
+pub type Started = (usize, Address, SimTransport);
+
 struct World {
     seed: u64,
     sim: Sim,
@@ -140,6 +143,7 @@ struct World {
     next: Arc<Mutex<u64>>,
     until: Instant,
     starts: u64,
+    started: mpsc::Sender<Started>,
 }
 
 impl World {
@@ -148,6 +152,7 @@ impl World {
         let subjects = Subjects::new("sim").expect("a token");
         let address = Address::new(&format!("h{at}"), self.starts).expect("a token");
         let transport = self.sim.join();
+        self.started.send((at, address.clone(), transport.clone())).ok();
         // Each host's clock begins at another value.
         let clock = MonotonicClock::starting_at(self.rng.random());
         let service = Arc::new(Numbered {
@@ -296,6 +301,14 @@ async fn one_call(
 /// # Panics
 /// If a check fails.
 pub async fn run(seed: u64, hosts: Option<usize>) -> Report {
+    run_shared(seed, hosts, mpsc::channel().0).await
+}
+
+/// The same for a caller that runs more on these hosts, under the same faults.
+///
+/// # Panics
+/// If a check fails.
+pub async fn run_shared(seed: u64, hosts: Option<usize>, started: mpsc::Sender<Started>) -> Report {
     let mut rng = chances(seed);
     let faults = some_faults(&mut rng);
     let size = hosts.unwrap_or_else(|| {
@@ -313,6 +326,7 @@ pub async fn run(seed: u64, hosts: Option<usize>) -> Report {
         next: Arc::default(),
         until: Instant::now() + FAULTS_DURATION,
         starts: 0,
+        started,
     };
     world.call_log.lock().report.hosts = size;
     let mut all = Vec::new();
