@@ -24,6 +24,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Context as _;
 
@@ -39,7 +40,7 @@ pub(crate) struct Args {
     /// Run only this part
     #[arg(long, value_enum)]
     only: Option<Part>,
-    /// Seeds of each simulation; those of controllers take ten times as long, and run each tenth
+    /// Seeds of each simulation; the longest ones run each tenth
     #[arg(long, default_value_t = 2_000)]
     seeds: u64,
     /// Failures of processes last 4 s instead of 10, and all controllers are away for 10 s instead of a minute
@@ -63,8 +64,10 @@ enum Part {
     Releases,
 }
 
-/// Runs all parts, even if tests fail. Returns a failure if any test failed, or if an acknowledged change was
-/// lost.
+/// How long a majority of the controllers may take no change.
+const ELECTION_MAX: Duration = Duration::from_secs(3);
+
+/// Runs all parts, even if tests fail. Returns a failure if any test failed, or if a target was missed.
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let tests = match args.only {
         Some(Part::Controllers | Part::Releases) => ExitCode::SUCCESS,
@@ -73,17 +76,17 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     if args.only == Some(Part::Tests) || !args.args.is_empty() {
         return Ok(tests);
     }
-    let has_lost = args.only != Some(Part::Releases) && controllers(project, args)?;
+    let has_missed = args.only != Some(Part::Releases) && controllers(project, args)?;
     if args.only != Some(Part::Controllers) {
         releases::run(project, &prepare(project, args)?)?;
     }
-    Ok(match has_lost {
+    Ok(match has_missed {
         true => ExitCode::FAILURE,
         false => tests,
     })
 }
 
-/// Causes all failures and prints the table. Returns whether an acknowledged change was lost. Fails if changes are not
+/// Causes all failures and prints the table. Returns whether a target was missed. Fails if changes are not
 /// possible again after a failure.
 fn controllers(project: &Project, args: &Args) -> anyhow::Result<bool> {
     let programs = prepare(project, args)?;
@@ -97,7 +100,7 @@ fn controllers(project: &Project, args: &Args) -> anyhow::Result<bool> {
         "\n{:<46} {:>8} {:>16} {:>16} {:>8} {:>5}",
         "failure", "lasted", "without changes", "requests lost", "changes", "lost"
     );
-    let (mut acknowledged, mut has_lost) = (BTreeSet::new(), false);
+    let (mut acknowledged, mut missed) = (BTreeSet::new(), Vec::new());
     for (number, failure) in FAILURES.iter().enumerate() {
         let name = failure.name;
         let missing = (failure.prepare)(&mut testbed).with_context(|| format!("{name}, before it"))?;
@@ -125,14 +128,19 @@ fn controllers(project: &Project, args: &Args) -> anyhow::Result<bool> {
             format!("{unserved} of {}", served + unserved),
             lost.len(),
         );
-        has_lost |= !lost.is_empty();
+        if !lost.is_empty() || unserved > 0 {
+            missed.push(format!("{name}: requests or acknowledged changes were lost"));
+        }
+        if failure.keeps_majority && without_changes > ELECTION_MAX {
+            missed.push(format!(
+                "{name}: nothing could be changed for over {ELECTION_MAX:?}"
+            ));
+        }
         // Each is counted once.
         acknowledged.retain(|change| !lost.contains(change));
     }
-    if has_lost {
-        eprintln!("acknowledged changes were lost");
-    }
-    Ok(has_lost)
+    missed.iter().for_each(|target| eprintln!("{target}"));
+    Ok(!missed.is_empty())
 }
 
 fn prepare(project: &Project, args: &Args) -> anyhow::Result<Programs> {

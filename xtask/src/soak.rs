@@ -39,7 +39,7 @@ pub(crate) struct Args {
     /// Seconds of overload
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// Seeds of each simulation; those of controllers take ten times as long, and run each tenth
+    /// Seeds of each simulation; the longest ones run each tenth
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
     /// Use `weft` and `weft-load` in this folder instead of building them

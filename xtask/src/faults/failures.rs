@@ -14,6 +14,7 @@ const SMALL: &str = "h6";
 
 pub(super) struct Failure {
     pub(super) name: &'static str,
+    pub(super) keeps_majority: bool,
     /// Changes the lattice before it is observed. Returns what this machine lacks for the failure, if so.
     pub(super) prepare: fn(&mut Testbed) -> anyhow::Result<Option<String>>,
     /// Causes the failure, and removes the cause.
@@ -24,6 +25,7 @@ impl Failure {
     const fn new(name: &'static str, cause: fn(&mut Trial<'_>, &Durations) -> anyhow::Result<()>) -> Self {
         Self {
             name,
+            keeps_majority: true,
             prepare: |_| Ok(None),
             cause,
         }
@@ -35,14 +37,21 @@ pub(super) const FAILURES: &[Failure] = &[
     Failure::new("leader killed and started again", leader_killed),
     Failure::new("leader paused", leader_paused),
     Failure::new("leader cut off from NATS", leader_cut_off),
-    Failure::new("two of three controllers killed", two_killed),
+    Failure {
+        keeps_majority: false,
+        ..Failure::new("two of three controllers killed", two_killed)
+    },
     Failure::new("one of three NATS servers killed", nats_killed),
     Failure::new("controllers restarted in turn", restarted_in_turn),
     Failure::new("data of a controller lost, host replaced", data_lost),
-    Failure::new("all controllers stopped", all_stopped),
+    Failure {
+        keeps_majority: false,
+        ..Failure::new("all controllers stopped", all_stopped)
+    },
     // The last one, as the data of this controller is gone with its process.
     Failure {
         name: "disk of the leader full",
+        keeps_majority: true,
         prepare: prepare_small_disk,
         cause: disk_full,
     },
