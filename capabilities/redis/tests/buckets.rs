@@ -30,6 +30,23 @@ async fn redis_listing_has_each_of_thousands_of_buckets_once() {
     assert_eq!(told.len(), 3_000);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn redis_reports_its_memory_and_its_limit() {
+    let server = Redis::start_with(&["--maxmemory", "50000000"]);
+    let store = RedisKeyValue::open(&RedisOptions::new(server.url())).unwrap();
+    let before = store.usage().await.unwrap();
+    store
+        .set(
+            &Bucket::scoped("default", "shop", "b"),
+            "k",
+            vec![1; 500_000].into(),
+        )
+        .await
+        .unwrap();
+    assert!(store.usage().await.unwrap().bytes > before.bytes + 400_000);
+    assert_eq!(before.bytes_max, Some(50_000_000));
+}
+
 /// Reads a command: an array of byte strings. `None` at the end of the connection.
 async fn command(stream: &mut BufReader<TcpStream>) -> Option<Vec<Vec<u8>>> {
     let mut words = Vec::new();

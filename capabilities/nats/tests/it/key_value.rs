@@ -29,6 +29,21 @@ async fn passes_the_conformance_suite() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn reports_the_size_of_its_stream() {
+    let server = Nats::start_with_jetstream("");
+    let store = NatsKeyValue::open(&NatsOptions::new(server.url()), BucketOptions::default()).unwrap();
+    store
+        .set(
+            &Bucket::scoped("default", "shop", "b"),
+            "k",
+            vec![1; 5_000].into(),
+        )
+        .await
+        .unwrap();
+    assert!((5_000..6_000).contains(&store.usage().await.unwrap().bytes));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn key_watches() {
     let server = Nats::start_with_jetstream("");
     let count = AtomicU32::new(0);
