@@ -52,9 +52,9 @@ pub struct NatsFacts {
     pub servers: usize,
     /// Those that accepted a connection when they were last tried.
     pub servers_heard: Option<usize>,
-    /// Times that the host has dropped messages.
+    /// Times that the host has dropped messages in the last 15 minutes.
     pub slow_consumers: u64,
-    /// Errors that servers have reported, such as exceeded limits and missing permissions.
+    /// Errors that servers have reported in that time, such as exceeded limits and missing permissions.
     pub errors: u64,
 }
 

@@ -60,6 +60,8 @@ pub struct DeadMessage {
 pub struct RetryMessages {
     /// The actor. A short name works if it is unique.
     pub actor: String,
+    /// Their provider, if the actor has several with dead letters: each has its own ids.
+    pub provider: Option<String>,
     /// Ids of the messages, at most 1000.
     pub ids: Vec<u64>,
 }

@@ -93,6 +93,9 @@ pub struct StartedRollout {
 pub struct ChangeRollout {
     /// Name of the app. A short name works if it is unique.
     pub app: String,
+    /// If set, the change is refused unless this revision is being rolled out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
     /// What to do.
     pub action: RolloutAction,
     /// Name that the client gives itself; recorded after the authenticated sender.

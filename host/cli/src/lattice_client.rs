@@ -2,14 +2,16 @@
 //! with the rights of a host, or to any host with rights for one namespace.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use futures::stream;
+use futures::stream::{self, FuturesUnordered, StreamExt as _};
 use http::{HeaderValue, Method, Request, Response};
 use http_body_util::{BodyExt as _, Full};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use wasmtime_wasi_http::Error;
 use weft_host::admin::forward::is_made_once;
 use weft_host::admin::lattice::call;
@@ -29,10 +31,12 @@ use weft_runtime::group::HOST_NAMESPACE;
 
 use super::{Exit, Failure};
 
-/// How long a controller may take to return its address.
-const FIND_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many controllers are asked for it, as NATS chooses them.
-const FIND_TRIES_MAX: usize = 4;
+/// How long a host may take to return its address.
+const FIND_TIMEOUT: Duration = Duration::from_secs(8);
+/// NATS also chooses hosts that are suspended or without power, so the question is repeated at this interval.
+const FIND_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a read waits for a controller before it goes to any host, whose records may be older.
+const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
 
 /// How long a request is sent again after a controller fell silent: several times the duration of an election.
 const REPEAT_MAX: Duration = Duration::from_secs(15);
@@ -52,6 +56,8 @@ pub(super) struct LatticeConnection {
     transport: NatsTransport,
     client: Client,
     rights: Rights,
+    /// Whether none was found for the last request.
+    lacks_controller: AtomicBool,
 }
 
 enum Rights {
@@ -91,6 +97,7 @@ impl LatticeConnection {
             transport,
             client,
             rights,
+            lacks_controller: AtomicBool::new(false),
         })
     }
 
@@ -100,7 +107,7 @@ impl LatticeConnection {
         request: Request<Full<Bytes>>,
     ) -> Result<Response<Body>, Failure> {
         match &self.rights {
-            Rights::Host(streams) => send_to_controller(&self.client, streams, settings, request).await,
+            Rights::Host(streams) => send_to_controller(self, streams, settings, request).await,
             Rights::Namespace(namespace) => {
                 send_with_namespace_rights(self, settings, namespace, request).await
             }
@@ -118,7 +125,7 @@ fn wrong_namespace(error: impl std::fmt::Display) -> Failure {
 
 /// Sends a request to a controller, and to the next one if it falls silent.
 async fn send_to_controller(
-    client: &Client,
+    connection: &LatticeConnection,
     streams: &Streams,
     settings: &LatticeSettings,
     mut request: Request<Full<Bytes>>,
@@ -133,7 +140,7 @@ async fn send_to_controller(
         reads || *request.method() == Method::PUT || is_made_once(request.method(), request.uri().path());
     let mut silent_since: Option<(Instant, String)> = None;
     loop {
-        let targets = controller(client, settings, reads).await;
+        let targets = controller(connection, settings, reads).await;
         let targets = match (targets, silent_since.clone()) {
             (Ok(targets), _) => targets,
             (Err(failure), None) => return Err(failure),
@@ -145,7 +152,7 @@ async fn send_to_controller(
             (Err(_), Some((_, failure))) => return Err(Failure::text(Exit::Failed, failure)),
         };
         let reach = GroupClient {
-            client: client.clone(),
+            client: connection.client.clone(),
             streams: streams.clone(),
             targets,
         };
@@ -167,31 +174,51 @@ async fn send_to_controller(
     }
 }
 
-/// Finds a controller, or for reads any host.
-async fn controller(client: &Client, settings: &LatticeSettings, reads: bool) -> Result<Targets, Failure> {
-    let failed = |error: &dyn std::error::Error| Failure::new(Exit::Unreachable, error);
-    let find = |target: &str, subject: Subject| {
-        let mut find = call(target, &caller());
-        find.interface = ADDRESS.to_owned();
-        find.deadline = Instant::now() + FIND_CONTROLLER_TIMEOUT;
-        let at = client.subject_targets(subject);
-        async move { client.call(&at, find).await }
-    };
-    let mut found = find(HOST_TARGET, settings.subjects.controller()).await;
-    for _ in 1..FIND_TRIES_MAX {
-        // One that is suspended gets requests too, and does not answer.
-        if !matches!(&found, Err(failure) if failure.kind == FailureKind::Deadline) {
-            break;
+/// The address of the first host that answers on `subject`.
+async fn find(
+    client: &Client,
+    target: &str,
+    subject: Subject,
+    within: Duration,
+) -> Result<Bytes, CallFailure> {
+    let (at, deadline) = (client.subject_targets(subject), Instant::now() + within);
+    let mut asked = FuturesUnordered::new();
+    loop {
+        let mut question = call(target, &caller());
+        (question.interface, question.deadline) = (ADDRESS.to_owned(), deadline);
+        asked.push(client.call(&at, question));
+        if let Ok(Some(answer)) = timeout(FIND_INTERVAL, asked.next()).await {
+            return answer.map(|answer| answer.body);
         }
-        found = find(HOST_TARGET, settings.subjects.controller()).await;
     }
+}
+
+/// Finds a controller, or for reads any host.
+async fn controller(
+    connection: &LatticeConnection,
+    settings: &LatticeSettings,
+    reads: bool,
+) -> Result<Targets, Failure> {
+    let LatticeConnection {
+        client,
+        lacks_controller,
+        ..
+    } = connection;
+    let failed = |error: &dyn std::error::Error| Failure::new(Exit::Unreachable, error);
+    let within = match reads {
+        true if lacks_controller.load(Relaxed) => 3 * FIND_INTERVAL,
+        true => CONTROLLER_WAIT,
+        false => FIND_TIMEOUT,
+    };
+    let mut found = find(client, HOST_TARGET, settings.subjects.controller(), within).await;
+    lacks_controller.store(found.is_err(), Relaxed);
     if found.is_err() && reads {
         // Every host has all records, and any host takes requests on the subjects of namespaces.
         let any = settings
             .subjects
             .api_read(ANY_NAMESPACE)
             .map_err(|error| failed(&error))?;
-        found = find(ANY_TARGET, any).await.or(found);
+        found = find(client, ANY_TARGET, any, FIND_TIMEOUT).await.or(found);
     }
     let lattice = &settings.lattice;
     let found = found.map_err(|failure: CallFailure| {
@@ -200,7 +227,7 @@ async fn controller(client: &Client, settings: &LatticeSettings, reads: bool) ->
             format!("no controller answers in the lattice `{lattice}` ({failure}); start one with `weft host --controller`, or name another lattice with --lattice"),
         )
     })?;
-    let address = String::from_utf8_lossy(&found.body).into_owned();
+    let address = String::from_utf8_lossy(&found).into_owned();
     let address = Address::parse(&address).map_err(|error| failed(&error))?;
     let candidate = Candidate {
         address,

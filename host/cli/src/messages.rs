@@ -1,5 +1,7 @@
 //! `weft get messages --dead` and `weft messages retry`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use http::Method;
 use weft_api::{DeadMessage, DeadMessageQuery, DeadMessages, Retried, RetryMessages};
 use weft_host::admin::with_query;
@@ -23,6 +25,9 @@ pub(super) enum Command {
         /// Ids of the messages.
         #[arg(required_unless_present = "all", value_delimiter = ',')]
         ids: Vec<u64>,
+        /// Provider of these ids, if the actor has several.
+        #[arg(long, value_name = "NAME", conflicts_with = "all")]
+        provider: Option<String>,
         /// All of its dead messages.
         #[arg(long, conflicts_with = "ids")]
         all: bool,
@@ -35,21 +40,28 @@ pub(super) fn run(command: &Command, output: Output) -> Result<(), Failure> {
     let Command::Retry {
         actor,
         ids,
+        provider,
         all,
         host,
     } = command;
     let client = host.client()?;
     // All are listed first: those that fail again get new ids.
-    let ids = if *all { &all_ids(&client, actor)? } else { ids };
+    let ids = match all {
+        true => all_ids(&client, actor)?,
+        false => [(provider.clone(), ids.iter().copied().collect())].into(),
+    };
     let mut total = Retried::default();
-    for page in ids.chunks(PAGE_LEN) {
-        let request = RetryMessages {
-            actor: actor.clone(),
-            ids: page.to_vec(),
-        };
-        let Retried { retried, unknown } = client.send(Method::POST, "/v1/messages/retry", &request)?;
-        total.retried.extend(retried);
-        total.unknown.extend(unknown);
+    for (provider, ids) in ids {
+        for page in Vec::from_iter(ids).chunks(PAGE_LEN) {
+            let request = RetryMessages {
+                actor: actor.clone(),
+                provider: provider.clone(),
+                ids: page.to_vec(),
+            };
+            let Retried { retried, unknown } = client.send(Method::POST, "/v1/messages/retry", &request)?;
+            total.retried.extend(retried);
+            total.unknown.extend(unknown);
+        }
     }
     match output {
         Output::Json => print_json(&total)?,
@@ -64,18 +76,24 @@ pub(super) fn run(command: &Command, output: Output) -> Result<(), Failure> {
     }
 }
 
-fn all_ids(client: &AdminClient, actor: &str) -> Result<Vec<u64>, Failure> {
-    let mut ids = Vec::new();
+/// By provider.
+fn all_ids(client: &AdminClient, actor: &str) -> Result<BTreeMap<Option<String>, BTreeSet<u64>>, Failure> {
+    let (mut ids, mut after) = (BTreeMap::<_, BTreeSet<_>>::new(), None);
     loop {
         let query = DeadMessageQuery {
             name: Some(actor.to_owned()),
-            after: ids.last().copied(),
+            after,
             limit: Some(PAGE_LEN),
             payloads: false,
         };
         let page: DeadMessages = client.get(&with_query("/v1/messages/dead", &query))?;
         check(&page)?;
-        ids.extend(page.messages.iter().map(|message| message.id));
+        // Another provider may have the last id too.
+        let next = page.messages.last().map(|last| last.id.saturating_sub(1));
+        after = next.max(after.map(|after| after + 1));
+        for message in page.messages {
+            ids.entry(Some(message.provider)).or_default().insert(message.id);
+        }
         if !page.is_truncated {
             return Ok(ids);
         }
@@ -86,6 +104,7 @@ pub(super) fn list(host: &HostArgs, query: &DeadMessageQuery, output: Output) ->
     const COLUMNS: &[Column<DeadMessage>] = &[
         ("ID", |message| message.id.to_string()),
         ("ACTOR", |message| text(&message.actor)),
+        ("PROVIDER", |message| text(&message.provider)),
         ("SUBJECT", |message| text(&message.subject)),
         ("AT", |message| text(&format!("{:.19}Z", message.at))),
         ("ATTEMPTS", |message| message.attempts.to_string()),

@@ -60,6 +60,7 @@ pub(super) fn run(args: &RolloutArgs, output: Output) -> Result<(), Failure> {
     };
     let request = ChangeRollout {
         app: app.clone(),
+        revision: None,
         action,
         by: None,
     };

@@ -3,14 +3,14 @@
 
 mod readings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
-use weft_api::HostFacts;
+use weft_api::{HostFacts, NatsFacts};
 use weft_capabilities::Usage;
 use weft_compose::ProviderName;
 use weft_observability::HostMetrics;
@@ -29,6 +29,8 @@ use crate::mesh::seconds_now;
 const TICK: Duration = Duration::from_secs(5);
 /// After this many ticks, a minute, everything is measured again: that takes requests to servers.
 const TICKS_PER_ROUND: u64 = 12;
+/// For this many rounds, errors of NATS are findings.
+const RECENT_ROUNDS: usize = 15;
 /// Stores that are asked at once.
 const STORES_AT_ONCE: usize = 16;
 
@@ -46,6 +48,8 @@ struct Measured {
     stores: BTreeMap<ProviderName, Option<Usage>>,
     clock_skew: Option<Duration>,
     servers_heard: Option<usize>,
+    /// Of the last rounds, the newest first.
+    nats: VecDeque<NatsFacts>,
     marks: Marks,
 }
 
@@ -148,6 +152,10 @@ impl HostStatus {
                 .extend(sizes.buffer_unordered(STORES_AT_ONCE).collect::<Vec<_>>().await);
             if let Some(mesh) = self.mesh.as_ref().filter(|_| is_round) {
                 measured.servers_heard = Some(mesh.servers_heard().await);
+                if let Some(facts) = mesh.nats_facts(None) {
+                    measured.nats.truncate(RECENT_ROUNDS);
+                    measured.nats.push_front(facts);
+                }
             }
             if let Some(mesh) = self
                 .mesh
@@ -176,12 +184,19 @@ impl HostStatus {
         })
     }
 
+    fn nats_facts(&self) -> Option<NatsFacts> {
+        let measured = lock(&self.monitoring.measured);
+        let mut facts = self.mesh.as_ref()?.nats_facts(measured.servers_heard)?;
+        if let Some(old) = measured.nats.get(RECENT_ROUNDS) {
+            facts.slow_consumers = facts.slow_consumers.saturating_sub(old.slow_consumers);
+            facts.errors = facts.errors.saturating_sub(old.errors);
+        }
+        Some(facts)
+    }
+
     /// What this host knows about its environment.
     pub(crate) fn facts(&self) -> HostFacts {
-        let (disk, servers_heard) = (
-            Disk::of(&self.monitoring.data),
-            lock(&self.monitoring.measured).servers_heard,
-        );
+        let disk = Disk::of(&self.monitoring.data);
         let certificates = self
             .monitoring
             .certificates
@@ -198,7 +213,7 @@ impl HostStatus {
             certificates: certificates
                 .map(|(name, ends)| (name, unix_seconds(ends)))
                 .collect(),
-            nats: self.mesh.as_ref().and_then(|mesh| mesh.nats_facts(servers_heard)),
+            nats: self.nats_facts(),
         }
     }
 }

@@ -1,7 +1,9 @@
 // Requests to the admin API, through `weft console`.
 
-/** Longer than the console waits for a host. */
-const TIMEOUT_MS = 20_000;
+/** Longer than a host waits for others, or for a provider. */
+const TIMEOUT_MS = 12_000;
+/** How long a page waits for what it can do without. The request goes on, for a later refresh. */
+const OPTIONAL_MS = 5000;
 /** Answers that are cached: several pages' worth. */
 const CACHED_MAX = 64;
 /** An answer is asked for again after this many times what it took, so that a large lattice is not kept busy. */
@@ -30,7 +32,8 @@ export function search(query) {
 /** @param {string} address @param {RequestInit} options */
 async function request(address, options) {
   const headers = { "weft-console-key": localStorage.getItem("key") ?? "" };
-  const response = await fetch(address, { ...options, headers }).catch(() => {
+  const response = await fetch(address, { ...options, headers }).catch((error) => {
+    if (error.name === "TimeoutError") throw new ApiError(0, "deadline", "The lattice does not answer");
     throw new ApiError(0, "unreachable", "`weft console` does not answer: is it still running?");
   });
   if (!response.ok) {
@@ -98,7 +101,9 @@ export class Reader {
    * @param {number} [ageMaxS]
    */
   optional(path, query, ageMaxS) {
-    return this.get(path, query, ageMaxS).catch((error) => {
+    /** @type {Promise<never>} */
+    const late = new Promise((_, reject) => setTimeout(reject, OPTIONAL_MS, new Error("no answer yet")));
+    return Promise.race([this.get(path, query, ageMaxS), late]).catch((error) => {
       // Rights for one namespace don't include hosts.
       if (error.status !== 403) this.gaps.add(`${path.slice("/v1/".length)}: ${error.message}`);
       return undefined;

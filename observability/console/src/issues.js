@@ -5,6 +5,7 @@ import { appOf, capital, count, duration, percent, seconds, short, span } from "
 const ORDER = [
   "host",
   "disk",
+  "lattice",
   "store",
   "slow",
   "release",
@@ -25,6 +26,8 @@ const FAILING = { share: 0.01, errors: 3 };
 const SLOW = { calls: 5, p95Ms: 250 };
 /** Failures that begin within this many seconds after a deploy are put down to it. */
 const AFTER_DEPLOY_S = 900;
+/** They may seem to begin this much before it: clocks differ, and a late sample is spread over two. */
+const BEFORE_DEPLOY_S = 15;
 /** What is over, such as a rollout that was undone, is shown for this many seconds. */
 const RECENT_S = 3600;
 /** Failing actors whose history and last failure are looked up. */
@@ -51,13 +54,16 @@ export async function findIssues(reader) {
       reader.optional("/v1/schedules", {}, 10),
       reader.optional("/v1/messages/dead", { limit: 20 }, 30),
     ]);
+  for (const error of dead?.errors ?? []) reader.gaps.add(error);
+  // Without a leader, no host is recorded as gone.
+  const homes = conditions.flatMap(({ reason }) => /^the host that has its data, ([^,]+),/.exec(reason)?.[1] ?? []);
   /** @type {Find} */
   const find = (list, holds) => {
     const rows = [minute, moment].flatMap((stats) => stats[list].filter((row) => holds(row, stats)));
     return [...Map.groupBy(rows, (row) => row.name).values()].map(([first]) => first);
   };
   const all = [
-    ...ofHosts(hosts, reader.silent),
+    ...ofHosts(hosts, new Set([...reader.silent, ...homes])),
     ...ofFindings(diagnostics?.findings ?? []),
     ...ofConditions(conditions),
     ...ofProviders(find, providers, conditions),
@@ -134,7 +140,7 @@ function* ofConditions(conditions) {
     const name = subject.replaceAll("default/", "");
     const affected = [...new Set(links.map((link) => link.subject.replaceAll("default/", "")))];
     yield {
-      kind: isStore ? "store" : "condition",
+      kind: isStore ? "store" : subject === "lattice" ? subject : "condition",
       title: capital(name) + (isStore ? " is not available" : ""),
       reason:
         [...new Set([reason, ...own.map((one) => one.reason)])].slice(0, 3).join("; ") +
@@ -212,7 +218,9 @@ function ofFailures(reader, find, apps, rollouts) {
   // A caller fails with its callee, and a route with its actor. Only the last one that fails is listed.
   const actors = find("actors", (row, stats) => {
     if (!fails(row.errors - row.shed, row.calls)) return false;
-    const callees = stats.calls.filter((call) => call.name === row.name && call.target !== row.name);
+    const callees = stats.calls.filter(
+      (call) => call.name === row.name && !reachedFrom(call.target, stats).has(row.name),
+    );
     const blamed = callees.filter((call) =>
       stats.actors.some((callee) => callee.name === call.target && fails(callee.errors, callee.calls)),
     );
@@ -248,19 +256,27 @@ function ofFailures(reader, find, apps, rollouts) {
       };
       const canary = rollouts.find((rollout) => rollout.app === appOf(name) && rollout.phase === "progressing");
       const release = canary ?? apps.find((app) => app.name === appOf(name) && app.revision > 1);
-      const after = began && release ? began.end - seconds(release.at) : -1;
-      if (!release || after < 0 || after > AFTER_DEPLOY_S) return issue;
+      const after = began && release ? began.end - seconds(release.at) : Infinity;
+      if (!release || after < -BEFORE_DEPLOY_S || after > AFTER_DEPLOY_S) return issue;
       return {
         ...issue,
         kind: "release",
         title: `${issue.title} since revision ${release.revision}`,
-        reason: `${issue.reason} Failures began within ${span(Math.ceil(after))} of the deploy by ${release.by}.`,
+        reason: `${issue.reason} Failures began within ${span(Math.ceil(Math.max(after, BEFORE_DEPLOY_S)))} of the deploy by ${release.by}.`,
         remedy: `If nothing else explains it: \`weft ${canary ? "rollout abort" : "rollback"} ${short(appOf(name))}\`.`,
         since: Math.max(issue.since ?? 0, seconds(release.at)),
         page: { view: "app", name: appOf(name) },
       };
     }),
   );
+}
+
+/** An actor, and those that its failed calls lead to: in a circle, none is the last. @param {string | null | undefined} actor @param {Api["Stats"]} stats */
+function reachedFrom(actor, stats) {
+  const reached = new Set([actor]);
+  for (const name of reached)
+    for (const call of stats.calls) if (call.errors && call.name === name) reached.add(call.target);
+  return reached;
 }
 
 /** The sample with which the last run of errors began. @param {Sample[]} history @param {"errors" | "failed_requests"} errors */

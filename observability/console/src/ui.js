@@ -88,7 +88,10 @@ export function action(label, question, path, body) {
     if (!confirm(`${question}?`)) return;
     notify(`${question} …`);
     post(path, body).then(
-      () => notify(`${question}: done.`),
+      ({ outcome = "ok", detail, unknown }) => {
+        if (unknown?.length) notify(`${question}: ${unknown.length} not found.`);
+        else notify(outcome === "ok" ? `${question}: done.` : `${question} ${outcome}: ${detail}`);
+      },
       (error) => notify(`${question} failed: ${error.message}`),
     );
   };

@@ -72,6 +72,13 @@ const SCENARIOS = {
     await card.getByText(/Placed there: .*shop\/pricing/).waitFor();
   },
 
+  // As a machine without power, it closes no connection.
+  async silent() {
+    const hosts = await threeHosts();
+    load(3, await shop(hosts[1].http));
+    await expectNamed(/Host eu-1 does not answer/, () => hosts[0].child.kill("SIGSTOP"));
+  },
+
   async saturated() {
     const hosts = await threeHosts();
     await deploy(app("search", "config", { config: { "sleep-ms": 500 }, limits: { concurrency: 2, queue: 2 } }));

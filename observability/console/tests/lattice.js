@@ -96,7 +96,7 @@ export async function shop(http, providers = {}) {
     ["pricing", "us-1"],
   ])
     await weft("actor", "place", actor, "--host", host);
-  assert.equal(await send(`${http}/api/seed`, ""), 200);
+  await until("the shop is stocked", async () => (await send(`${http}/api/seed`, "")) === 200);
   return () => Promise.all([send(`${http}/api/products`), send(`${http}/api/orders`, ORDER)]);
 }
 

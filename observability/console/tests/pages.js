@@ -41,6 +41,11 @@ const SCENARIOS = {
   async figures() {
     const hosts = await threeHosts();
     await deploy(app("search", "config", { config: { "trap-percent": 30 } }));
+    const applied = async () =>
+      JSON.parse(await weft("get", "hosts")).hosts.filter(
+        (/** @type {{ applied_index: number }} */ host) => host.applied_index,
+      );
+    await until("all hosts serve", async () => (await applied()).length === 3);
     let errors = 0;
     for (let sent = 0; sent < 120; sent++) errors += Number((await send(`${hosts[sent % 3].http}/search`)) !== 200);
     const top = async () => JSON.parse(await weft("top", "--window", "10m")).actors[0];
@@ -79,6 +84,7 @@ const SCENARIOS = {
     await page.goBack();
     assert.equal(await page.getByLabel("Filter by name").inputValue(), "MAIL");
 
+    await page.getByText("mail/api").waitFor();
     await page.getByText("Pause").press("Space");
     await deploy(app("mailer", "hello"));
     // Longer than the interval of refreshes.
@@ -121,14 +127,27 @@ const SCENARIOS = {
   async rollout() {
     await host("eu-1");
     await deploy(app("search", "config"));
-    await deploy(app("search", "hello", {}, { rollout: { steps: ["25%"], each: "1h" } }), "--detach");
+    const release = () => deploy(app("search", "hello", {}, { rollout: { steps: ["25%"], each: "1h" } }), "--detach");
+    await release();
     const page = await signIn();
     await page.goto("/?view=app&name=search");
     await page.getByText("Revision 2 has 25% of the calls").waitFor();
     await page.getByRole("button", { name: "Pause rollout" }).click();
+    await page.getByText(": done").waitFor();
     await page.getByRole("link", { name: "Overview" }).click();
     await page.getByRole("link", { name: "Revision 2 of search waits" }).click();
-    await page.getByRole("button", { name: "Abort rollout" }).click();
+    const abort = page.getByRole("button", { name: "Abort rollout" });
+    await abort.waitFor();
+
+    // A paused page still shows the rollout that another one has replaced.
+    await page.getByText("Pause", { exact: true }).click();
+    await weft("rollout", "abort", "search");
+    await release();
+    await abort.click();
+    await page.getByText("rolls out revision 3, not 2").waitFor();
+    await page.getByText("Resume", { exact: true }).click();
+    await page.getByText("Revision 3 has").waitFor();
+    await abort.click();
     await page.getByText("aborted", { exact: true }).waitFor();
     assert.equal(JSON.parse(await weft("get", "apps")).apps[0].revision, 1);
   },

@@ -85,16 +85,16 @@ impl Access {
     }
 }
 
+fn host_of(headers: &HeaderMap) -> Option<Authority> {
+    Authority::try_from(headers.get(HOST)?.as_bytes()).ok()
+}
+
 pub(super) async fn require_own_site(
     State(access): State<Arc<Access>>,
     request: Request,
     next: Next,
 ) -> Result<impl IntoResponse, Problem> {
-    let host = request
-        .headers()
-        .get(HOST)
-        .and_then(|host| Authority::try_from(host.as_bytes()).ok());
-    let Some(host) = host.filter(|host| access.allows(host.host())) else {
+    let Some(host) = host_of(request.headers()).filter(|host| access.allows(host.host())) else {
         let detail = "this host name is refused: list it with `weft console --allow-host`";
         return Err(Problem::new(StatusCode::FORBIDDEN, "host", detail));
     };
@@ -121,11 +121,11 @@ pub(super) async fn sign_in(
 ) -> Result<impl IntoResponse, Problem> {
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let given = Digest::of(body["code"].as_str().unwrap_or_default().as_bytes());
-    // Consoles on other ports have their own cookie.
-    let (cookie, key) = (
-        format!("weft-console-{}={}", access.address.port(), secret()),
-        secret(),
-    );
+    // Consoles on other ports have their own cookie. Behind a tunnel, only the browser knows the port.
+    let port = host_of(&headers)
+        .and_then(|host| host.port_u16())
+        .unwrap_or_default();
+    let (cookie, key) = (format!("weft-console-{port}={}", secret()), secret());
     let mut secrets = access.secrets();
     secrets
         .code

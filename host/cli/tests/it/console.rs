@@ -51,6 +51,11 @@ fn names_a_dead_host() {
 }
 
 #[test]
+fn names_a_silent_controller() {
+    run(&["faults.js", "silent"]);
+}
+
+#[test]
 fn names_a_saturated_actor() {
     run(&["faults.js", "saturated"]);
 }

@@ -7,11 +7,12 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
+use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
 use weft_api::{DeadMessage, DeadMessageQuery, DeadMessages, Retried, RetryMessages};
 use weft_capabilities::messaging::DeadLetter;
 use weft_capabilities::{Listen, Messaging, error_chain};
-use weft_compose::{ActorName, SubscriptionRecord, Trigger};
+use weft_compose::{ActorName, ProviderName, SubscriptionRecord, Trigger};
 use weft_runtime::bindings::messaging::parent_of;
 use weft_runtime::link::scope_of;
 use weft_runtime::spy::json_of_bytes;
@@ -27,6 +28,8 @@ use crate::events;
 const MESSAGES_MAX: usize = 1_000;
 /// How long a list may take: less than commands wait.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Subscriptions that are read at once, so that a slow one does not take the time of all.
+const SOURCES_AT_ONCE: usize = 16;
 
 /// A subscription with its provider.
 struct Source {
@@ -37,7 +40,12 @@ struct Source {
 }
 
 /// The subscriptions of one actor or of all, or why one can't be read.
-fn sources(admin: &Admin, scope: &Scope, actor: Option<&ActorName>) -> Vec<Result<Source, String>> {
+fn sources(
+    admin: &Admin,
+    scope: &Scope,
+    actor: Option<&ActorName>,
+    provider: Option<&ProviderName>,
+) -> Vec<Result<Source, String>> {
     let progress = admin.progress(scope);
     let records = progress
         .desired
@@ -64,7 +72,10 @@ fn sources(admin: &Admin, scope: &Scope, actor: Option<&ActorName>) -> Vec<Resul
             record: record.clone(),
         })
     };
-    records.map(source).collect()
+    records
+        .filter(|record| provider.is_none_or(|provider| *provider == record.provider))
+        .map(source)
+        .collect()
 }
 
 pub(super) async fn list(
@@ -99,13 +110,17 @@ pub(super) async fn list(
             .await?;
     }
     let (mut listed, deadline) = (DeadMessages::default(), Instant::now() + LIST_TIMEOUT);
-    for source in sources(&admin, &scope, actor.as_ref()) {
-        let read = async {
-            source?
-                .read(&query, limit + 1, deadline, &mut listed.messages)
-                .await
-        };
-        listed.errors.extend(read.await.err());
+    let read = |source: Result<Source, String>| async {
+        let mut found = Vec::new();
+        let ended = async { source?.read(&query, limit + 1, deadline, &mut found).await }.await;
+        (found, ended.err())
+    };
+    let mut all = stream::iter(sources(&admin, &scope, actor.as_ref(), None))
+        .map(read)
+        .buffer_unordered(SOURCES_AT_ONCE);
+    while let Some((found, error)) = all.next().await {
+        listed.messages.extend(found);
+        listed.errors.extend(error);
         listed.messages.sort_by_key(|message| message.id);
         listed.is_truncated |= listed.messages.len() > limit;
         listed.messages.truncate(limit);
@@ -127,8 +142,21 @@ pub(super) async fn retry(
         admin.progress(&scope).desired.actors.keys(),
     )?;
     let (ids, mut retried) = (BTreeSet::from_iter(request.ids), BTreeSet::new());
+    let desired = admin.progress(&scope).desired;
+    let provider = request
+        .provider
+        .map(|name| scope.complete("provider", &name, desired.providers.keys()));
+    let sources = sources(&admin, &scope, Some(&actor), provider.transpose()?.as_ref());
+    let durable = sources
+        .iter()
+        .flatten()
+        .filter(|source| source.broker.dead_letters().is_some());
+    if BTreeSet::from_iter(durable.map(|source| &source.record.provider)).len() > 1 {
+        let detail = format!("each provider of {actor} has its own ids: name one with --provider");
+        return Err(Problem::new(StatusCode::BAD_REQUEST, "request", detail));
+    }
     let retry_all = async {
-        for source in sources(&admin, &scope, Some(&actor)) {
+        for source in sources {
             let source = source?;
             let Some(letters) = source.broker.dead_letters() else {
                 continue;

@@ -180,23 +180,22 @@ impl Redactor {
         }
     }
 
-    pub(super) fn fields(&self, fields: Map<String, Value>, depth: usize) -> Map<String, Value> {
-        // As in `set(key: "password", value: …)`.
-        let label = ["key", "name"]
+    /// The hidden name that `fields` give to a value, as in `set(key: "password", value: …)` or `get(key: "password")`.
+    pub(super) fn label(&self, fields: &Map<String, Value>) -> Option<String> {
+        let labels = fields
             .iter()
-            .find_map(|label| fields.get(*label)?.as_str())
-            .unwrap_or_default()
-            .to_owned();
+            .filter(|(name, _)| matches!(&*letters(name), "key" | "name"));
+        labels
+            .filter_map(|(_, label)| label.as_str())
+            .find(|label| self.hides(label))
+            .map(str::to_owned)
+    }
+
+    pub(super) fn fields(&self, fields: Map<String, Value>, depth: usize) -> Map<String, Value> {
+        let label = self.label(&fields);
         let shown = fields.into_iter().map(|(name, value)| {
-            let value = self.field(
-                if name == "value" && self.hides(&label) {
-                    &label
-                } else {
-                    &name
-                },
-                value,
-                depth,
-            );
+            let label = label.as_ref().filter(|_| letters(&name) == "value");
+            let value = self.field(label.unwrap_or(&name), value, depth);
             (name, value)
         });
         shown.collect()
@@ -230,6 +229,7 @@ mod tests {
             json!({ "user": [{ "X-API-Key": ["hunter2"] }] }),
             json!({ "customerEmail": "hunter2" }),
             json!({ "key": "session/7", "value": "hunter2" }),
+            json!({ "Name": "password", "Value": "hunter2" }),
             json!([["authorization", "hunter2"]]),
             json!(r#"{"inner": "{\"access_token\": \"hunter2\"}"}"#),
             json!(r#"{"password": "hunter2", "cut"#),

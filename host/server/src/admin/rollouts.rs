@@ -47,7 +47,7 @@ pub(super) async fn change(
         Ok(admin
             .status
             .deployer
-            .change_rollout(&app, request.action, &by)
+            .change_rollout(&app, request.revision, request.action, &by)
             .await?)
     };
     finish(&scope, &by, "change of a rollout", changed.await)

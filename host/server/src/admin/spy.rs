@@ -91,6 +91,7 @@ pub(super) async fn follow(
 }
 
 fn shown(call: Captured, skipped: u64, host: &str, redactor: &Redactor) -> String {
+    let label = redactor.label(&call.arguments);
     let mut call = SpiedCall {
         timestamp: jiff::Timestamp::now().to_string(),
         host: host.to_owned(),
@@ -100,7 +101,7 @@ fn shown(call: Captured, skipped: u64, host: &str, redactor: &Redactor) -> Strin
         // A result is named by its function, as in `issue-token`.
         result: call
             .result
-            .map(|result| redactor.field(&call.function, result, 0)),
+            .map(|result| redactor.field(label.as_ref().unwrap_or(&call.function), result, 0)),
         function: call.function,
         outcome: call.outcome.as_str().to_owned(),
         duration_us: u64::try_from(call.duration.as_micros()).unwrap_or(u64::MAX),

@@ -95,6 +95,7 @@ impl Deployer {
     pub(crate) async fn change_rollout(
         &self,
         app: &AppName,
+        revision: Option<u64>,
         action: RolloutAction,
         by: &str,
     ) -> Result<Deployed, DeployError> {
@@ -104,6 +105,12 @@ impl Deployer {
                 "{app} has no rollout in progress: `weft get rollouts` shows how its last one ended"
             )));
         };
+        if let Some(other) = revision.filter(|revision| *revision != active.revision) {
+            return Err(DeployError::refused(format!(
+                "{app} rolls out revision {}, not {other}",
+                active.revision
+            )));
+        }
         let paused = |paused| {
             Transition::Update(Box::new(RolloutRecord {
                 paused,

@@ -60,10 +60,12 @@ fn headers(headers: &HeaderMap) -> Value {
 }
 
 fn form(text: &[u8]) -> Value {
-    // curl sends JSON as a form unless it is told otherwise.
-    match text.trim_ascii_start().first() {
-        Some(b'{' | b'[') => json_of_bytes(text),
-        _ => url::form_urlencoded::parse(text).collect(),
+    // curl sends any text as a form unless it is told otherwise, and names of fields are never hidden.
+    let fields = url::form_urlencoded::parse(text);
+    let is_name = |name: &str| name.chars().all(|c| c.is_alphanumeric() || "_-.[]".contains(c));
+    match fields.into_iter().all(|(name, _)| is_name(&name)) {
+        true => fields.collect(),
+        false => json_of_bytes(text),
     }
 }
 
@@ -137,5 +139,18 @@ impl<B> Drop for Tee<B> {
             _ => format!("({} bytes)", self.len).into(),
         };
         (self.add)(&mut self.capture.edit(), body);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_that_is_no_form_does_not_become_the_name_of_a_field() {
+        assert_eq!(form(b"a=1&b%5B0%5D=x+y"), json!({ "a": "1", "b[0]": "x y" }));
+        for text in ["<password>x</password>", "password: x", r#"{"password":"x"}"#] {
+            assert_eq!(form(text.as_bytes()), text);
+        }
     }
 }

@@ -154,6 +154,7 @@ function rollout({ app, revision, phase, paused, percent: share, reason, hosts }
   const buttons = [paused ? "Resume" : "Pause", "Promote", "Abort"].map((verb) =>
     action(`${verb} rollout`, `${verb} revision ${revision} of ${short(app)}`, "/v1/rollouts", {
       app,
+      revision,
       action: verb.toLowerCase(),
       by: "console",
     }),

@@ -61,33 +61,37 @@ export async function messages(reader) {
   const listed = await reader.get("/v1/messages/dead", { limit: 200 }, 4);
   for (const error of listed.errors) reader.gaps.add(error);
   const shown = listed.messages.filter((row) => matches(row.actor, row.subject, row.reason));
-  const tables = [...Map.groupBy(shown, (row) => row.actor)].map(([actor, rows]) => {
-    const retry = (/** @type {string} */ label, /** @type {number[]} */ ids) =>
-      action(label, `Deliver ${count(ids.length, "message")} to ${short(actor)} again`, "/v1/messages/retry", {
-        actor,
-        ids,
-      });
-    return section(short(actor), [
-      table(`messages of ${actor}`, rows, [
-        [
-          "At",
-          ({ at, root_id: id }) => (id ? link({ view: "trace", id }, clock(seconds(at))) : clock(seconds(at))),
-          "name",
-        ],
-        ["Subject", (row) => row.subject, "name"],
-        ["Reason", (row) => row.reason, "text"],
-        ["Attempts", (row) => row.attempts, "number"],
-        ["Size", (row) => size(row.bytes), "number wide"],
-        ["Action", (row) => retry("Retry", [row.id])],
-      ]),
-      rows.length > 1
-        ? retry(
-            `Retry these ${rows.length}`,
-            rows.map((row) => row.id),
-          )
-        : "",
-    ]);
-  });
+  const tables = [...Map.groupBy(shown, (row) => `${short(row.actor)} from ${short(row.provider)}`)].map(
+    ([title, rows]) => {
+      const [{ actor, provider }] = rows;
+      const retry = (/** @type {string} */ label, /** @type {number[]} */ ids) =>
+        action(label, `Deliver ${count(ids.length, "message")} to ${short(actor)} again`, "/v1/messages/retry", {
+          actor,
+          provider,
+          ids,
+        });
+      return section(title, [
+        table(`messages of ${title}`, rows, [
+          [
+            "At",
+            ({ at, root_id: id }) => (id ? link({ view: "trace", id }, clock(seconds(at))) : clock(seconds(at))),
+            "name",
+          ],
+          ["Subject", (row) => row.subject, "name"],
+          ["Reason", (row) => row.reason, "text"],
+          ["Attempts", (row) => row.attempts, "number"],
+          ["Size", (row) => size(row.bytes), "number wide"],
+          ["Action", (row) => retry("Retry", [row.id])],
+        ]),
+        rows.length > 1
+          ? retry(
+              `Retry these ${rows.length}`,
+              rows.map((row) => row.id),
+            )
+          : "",
+      ]);
+    },
+  );
   const note = listed.is_truncated
     ? "These are the oldest ones: `weft messages retry ACTOR --all` retries all."
     : shown.length

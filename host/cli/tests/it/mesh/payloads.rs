@@ -194,3 +194,39 @@ async fn dead_message_is_listed_and_retried_only_for_the_actor_that_failed() {
     assert_eq!(lattice.cli(&["get", "messages", "--dead"]), "");
     assert_has(&lattice.cli(&["events"]), "retried 1 of the dead messages");
 }
+
+#[tokio::test]
+async fn dead_messages_of_two_providers_with_one_id_are_retried_separately() {
+    let lattice = Lattice::on(Nats::start_with_jetstream(""), 1, &[], &[]).await;
+    let (app, other) = (post(&lattice.nats), Nats::start_with_jetstream(""));
+    let more = format!(
+        "providers:\n  more: {{ capability: messaging, backend: jetstream, config: {{ url: '{}', maxDeliver: 1 }} }}",
+        other.url()
+    );
+    let text = std::fs::read_to_string(app.path())
+        .unwrap()
+        .replace("providers:", &more);
+    app.write(&text.replace(
+        "events, subject: orders.*, actor: auditor",
+        "more, subject: orders.*, actor: reader",
+    ));
+    lattice.deploy(&app).await;
+    let host = &lattice.hosts[0];
+    for provider in ["more", "events"] {
+        lattice.cli(&["link", "put", "auditor", "wasmcloud:messaging", "--to", provider]);
+        host.send("POST", "/post/publish/orders.new", "fail").await;
+        host.cli_until(&["get", "messages"], &format!("post/{provider}"))
+            .await;
+    }
+    assert_has(
+        &host.cli_fails(3, &["messages", "retry", "reader", "1"]).await,
+        "--provider",
+    );
+    host.cli(&["messages", "retry", "reader", "1", "--provider", "more"])
+        .await;
+    assert_has(&host.cli_until(&["get", "messages"], "\n2 ").await, "\n1 ");
+    assert_has(
+        &host.cli(&["messages", "retry", "reader", "--all"]).await,
+        "again: 2",
+    );
+}
