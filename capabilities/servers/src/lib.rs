@@ -9,6 +9,7 @@
 )]
 
 mod azure;
+mod browser;
 mod certificate;
 mod nats;
 mod postgres;
@@ -30,6 +31,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 pub use crate::azure::Azure;
+pub use crate::browser::chromium;
 pub use crate::certificate::Certificate;
 pub use crate::nats::Nats;
 pub use crate::postgres::Postgres;
@@ -78,12 +80,6 @@ fn cache() -> PathBuf {
         .or_else(|| Some(folder("XDG_CACHE_HOME")?.join("weft")))
         .or_else(|| Some(folder("HOME")?.join(".cache/weft")))
         .unwrap_or_default()
-}
-
-/// The program of a browser without a window.
-pub fn chromium() -> PathBuf {
-    let named = std::env::var_os("WEFT_CHROMIUM").map(PathBuf::from);
-    named.unwrap_or_else(|| find("chromium", &[cache().join("chromium")]))
 }
 
 /// Finds `program` in `PATH`, then in these folders.

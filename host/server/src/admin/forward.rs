@@ -21,7 +21,7 @@ use weft_lattice::envelope::Failure;
 use weft_runtime::group::HostGroup;
 
 use super::access::Sender;
-use super::lattice::{FORWARDED, FORWARDS_MAX, call, reach_soon, unanswered};
+use super::lattice::{CONTROLLER, FORWARDED, FORWARDS_MAX, call, forward_to, reach_soon, unanswered};
 use super::problem::Problem;
 use super::scope::Scope;
 use super::{HostStatus, body};
@@ -99,7 +99,7 @@ pub(super) async fn to_leader(
         let Some(reach) = reach(leader).await else {
             return no_controller(mesh);
         };
-        return super::lattice::forward_to_host(&reach, HOST_TARGET, &caller, request).await;
+        return forward_to(CONTROLLER, &reach, call(HOST_TARGET, &caller), request).await;
     }
 
     let is_made_once = is_made_once(request.method(), request.uri().path());
@@ -118,7 +118,7 @@ pub(super) async fn to_leader(
             match send(&reach, call(HOST_TARGET, &caller), false, request).await {
                 Ok((response, _)) => return response.map(Body::new),
                 Err(failure) if failure.may_have_started && !is_made_once => {
-                    return unanswered(&failure).into_response();
+                    return unanswered(CONTROLLER, &failure).into_response();
                 }
                 Err(failure) => {
                     let since = silent.as_ref().map_or_else(Instant::now, |(since, _)| *since);
@@ -129,7 +129,7 @@ pub(super) async fn to_leader(
         match &silent {
             None => return no_controller(mesh),
             Some((since, failure)) if since.elapsed() >= REPEAT_MAX => {
-                return unanswered(failure).into_response();
+                return unanswered(CONTROLLER, failure).into_response();
             }
             Some((_, failure)) => {
                 tracing::debug!(%failure, "a controller did not respond: sending the change to the next one");

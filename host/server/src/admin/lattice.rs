@@ -160,8 +160,10 @@ async fn of_a_controller(mesh: &Mesh, mut request: Request, next: Next) -> Respo
     request
         .headers_mut()
         .insert(FORWARDED, HeaderValue::from_static("+"));
-    forward_to_host(&reach, HOST_TARGET, mesh.name.as_str(), request).await
+    forward_to(CONTROLLER, &reach, call(HOST_TARGET, mesh.name.as_str()), request).await
 }
+
+pub(super) const CONTROLLER: &str = "the controller";
 
 /// Passes a request on to another host, and returns its response.
 pub(super) async fn forward_to_host(
@@ -170,11 +172,15 @@ pub(super) async fn forward_to_host(
     caller: &str,
     request: Request,
 ) -> Response {
-    let call = call(target, caller);
+    forward_to("the other host", reach, call(target, caller), request).await
+}
+
+/// The same for a host that an error calls `whom`.
+pub(super) async fn forward_to(whom: &str, reach: &GroupClient, call: Call, request: Request) -> Response {
     let request = request.map(|body| Box::pin(body.map_err(|_| Error::HttpRequestDenied)));
     match send(reach, call, false, request).await {
         Ok((response, _)) => response.map(Body::new),
-        Err(failure) => unanswered(&failure).into_response(),
+        Err(failure) => unanswered(whom, &failure).into_response(),
     }
 }
 
@@ -196,8 +202,8 @@ pub fn call(target: &str, caller: &str) -> Call {
     }
 }
 
-pub(super) fn unanswered(failure: &Failure) -> Problem {
-    let detail = format!("the other host did not respond: {failure}");
+pub(super) fn unanswered(whom: &str, failure: &Failure) -> Problem {
+    let detail = format!("{whom} did not respond: {failure}");
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
         .with(|document| document.may_have_started = Some(failure.may_have_started))
 }

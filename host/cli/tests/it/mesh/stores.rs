@@ -200,6 +200,10 @@ async fn deployed_apps_can_be_listed_while_the_controller_is_down() {
     let mut lattice = Lattice::of(2).await;
     lattice.deploy(&one("hello", HELLO)).await;
     lattice.hosts.remove(0).kill();
+    let unnoticed = lattice.hosts[0]
+        .cli_fails(1, &["deploy", &one("more", HELLO).arg()])
+        .await;
+    assert!(unnoticed.contains("controller"), "{unnoticed}");
     lattice.wait_for_members(1).await;
     for what in ["actors", "apps", "hosts", "conditions"] {
         let told: Value = serde_json::from_str(&lattice.cli(&["get", what, "--output", "json"])).unwrap();

@@ -1,0 +1,11 @@
+//! The browser, which Playwright starts.
+
+use std::path::PathBuf;
+
+use crate::{cache, find};
+
+/// The path of its program.
+pub fn chromium() -> PathBuf {
+    let named = std::env::var_os("WEFT_CHROMIUM").map(PathBuf::from);
+    named.unwrap_or_else(|| find("chromium", &[cache().join("chromium")]))
+}
