@@ -32,11 +32,13 @@ pub(super) fn chromium(cache: &Cache) -> anyhow::Result<PathBuf> {
     let folder = cache.entry("chromium", |folder| {
         let packages = ["chromium-headless-shell", "fonts-liberation"];
         debian::unpack_missing("Chromium", &packages, &cache.path("apt-chromium"), folder)?;
-        let libraries = format!("$usr/lib/{}", debian::library_folder()?);
+        // Debian 12 has some libraries outside of /usr.
+        let own = debian::library_folder()?;
+        let libraries = format!("$usr/lib/{own}:$usr/lib/{own}/pulseaudio:$usr/../lib/{own}");
         let script = format!(
             "#!/bin/sh\n\
              usr=\"${{0%/*}}/usr\"\n\
-             export LD_LIBRARY_PATH=\"{libraries}:{libraries}/pulseaudio\" XDG_DATA_HOME=\"$usr/share\"\n\
+             export LD_LIBRARY_PATH=\"{libraries}\" XDG_DATA_HOME=\"$usr/share\"\n\
              exec \"$usr/lib/chromium/chromium-headless-shell\" \"$@\"\n"
         );
         debian::write_script(&folder.join("chromium"), &script)
