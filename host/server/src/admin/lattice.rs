@@ -14,7 +14,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::FutureExt as _;
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, Empty};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use wasmtime_wasi_http::Error;
@@ -147,8 +147,8 @@ async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
 }
 
 /// Answers what each controller knows, and what other hosts may lack: components, the newest records, the journal.
-/// Without a controller, this host answers with what it has.
-async fn of_a_controller(mesh: &Mesh, mut request: Request, next: Next) -> Response {
+/// Without a controller, or if one has just gone, this host answers with what it has.
+async fn of_a_controller(mesh: &Mesh, request: Request, next: Next) -> Response {
     let is_passed_on = request.headers().contains_key(FORWARDED);
     let controller = match mesh.controllers() {
         None if !is_passed_on => mesh.controller(),
@@ -157,10 +157,15 @@ async fn of_a_controller(mesh: &Mesh, mut request: Request, next: Next) -> Respo
     let Some(reach) = controller.and_then(|controller| controller.reach()) else {
         return next.run(request).await;
     };
-    request
+    let (head, body) = request.into_parts();
+    let mut asked = Request::from_parts(head.clone(), Empty::new().map_err(|never| match never {}));
+    asked
         .headers_mut()
         .insert(FORWARDED, HeaderValue::from_static("+"));
-    forward_to(CONTROLLER, &reach, call(HOST_TARGET, mesh.name.as_str()), request).await
+    match send(&reach, call(HOST_TARGET, mesh.name.as_str()), false, asked).await {
+        Ok((response, _)) => response.map(Body::new),
+        Err(_) => next.run(Request::from_parts(head, body)).await,
+    }
 }
 
 pub(super) const CONTROLLER: &str = "the controller";

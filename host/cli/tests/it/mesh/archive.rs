@@ -194,16 +194,19 @@ async fn a_host_exports_what_it_has_while_no_controller_is_there() {
     lattice.deploy(&one("hello", HELLO)).await;
     assert_eq!(lattice.hosts[1].get("/").await.status, 200);
     lattice.hosts.remove(0).kill();
-    lattice.wait_for_members(1).await;
-    let told = lattice.hosts[0]
-        .cli(&["controller", "export", &file, "--output", "json"])
-        .await;
-    let told: Value = serde_json::from_str(&told).unwrap();
-    assert_eq!(
-        (&told["components"], &told["missing"]["components"]),
-        (&json!(1), &json!([])),
-        "{told}"
-    );
+    // Both before and after the host has noticed that the controller is gone.
+    for _ in 0..2 {
+        let told = lattice.hosts[0]
+            .cli(&["controller", "export", &file, "--output", "json"])
+            .await;
+        let told: Value = serde_json::from_str(&told).unwrap();
+        assert_eq!(
+            (&told["components"], &told["missing"]["components"]),
+            (&json!(1), &json!([])),
+            "{told}"
+        );
+        lattice.wait_for_members(1).await;
+    }
 }
 
 #[tokio::test]
