@@ -353,7 +353,7 @@ pub const OUTSIDE: &str = "outside";
 pub const LATTICE: &str = "lattice";
 
 /// All backends.
-pub(crate) const BACKENDS: &[Backend] = &[
+pub const BACKENDS: &[Backend] = &[
     Backend {
         capability: Capability::KeyValue,
         name: "memory",

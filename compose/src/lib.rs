@@ -33,6 +33,7 @@ pub mod settings;
 pub mod token;
 pub mod trigger;
 pub mod units;
+pub mod wadm;
 
 pub use allow::AllowPattern;
 pub use capability::Capability;

@@ -4,6 +4,7 @@
 //! exports that a link needs, and reports it with [`Manifest::fault`] if not.
 //! The keys are in `keys`, the YAML in `tree`, the checks in `read`.
 
+pub mod edit;
 pub(crate) mod keys;
 mod layers;
 pub(crate) mod read;
@@ -68,6 +69,10 @@ pub struct Actor {
     pub name: Spanned<ActorName>,
     /// The component that it runs.
     pub component: Spanned<ComponentRef>,
+    /// The shell command that builds the component.
+    pub build: Option<String>,
+    /// The files and folders that the build reads; empty for all beside the manifest.
+    pub sources: Vec<String>,
     /// Its configuration.
     pub config: BTreeMap<String, String>,
     /// Its resource limits.
@@ -123,6 +128,8 @@ pub struct Provider {
     pub command: Option<CommandRecord>,
     /// Where the data of a new provider is stored, if its backend stores it on one host.
     pub home: HostSelector,
+    /// The folder with the schema migrations of its database.
+    pub migrations: Option<Spanned<String>>,
 }
 
 /// Selects a host: by its name, by labels, or any.
@@ -211,6 +218,18 @@ impl Manifest {
         resolved
     }
 
+    /// The same without what only has a meaning in the project's folder. Hosts store none of it.
+    #[must_use]
+    pub fn without_sources(mut self) -> Self {
+        for actor in self.actors.values_mut() {
+            (actor.build, actor.sources) = (None, Vec::new());
+        }
+        for provider in self.providers.values_mut() {
+            provider.migrations = None;
+        }
+        self
+    }
+
     /// Sorts the triggers by kind, and each kind by the keys of its records.
     pub(crate) fn sort_triggers(&mut self) {
         let kind = |trigger: &Trigger| TriggerKind::ALL.iter().position(|kind| *kind == trigger.kind());
@@ -253,6 +272,8 @@ impl Actor {
         Self {
             name: name.into(),
             component: component.into(),
+            build: None,
+            sources: Vec::new(),
             config: BTreeMap::new(),
             limits: Limits::default(),
             idempotent: Vec::new(),

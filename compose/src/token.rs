@@ -33,6 +33,9 @@ pub struct TokenRecord {
     /// Whether it may see the payloads of calls and messages. An admin always may.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub payloads: bool,
+    /// Whether it may use what providers store. An admin always may.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stores: bool,
     /// `sha256:` and the digest of its secret.
     pub digest: String,
     /// Who created it.

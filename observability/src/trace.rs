@@ -13,6 +13,7 @@ mod span;
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 pub use self::id::{InvocationId, Position};
@@ -49,6 +50,7 @@ pub struct Tracer(Option<&'static Recorder>);
 /// Lives as long as the process, so that spans share no reference count.
 struct Recorder {
     slow: Duration,
+    describes_all: AtomicBool,
     recent: Ring,
     retained: Ring,
     retention: Retention,
@@ -59,11 +61,19 @@ impl Tracer {
     pub(crate) fn new(settings: TraceSettings, export: Option<(Sampler, Arc<Queue<SpanRecord>>)>) -> Self {
         Self(Some(Box::leak(Box::new(Recorder {
             slow: settings.slow,
+            describes_all: AtomicBool::new(false),
             recent: Ring::new(settings.spans),
             retained: Ring::new(settings.spans.div_ceil(4)),
             retention: Retention::default(),
             export,
         }))))
+    }
+
+    /// Gives all spans their attributes, also those of requests that are neither sampled nor retained.
+    pub fn describe_all(self) {
+        if let Some(recorder) = self.0 {
+            recorder.describes_all.store(true, Relaxed);
+        }
     }
 
     /// Starts the span of something that arrives at this host.

@@ -11,6 +11,7 @@ mod borders;
 mod cache;
 mod faults;
 mod hosts;
+mod package;
 mod project;
 mod setup;
 mod sh;
@@ -72,6 +73,8 @@ enum Command {
     Bench(bench::Args),
     /// Put load on a host for minutes, and check that it releases all resources
     Soak(soak::Args),
+    /// Make a tar.gz and a .deb for each architecture, in target/package
+    Package(package::Args),
 }
 
 fn main() -> ExitCode {
@@ -94,6 +97,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Test { args } => return test::run(&project, &args),
         Command::Faults(args) => return faults::run(&project, &args),
         Command::Bench(args) => bench::run(&project, &args)?,
+        Command::Package(args) => package::run(&project, &args)?,
         Command::Soak(args) => return soak::run(&project, &args),
     }
     Ok(ExitCode::SUCCESS)

@@ -11,7 +11,7 @@ use crate::sh;
 /// Reading a manifest needs no network, so a longer run is a hang.
 const METADATA_LIMIT: Duration = Duration::from_secs(60);
 /// A release build from scratch takes some twenty minutes on two cores, as all crates are optimized together.
-const RELEASE_LIMIT: Duration = Duration::from_secs(90 * 60);
+pub(crate) const RELEASE_LIMIT: Duration = Duration::from_secs(90 * 60);
 
 pub(crate) struct Project {
     root: PathBuf,

@@ -1,7 +1,7 @@
 //! Checks that take longer than tests may: overload for a minute, mixed load for ten, a container without free memory,
-//! fuzzing, and simulations with thousands of seeds.
+//! fuzzing, simulations with thousands of seeds, and the templates of `weft new`.
 //!
-//! Each part starts a host, puts load on it (`xtask/load`, a process of its own) and returns its findings, each a
+//! Most parts start a host, and put load on it (`xtask/load`, a process of its own). Each returns its findings, each a
 //! figure with its target. To add a part, add a variant of [`Part`], a module with `run`, and a line in [`run`].
 //! `docs/performance.md` explains each figure.
 
@@ -12,6 +12,7 @@ mod host;
 mod memory;
 mod mixed;
 mod overload;
+mod templates;
 
 use std::fs;
 use std::path::PathBuf;
@@ -59,6 +60,8 @@ enum Part {
     Fuzz,
     /// Simulated lattices and controllers with faults, for thousands of seeds
     Simulation,
+    /// A new project in each language, from an empty folder to two actors and a test; the example for Next.js
+    Templates,
 }
 
 /// The programs and folders that the parts use.
@@ -98,7 +101,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         Some(Part::Simulation) => return test::simulations(project, args.seeds),
-        Some(Part::Overload | Part::Mixed | Part::Memory) | None => {}
+        Some(Part::Overload | Part::Mixed | Part::Memory | Part::Templates) | None => {}
     }
     let subjects = prepare(project, args)?;
     let mut findings = Vec::new();
@@ -113,6 +116,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             Part::Memory => memory::run(&subjects).unwrap_or_else(|error| {
                 vec![Finding::new("memory", format!("{error:#}"), "run as root", false)]
             }),
+            Part::Templates => templates::run(project, &subjects)?,
             Part::Fuzz => {
                 fuzz::run(project, budget)?;
                 vec![Finding::new("fuzz targets", "no crash", "no crash", true)]

@@ -16,6 +16,7 @@ fn trap() -> ! {
     std::process::abort()
 }
 
+#[inline(never)]
 pub fn spin() {
     let mut turns = 0u64;
     loop {

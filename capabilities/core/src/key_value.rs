@@ -83,6 +83,11 @@ impl Bucket {
         (*bucket.0 == *prefix).then_some(bucket)
     }
 
+    /// Its name, as actors open it.
+    pub fn name(&self) -> &str {
+        self.0.split(SEPARATOR).nth(2).unwrap_or_default()
+    }
+
     /// The prefix of every stored key of this bucket, and of no other bucket's keys.
     ///
     /// # Errors

@@ -4,6 +4,7 @@
 //! are written `$1`, `$2` and so on, which both SQLite and Postgres support.
 
 pub mod execution;
+pub mod schema;
 pub mod tables;
 
 use std::error::Error;
@@ -12,6 +13,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+use self::schema::Script;
 use self::tables::SqlTables;
 
 /// The most bytes of one result. It is held in memory, here and in the guest.
@@ -109,6 +111,12 @@ pub trait Sql: Send + Sync + 'static {
     /// Whether a statement certainly changes nothing, so that it may run during the switch of a migration.
     fn only_reads(&self, _statement: &str) -> bool {
         false
+    }
+
+    /// Runs an operator's script, with statements that actors may not use. Nothing that it sets outlasts it.
+    fn run_script(&self, _script: Script, _deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
+        let message = "it runs no migrations on this host".to_owned();
+        Box::pin(std::future::ready(Err(SqlError::Unavailable { message })))
     }
 
     /// The interface for copying tables, if supported.

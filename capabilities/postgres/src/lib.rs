@@ -18,6 +18,7 @@ mod error;
 mod param;
 mod plain;
 mod pool;
+mod script;
 mod session;
 mod statement;
 mod tables;
@@ -36,6 +37,7 @@ use tokio_postgres::Config;
 use tokio_postgres::config::SslMode;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::sql::execution::{Effect, Output, deadline_of};
+use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::SqlTables;
 use weft_capabilities::sql::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue, check_statement};
 
@@ -213,6 +215,10 @@ impl Sql for PostgresSql {
             Ok(Box::new(transaction) as Box<dyn SqlTransaction>)
         }
         .boxed()
+    }
+
+    fn run_script(&self, script: Script, deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
+        async move { self.lease(deadline).await?.run_script(&script, deadline).await }.boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

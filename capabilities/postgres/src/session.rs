@@ -12,6 +12,7 @@ use tokio::time::{timeout, timeout_at};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, SimpleQueryMessage, Statement};
 use weft_capabilities::sql::execution::{Effect, Output};
+use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::{BoundedRows, Executed, SqlError, SqlValue};
 
 use crate::bounded::Overrun;
@@ -20,7 +21,7 @@ use crate::param::{self, Param};
 use crate::plain::leaves_no_state;
 use crate::pool::PooledSession;
 use crate::statement::{self, Kind};
-use crate::{error, value};
+use crate::{error, script, value};
 
 /// The most prepared statements of a connection. Each has a plan in the server's memory.
 const STATEMENTS_MAX: usize = 128;
@@ -293,6 +294,20 @@ impl Lease {
             }
             Err(_) => Err(Failure::Lost),
         }
+    }
+
+    /// Runs an operator's script, and cancels it at `deadline`.
+    pub(crate) async fn run_script(mut self, script: &Script, deadline: Instant) -> Result<(), SqlError> {
+        let session = self.session.as_deref_mut().ok_or(SqlError::Closed)?;
+        (self.left, session.needs_reset) = (Cleanup::Statement, true);
+        let ran = timeout_at(deadline.into(), script::run(&session.client, script, deadline)).await;
+        let ran = ran.map_err(|_| SqlError::DeadlineExceeded)?;
+        self.left = if ran.is_ok() {
+            Cleanup::Nothing
+        } else {
+            Cleanup::Transaction
+        };
+        ran
     }
 
     /// Reports that the transaction has ended.

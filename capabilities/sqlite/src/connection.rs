@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rusqlite::config::DbConfig;
-use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization, TransactionOperation};
 use rusqlite::limits::Limit;
 use rusqlite::{OpenFlags, Result};
 use weft_capabilities::sql::{PARAMS_BYTES_MAX, PARAMS_LEN_MAX, STATEMENT_LEN_MAX};
@@ -39,6 +39,8 @@ const PRAGMAS: [&str; 11] = [
     "table_xinfo",
     "user_version",
 ];
+/// Pragmas that scripts often have, for settings that the backend makes itself.
+const IGNORED_PRAGMAS: [&str; 3] = ["defer_foreign_keys", "foreign_keys", "journal_mode"];
 /// Limits on a statement's complexity, so that preparing it can't overflow a stack or take gigabytes.
 const LIMITS: [(Limit, i32); 8] = [
     (Limit::SQLITE_LIMIT_EXPR_DEPTH, 200),
@@ -69,6 +71,8 @@ pub(crate) struct Connection {
 struct Rules {
     /// Whether the statement is the backend's own.
     own: AtomicBool,
+    /// Whether the connection runs an operator's script.
+    is_script: AtomicBool,
     /// Whether a statement that changes the schema was prepared.
     changes_schema: AtomicBool,
 }
@@ -172,6 +176,14 @@ impl Connection {
         done.map(drop)
     }
 
+    /// Allows what an operator's script may do beyond actors, for the rest of the connection's life.
+    pub(crate) fn allow_scripts(&self) -> Result<()> {
+        self.rules.is_script.store(true, Ordering::Relaxed);
+        self.sqlite
+            .set_limit(Limit::SQLITE_LIMIT_SQL_LENGTH, i32::MAX)
+            .map(drop)
+    }
+
     /// Whether a statement prepared since the last call changes the schema.
     pub(crate) fn take_changes_schema(&self) -> bool {
         self.rules.changes_schema.swap(false, Ordering::Relaxed)
@@ -253,7 +265,29 @@ fn authorize(rules: &Rules, action: AuthAction<'_>) -> Authorization {
     if rules.own.load(Ordering::Relaxed) {
         return Authorization::Allow;
     }
+    let is_script = rules.is_script.load(Ordering::Relaxed);
     let allowed = match action {
+        // A script is in a transaction already. rusqlite has no name for `COMMIT`.
+        A::Transaction {
+            operation: TransactionOperation::Begin | TransactionOperation::Unknown,
+        } if is_script => return Authorization::Ignore,
+        A::Pragma { pragma_name, .. }
+            if is_script
+                && IGNORED_PRAGMAS
+                    .iter()
+                    .any(|name| name.eq_ignore_ascii_case(pragma_name)) =>
+        {
+            return Authorization::Ignore;
+        }
+        A::CreateTempTable { .. }
+        | A::CreateTempIndex { .. }
+        | A::DropTempTable { .. }
+        | A::Savepoint { .. } => is_script,
+        // SQLite itself uses it for a new column with a constraint.
+        A::Pragma {
+            pragma_name: "quick_check",
+            ..
+        } => is_script,
         A::CreateIndex { .. }
         | A::CreateTable { .. }
         | A::CreateTrigger { .. }

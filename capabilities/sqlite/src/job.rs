@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use weft_capabilities::sql::execution::{Effect, Output};
+use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::{SqlError, SqlValue};
 
 use crate::transaction::Transaction;
@@ -95,6 +96,7 @@ pub(crate) struct Job {
 pub(crate) enum Task {
     Call(Call, Reply<Output>),
     Begin(Instant, Reply<Transaction>),
+    Script(Box<Script>, Instant, Reply<()>),
 }
 
 /// The queue of one thread, or of several that do the same work.
@@ -123,6 +125,13 @@ impl Queue {
 
     pub(crate) async fn begin(&self, deadline: Instant) -> Result<Transaction, SqlError> {
         self.ask(0, deadline, |reply| Task::Begin(deadline, reply)).await
+    }
+
+    pub(crate) async fn script(&self, script: Script, deadline: Instant) -> Result<(), SqlError> {
+        self.ask(script.body.len(), deadline, |reply| {
+            Task::Script(script.into(), deadline, reply)
+        })
+        .await
     }
 
     /// Adds a job that another thread had started. Never waits.

@@ -19,6 +19,7 @@ mod error;
 mod job;
 mod readers;
 mod schema;
+mod script;
 mod statement;
 mod tables;
 mod transaction;
@@ -32,6 +33,7 @@ use std::time::Instant;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use weft_capabilities::sql::execution::{Effect, deadline_of};
+use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::first_word;
 use weft_capabilities::sql::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue, check_statement};
 
@@ -155,6 +157,10 @@ impl Sql for Connections {
             Ok(Box::new(transaction) as Box<dyn SqlTransaction>)
         }
         .boxed()
+    }
+
+    fn run_script(&self, script: Script, deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
+        self.writer.queue().script(script, deadline).boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::{
     Column, Dialect, Index, Kind, Reference, Schema, SqlTables, Table, TablesError, Token, quoted, tokens,
 };
@@ -50,6 +51,10 @@ impl<D: Sql> Sql for WithTables<D> {
 
     fn begin(&self, deadline: Option<Instant>) -> BoxFuture<'_, Result<Box<dyn SqlTransaction>, SqlError>> {
         self.0.begin(deadline)
+    }
+
+    fn run_script(&self, script: Script, deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
+        self.0.run_script(script, deadline)
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

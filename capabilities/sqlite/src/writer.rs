@@ -15,7 +15,7 @@ use crate::job::{Call, Job, JobState, Queue, Task};
 use crate::readers::PREPARED_MAX;
 use crate::schema::Schema;
 use crate::statement::{self, Failed};
-use crate::transaction;
+use crate::{script, transaction};
 
 /// The stack of the backend's threads: many times what the deepest statement within the limits needed.
 pub(crate) const STACK_LEN: usize = 16 << 20;
@@ -89,6 +89,9 @@ fn serve(connection: &Connection, mut jobs: mpsc::Receiver<Job>, schema: &Schema
                     )
                 };
                 drop(reply.send(answer));
+            }
+            Task::Script(script, deadline, reply) => {
+                drop(reply.send(script::run(connection, schema, &script, deadline, job.job_state)))
             }
             Task::Begin(deadline, reply) => {
                 transaction::serve(connection, schema, deadline, reply, job.job_state)

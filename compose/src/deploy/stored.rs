@@ -51,6 +51,7 @@ impl CurrentApp {
                 allow_from: provider.allow_from.clone(),
                 command: provider.command.clone(),
                 home: HostSelector::default(),
+                migrations: None,
             };
             (provider.name.name().to_owned(), declared)
         });

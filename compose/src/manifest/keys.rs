@@ -190,6 +190,18 @@ pub(crate) static ACTOR: Object = Object {
             Shape::Component,
         ),
         optional(
+            "build",
+            "Shell command that builds the component. `weft build`, `dev` and `test` run it in the manifest's folder.",
+            Shape::Text {
+                len_max: ARGUMENT_LEN_MAX,
+            },
+        ),
+        optional(
+            "sources",
+            "Files and folders that `build` reads, relative to the manifest: it runs when one has changed. Default: all in the manifest's folder that `.gitignore` does not name.",
+            Shape::List(&PATH),
+        ),
+        optional(
             "config",
             "Configuration values by key, which the actor reads through `wasi:config`.",
             Shape::Config,
@@ -226,6 +238,10 @@ pub(crate) static ACTOR: Object = Object {
             call::SHAPE,
         ),
     ],
+};
+
+const PATH: Shape = Shape::Text {
+    len_max: COMPONENT_LEN_MAX,
 };
 
 const ALLOW_FROM: Key = optional(
@@ -361,6 +377,11 @@ pub(crate) static PROVIDER: Object = Object {
             Shape::Backend,
         ),
         optional("config", "Options of the backend.", Shape::BackendConfig),
+        optional(
+            "migrations",
+            "Folder with `.sql` files, relative to the manifest, for the backends `sqlite` and `postgres`. A deploy first runs those that have not run yet.",
+            PATH,
+        ),
         ALLOW_FROM,
         optional(
             "command",

@@ -164,6 +164,14 @@ impl Reader {
         let name = self.name_of(entry, ActorName::new);
         let fields = self.object(entry.key_span, &entry.node, &keys::ACTOR)?;
         let component = fields.get("component").and_then(|e| self.component(e));
+        let build = fields
+            .get("build")
+            .and_then(|e| self.lines(e, keys::ARGUMENT_LEN_MAX));
+        let sources = self
+            .items(fields.get("sources"))
+            .iter()
+            .filter_map(|node| self.source(node))
+            .collect();
         let config = self.config(fields.get("config"));
         let limits = self.limits(fields.get("limits"));
         let mut idempotent = Vec::new();
@@ -200,6 +208,8 @@ impl Reader {
         Some(Actor {
             name: name?,
             component: component?,
+            build,
+            sources,
             config,
             limits,
             idempotent,
@@ -209,6 +219,17 @@ impl Reader {
             placement,
             probe,
         })
+    }
+
+    fn source(&mut self, node: &Node) -> Option<String> {
+        let path = self.text("sources", node)?;
+        self.fits("sources", path, keys::COMPONENT_LEN_MAX, node.span)
+            .then_some(())?;
+        let checked = match path.contains('*') {
+            true => Err("expected a file or a folder, without `*`".to_owned()),
+            false => Ok(path.to_owned()),
+        };
+        self.checked("sources", node, checked)
     }
 
     fn allow_from(&mut self, entry: Option<&Entry>) -> Vec<AppPattern> {
@@ -451,7 +472,17 @@ impl Reader {
             allow_from: self.allow_from(fields.get("allowFrom")),
             command,
             home: home.unwrap_or_default(),
+            migrations: fields.get("migrations").and_then(|e| self.migrations(text, e)),
         })
+    }
+
+    fn migrations(&mut self, backend: &str, entry: &Entry) -> Option<Spanned<String>> {
+        let folder = Spanned::new(self.line(entry, keys::COMPONENT_LEN_MAX)?, entry.node.span);
+        let checked = match backend {
+            "sqlite" | "postgres" => Ok(folder),
+            _ => Err("only the backends `sqlite` and `postgres` run migrations: remove this key".to_owned()),
+        };
+        self.checked("migrations", &entry.node, checked)
     }
 
     /// Reads which host stores the data of a new provider.

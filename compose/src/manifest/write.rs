@@ -84,6 +84,8 @@ fn of_actor(app: &AppName, actor: &Actor) -> Yaml {
     let Actor {
         name: _,
         component,
+        build,
+        sources,
         config,
         limits,
         idempotent,
@@ -95,6 +97,10 @@ fn of_actor(app: &AppName, actor: &Actor) -> Yaml {
     } = actor;
     let mut keys = Keys::default();
     keys.text("component", &component.value.to_string());
+    if let Some(command) = build {
+        keys.text("build", command);
+    }
+    keys.list("sources", sources.iter().cloned().map(Text));
     keys.map("config", texts(config));
     keys.map("limits", of_limits(limits));
     keys.list(
@@ -177,10 +183,14 @@ fn of_provider(provider: &Provider) -> Yaml {
         allow_from,
         command,
         home,
+        migrations,
     } = provider;
     let mut keys = Keys::default();
     keys.text("capability", &capability.to_string());
     keys.text("backend", &backend.value);
+    if let Some(folder) = migrations {
+        keys.text("migrations", &folder.value);
+    }
     let options = capability::backend(*capability, &backend.value).map_or(&[][..], |backend| backend.options);
     let is_number = |key: &str| {
         let option = options.iter().find(|option| option.name == key);

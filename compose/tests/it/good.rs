@@ -226,6 +226,7 @@ pub(crate) fn manifests() -> impl Strategy<Value = Manifest> {
                 config,
                 allow_from: Vec::from_iter((bits & 2 == 2).then(|| "a/*".parse().unwrap())),
                 command: None,
+                migrations: None,
                 home: HostSelector {
                     host: (bits & 1 == 1).then(|| "eu-1".parse().unwrap()),
                     labels: BTreeMap::new(),
@@ -247,6 +248,7 @@ pub(crate) fn manifests() -> impl Strategy<Value = Manifest> {
                         ),
                     }),
                     home: HostSelector::default(),
+                    migrations: None,
                     ..store.clone()
                 };
                 manifest.providers.insert("started".into(), started);

@@ -22,6 +22,9 @@ pub struct Deploy {
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, text::Digest>")]
     pub digests: BTreeMap<String, String>,
+    /// The files of each provider that has `migrations`, by its name in the app, in the order in which they run.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub migrations: BTreeMap<String, Vec<crate::SchemaFile>>,
     /// Name that the client gives itself. It is recorded after the authenticated sender, `uid:N` or `token`.
     pub by: Option<String>,
     /// Only report what would change.

@@ -40,3 +40,26 @@ pub struct EventQuery {
     /// Only this many, the newest ones.
     pub tail: Option<usize>,
 }
+
+/// The event that somebody uses the data of an app, which a host has the leader record.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DataAccess {
+    /// Which data.
+    pub kind: DataKind,
+    /// Full name of the app.
+    #[schemars(with = "String")]
+    pub app: weft_compose::AppName,
+    /// What is done.
+    pub message: String,
+}
+
+/// Data that takes a right of its own.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum DataKind {
+    /// The payloads of calls and messages.
+    Payloads,
+    /// What providers store.
+    Stores,
+}

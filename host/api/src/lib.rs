@@ -21,14 +21,17 @@ mod host;
 mod message;
 mod operation;
 mod problem;
+mod profile;
 mod provider;
 mod quota;
 mod revision;
 mod rollout;
 mod schedule;
+mod schema;
 mod secret;
 mod spy;
 mod stats;
+mod store;
 mod text;
 mod token;
 mod trace;
@@ -48,11 +51,12 @@ pub use deployed::{
 };
 pub use diagnostics::{Diagnostics, DiagnosticsQuery, Finding, HostFacts, NatsFacts};
 pub use document::document;
-pub use event::{Event, EventQuery, Events};
+pub use event::{DataAccess, DataKind, Event, EventQuery, Events};
 pub use host::{Cordon, GoneHost, Host, Hosts, Lattice, LogQuery, NamedHost, Seen};
 pub use message::{DeadMessage, DeadMessageQuery, DeadMessages, Retried, RetryMessages};
 pub use operation::{Operation, operations};
 pub use problem::{Fault, Problem};
+pub use profile::{Profile, ProfileQuery};
 pub use provider::{
     BeginMoves, BegunMove, CancelMove, CancelledMove, Move, MoveToHost, Moves, Process, Provider, Providers,
 };
@@ -62,9 +66,11 @@ pub use rollout::{
     ChangeRollout, Rollout, RolloutAction, RolloutHost, RolloutQuery, Rollouts, StartedRollout,
 };
 pub use schedule::{RunSchedule, Schedule, ScheduleRun, Schedules};
+pub use schema::{MigrateSchema, MigratedSchema, SchemaFile};
 pub use secret::{DeleteSecret, PutSecret, SealKey, Secret, Secrets};
-pub use spy::{PayloadAccess, SpiedCall, SpyQuery};
+pub use spy::{SpiedCall, SpyQuery};
 pub use stats::{Load, Stats, StatsQuery, StatsRow, StatsSample};
+pub use store::{StoreOperation, StoreRequest, StoreResult};
 pub use token::{DeleteToken, PutToken, Token, Tokens};
 pub use trace::{ClockCorrection, Span, Trace, TraceQuery, Traces, TracesQuery};
 

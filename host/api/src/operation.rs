@@ -255,8 +255,18 @@ pub fn operations() -> Vec<Operation> {
                 .about("Needs the right to see payloads, and is recorded as an event.")
                 .query::<SpyQuery>()
         },
-        post("/v1/events/payloads", "Records that somebody looks at payloads; hosts send it to the leader")
-            .takes::<PayloadAccess>()
+        get("/v1/profile", "Samples the stacks of an actor's guests on all hosts for a second")
+            .query::<ProfileQuery>()
+            .answers::<Profile>("The samples."),
+        post("/v1/stores", "Reads or changes what a provider stores for an app")
+            .about("A token needs the right `stores`. In a lattice, each request is an event.")
+            .takes::<StoreRequest>()
+            .answers::<StoreResult>("The result."),
+        post("/v1/schema", "Runs schema migrations; the leader sends it to the host that has the database")
+            .takes::<MigrateSchema>()
+            .answers::<MigratedSchema>("Which of them ran."),
+        post("/v1/events/access", "Records that somebody uses payloads or a store; hosts send it to the leader")
+            .takes::<DataAccess>()
             .answers::<AnyObject>("The event is recorded."),
         get("/v1/messages/dead", "Lists messages that their handlers have failed at too often")
             .query::<DeadMessageQuery>()

@@ -40,13 +40,3 @@ pub struct SpiedCall {
     /// Invocations on this host that were not shown since the previous one.
     pub skipped: u64,
 }
-
-/// The event that somebody looks at payloads, which a host has the leader record.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct PayloadAccess {
-    /// Full name of the actor.
-    pub actor: String,
-    /// `calls` or `dead messages`.
-    pub what: String,
-}

@@ -13,6 +13,9 @@ pub struct Token {
     /// Whether it may see the payloads of calls and messages.
     #[serde(default)]
     pub payloads: bool,
+    /// Whether it may use what providers store.
+    #[serde(default)]
+    pub stores: bool,
     /// Who created it.
     pub by: String,
     /// When, as in RFC 3339.
@@ -39,6 +42,9 @@ pub struct PutToken {
     /// Whether it may see the payloads of calls and messages where its role may read. An admin always may.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub payloads: bool,
+    /// Whether it may read stores where its role may read, and change them where it may deploy. An admin always may.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stores: bool,
     /// Digest of its secret.
     #[schemars(with = "crate::text::Digest")]
     pub digest: String,

@@ -17,8 +17,8 @@ use weft_runtime::component::description::Description;
 use super::overrides::Overrides;
 use super::registry::{self, RegistryArgs, is_reference, suggested_reference};
 use super::{Exit, Failure};
-use crate::generate;
 use crate::oci::Registries;
+use crate::{generate, schema_files};
 
 /// Reads all files. A single component is served at `/`, several each at `/NAME`. If one of them imports what another
 /// exports, all components become one app.
@@ -105,6 +105,7 @@ fn combine_components(bare: Vec<Deployment>) -> Result<Deployment, Failure> {
     Ok(Deployment {
         manifest,
         files: bare.into_iter().flat_map(|deployment| deployment.files).collect(),
+        migrations: BTreeMap::new(),
         by: BY_COMPONENT,
     })
 }
@@ -117,7 +118,7 @@ fn is_manifest(file: &Path) -> bool {
     is("yaml") || is("yml")
 }
 
-fn is_component(file: &Path) -> bool {
+pub(super) fn is_component(file: &Path) -> bool {
     file.extension()
         .is_some_and(|own| own.eq_ignore_ascii_case("wasm"))
 }
@@ -152,10 +153,7 @@ pub(super) fn one(
         let text = made.manifest.to_yaml();
         return Ok((made, text));
     }
-    let (manifest, text) = match overrides.is_empty() {
-        true => parsed(file)?,
-        false => overrides.apply(file)?,
-    };
+    let (manifest, text) = overrides.apply(file)?;
     let registries = registries.registries(references(&manifest))?;
     Ok((with_components(manifest, &text, file, &registries)?, text))
 }
@@ -200,6 +198,7 @@ fn component(
     Ok(Deployment {
         manifest,
         files: BTreeMap::from([(label, component)]),
+        migrations: BTreeMap::new(),
         by: BY_COMPONENT,
     })
 }
@@ -213,7 +212,8 @@ pub(super) fn references(manifest: &Manifest) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Reads the components that the manifest in `file` names by path or in a registry. Reports all faults at once.
+/// Reads the components that the manifest in `file` names by path or in a registry, and its migrations. Reports all faults
+/// at once.
 pub(super) fn with_components(
     manifest: Manifest,
     text: &str,
@@ -226,6 +226,9 @@ pub(super) fn with_components(
     for (name, actor) in &manifest.actors {
         let read = match &actor.component.value {
             ComponentRef::Digest(_) => continue,
+            ComponentRef::Path(path) if actor.build.is_some() && !folder.join(path).exists() => {
+                Err(format!("{path} is not built yet: run `weft build`"))
+            }
             ComponentRef::Path(path) => {
                 let read = ComponentBytes::read(&folder.join(path));
                 read.map_err(|error| match suggested_reference(Path::new(path), &error) {
@@ -247,10 +250,25 @@ pub(super) fn with_components(
             }
         }
     }
+    let mut migrations = BTreeMap::new();
+    for (name, provider) in &manifest.providers {
+        let Some(named) = &provider.migrations else {
+            continue;
+        };
+        match schema_files::read(&folder.join(&named.value)) {
+            Ok(files) => drop(migrations.insert(name.clone(), files)),
+            Err(failure) => faults.push(
+                manifest
+                    .fault(named.span, FaultKind::Found(failure.message))
+                    .render(text),
+            ),
+        }
+    }
     if faults.is_empty() {
         Ok(Deployment {
             manifest,
             files,
+            migrations,
             by: BY_MANIFEST,
         })
     } else {
@@ -260,8 +278,13 @@ pub(super) fn with_components(
 
 /// Reads the text of a manifest.
 pub(super) fn text(file: &Path) -> Result<String, Failure> {
+    text_of("the manifest", file)
+}
+
+/// Reads a text file, which errors call `what`.
+pub(super) fn text_of(what: &str, file: &Path) -> Result<String, Failure> {
     let refused = |why: String| {
-        let text = format!("failed to read the manifest {}: {why}", file.display());
+        let text = format!("failed to read {what} {}: {why}", file.display());
         Failure::text(Exit::Input, text)
     };
     let bytes = std::fs::read(file).map_err(|error| refused(error.to_string()))?;

@@ -93,7 +93,7 @@ pub(super) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// Without a desktop, the printed link has to do.
-fn open_browser(link: &str) -> Option<Child> {
+pub(super) fn open_browser(link: &str) -> Option<Child> {
     std::env::var_os("DISPLAY").or_else(|| std::env::var_os("WAYLAND_DISPLAY"))?;
     let mut command = Command::new("xdg-open");
     // Ctrl-C must not end the browser.

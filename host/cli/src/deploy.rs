@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use http::Method;
 use weft_api::{App, Apps, Changed, Condition, Route};
 use weft_compose::AppName;
+use weft_host::config::Deployment;
 use weft_host::deploy::{self, BY_COMPONENT};
 
 use super::admin_client::{AdminClient, Answer, HostArgs};
@@ -105,6 +106,17 @@ pub(super) fn request(
             "weft: {name} is served at /{name}, as {holder} has the route /"
         ));
     }
+    pushed(client, deployment, text, file, output)
+}
+
+/// Sends the components that the host lacks, and returns the request that deploys them with the manifest `text`.
+pub(super) fn pushed(
+    client: &AdminClient,
+    deployment: Deployment,
+    text: String,
+    file: &Path,
+    output: Output,
+) -> Result<weft_api::Deploy, Failure> {
     let mut digests = BTreeMap::new();
     let mut sent = HashSet::new();
     for (actor, component) in deployment.files {
@@ -118,6 +130,7 @@ pub(super) fn request(
         manifest: text,
         file: file.display().to_string(),
         digests,
+        migrations: deployment.migrations,
         by: None,
         dry_run: false,
         expect: None,

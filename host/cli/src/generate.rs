@@ -22,45 +22,38 @@ use weft_runtime::component::inspect::inspect;
 
 use crate::oci::Reference;
 
-/// The default provider for imports of a capability.
-struct Default {
-    capability: Capability,
-    backend: &'static str,
-    provider: &'static str,
+/// The name and the backend of a provider that needs no server and no settings.
+pub(crate) fn embedded(capability: Capability) -> (&'static str, &'static str) {
+    match capability {
+        Capability::KeyValue => ("key-value", "redb"),
+        Capability::BlobStore => ("blobs", "fs"),
+        Capability::Sql => ("sql", "sqlite"),
+        Capability::Messaging => ("messaging", LATTICE),
+    }
 }
 
-const DEFAULTS: &[Default] = &[
-    Default {
-        capability: Capability::KeyValue,
-        backend: "redb",
-        provider: "key-value",
-    },
-    Default {
-        capability: Capability::BlobStore,
-        backend: "fs",
-        provider: "blobs",
-    },
-    Default {
-        capability: Capability::Sql,
-        backend: "sqlite",
-        provider: "sql",
-    },
-    Default {
-        capability: Capability::Messaging,
-        backend: LATTICE,
-        provider: "messaging",
-    },
-];
+/// Such a provider.
+pub(crate) fn embedded_provider(name: ProviderName, capability: Capability) -> Provider {
+    Provider {
+        name: name.into(),
+        capability,
+        backend: embedded(capability).1.to_owned().into(),
+        config: BTreeMap::new(),
+        allow_from: Vec::new(),
+        command: None,
+        home: HostSelector::default(),
+        migrations: None,
+    }
+}
 
-/// The default provider for `import`, and the package to link.
-fn default_of(import: &str) -> Option<(InterfacePattern, &'static Default)> {
+/// The package to link for `import`, and its capability, if an embedded provider serves it.
+fn default_of(import: &str) -> Option<(InterfacePattern, Capability)> {
     let interface: InterfacePattern = import.split('@').next()?.parse().ok()?;
     let Need::Provider(capability) = need(&interface) else {
         return None;
     };
-    let default = DEFAULTS.iter().find(|default| default.capability == capability)?;
-    let is_served = only_backend(&interface).is_none_or(|backend| backend == default.backend);
-    is_served.then_some((interface.package().parse().ok()?, default))
+    let is_served = only_backend(&interface).is_none_or(|backend| backend == embedded(capability).1);
+    is_served.then_some((interface.package().parse().ok()?, capability))
 }
 
 /// The name of the app and actor for the component at `source`: a file, or a reference to a registry.
@@ -99,26 +92,17 @@ pub(crate) fn manifest(
     let imports = inspection
         .map(|inspection| inspection.imports)
         .unwrap_or_default();
-    for (package, default) in imports.iter().filter_map(|import| default_of(&import.name)) {
-        let name = ProviderName::new(DEFAULT_NAMESPACE, &label, default.provider)?;
+    for (package, capability) in imports.iter().filter_map(|import| default_of(&import.name)) {
+        let name = ProviderName::new(DEFAULT_NAMESPACE, &label, embedded(capability).0)?;
         let target = LinkTarget::Provider {
             name: name.clone(),
             bucket: None,
             shared: false,
         };
         actor.links.insert(package.into(), Link::new(target));
-        manifest.providers.insert(
-            default.provider.to_owned(),
-            Provider {
-                name: name.into(),
-                capability: default.capability,
-                backend: default.backend.to_owned().into(),
-                config: BTreeMap::new(),
-                allow_from: Vec::new(),
-                command: None,
-                home: HostSelector::default(),
-            },
-        );
+        manifest
+            .providers
+            .insert(name.name().to_owned(), embedded_provider(name, capability));
     }
     if let (false, Ok(interface)) = (
         allow_http.is_empty(),

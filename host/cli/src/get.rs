@@ -512,6 +512,8 @@ pub(super) fn table<T>(columns: &[Column<T>], items: &[T]) -> String {
 
 /// Aligns cells in columns with two spaces between them.
 pub(super) fn aligned(rows: &[Vec<String>]) -> String {
+    /// A longer cell shifts the rest of its own row only.
+    const WIDTH_MAX: usize = 500;
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         rows.iter()
@@ -519,7 +521,9 @@ pub(super) fn aligned(rows: &[Vec<String>]) -> String {
             .map(|cell| cell.chars().count())
             .max()
     };
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
+    let widths: Vec<usize> = (0..columns)
+        .map(|column| width(column).unwrap_or(0).min(WIDTH_MAX))
+        .collect();
     let lines = rows.iter().map(|row| {
         let cells = std::iter::zip(row, &widths).map(|(cell, &width)| format!("{cell:width$}"));
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()

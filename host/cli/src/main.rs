@@ -21,6 +21,7 @@ mod events;
 mod generate;
 mod get;
 mod host;
+mod import;
 mod inspect;
 mod lattice_args;
 mod lattice_client;
@@ -30,6 +31,8 @@ mod messages;
 mod oci;
 mod overrides;
 mod plan;
+mod profile;
+mod project;
 mod provider;
 mod push;
 mod quota;
@@ -37,10 +40,12 @@ mod registry;
 mod revision;
 mod rollout;
 mod schedule;
+mod schema_files;
 mod secret;
 mod serving;
 mod settings_file;
 mod spy;
+mod stores;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -51,7 +56,7 @@ mod validate;
 
 use std::error::Error;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -97,6 +102,16 @@ impl Failure {
         Self {
             exit,
             message: error_chain(error),
+        }
+    }
+
+    /// For an `act` on a local file, such as "write".
+    fn io(act: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
+        move |error| {
+            Self::text(
+                Exit::Environment,
+                format!("failed to {act} {}: {error}", path.display()),
+            )
         }
     }
 
@@ -156,7 +171,7 @@ impl From<HostError> for Failure {
     arg_required_else_help = true
 )]
 #[command(
-    after_help = "Examples:\n  weft up hello.wasm                 serve a component at http://127.0.0.1:8080/\n  weft inspect hello.wasm            show its imports and exports\n  weft deploy app.yaml               deploy an app to the running host\n  weft plan app.yaml                 show what a deploy would change\n  weft rollback shop                 deploy the revision before the current one again\n  weft get links                     list the targets of imports\n  weft link put shop/catalog wasi:keyvalue --to scratch\n  weft call pricing shop:api/pricing.rule-name\n  weft secret put shop/db-password < password.txt\n  weft top                           show what is slow and what fails\n  weft logs -f                       follow the log of the running host\n  weft host --nats nats://10.0.0.1 --name eu-1 --label region=eu    join a lattice\n  weft actor place catalog --host eu-1\n  weft drain eu-1                    make a host safe to stop\n  weft doctor                        check which system settings limit a host\n\nExit codes: 0 success, 1 failure, 2 invalid command line or configuration, 3 refused file, name or\nlink, 4 port, folder or other local resource not available, 5 no host answers."
+    after_help = "Examples:\n  weft new shop --lang rust          create a project\n  weft dev                           build and serve it, again at each save\n  weft up hello.wasm                 serve a component at http://127.0.0.1:8080/\n  weft inspect hello.wasm            show its imports and exports\n  weft deploy app.yaml               deploy an app to the running host\n  weft plan app.yaml                 show what a deploy would change\n  weft rollback shop                 deploy the revision before the current one again\n  weft get links                     list the targets of imports\n  weft link put shop/catalog wasi:keyvalue --to scratch\n  weft call pricing shop:api/pricing.rule-name\n  weft secret put shop/db-password < password.txt\n  weft top                           show what is slow and what fails\n  weft logs -f                       follow the log of the running host\n  weft host --nats nats://10.0.0.1 --name eu-1 --label region=eu    join a lattice\n  weft actor place catalog --host eu-1\n  weft drain eu-1                    make a host safe to stop\n  weft doctor                        check which system settings limit a host\n\nExit codes: 0 success, 1 failure, 2 invalid command line or configuration, 3 refused file, name or\nlink, 4 port, folder or other local resource not available, 5 no host answers."
 )]
 struct Cli {
     /// Format of results and errors.
@@ -177,6 +192,10 @@ pub enum Output {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    #[command(flatten)]
+    Project(project::Command),
+    /// Convert a manifest of wasmCloud 1.x.
+    Import(import::Import),
     /// Start a host and serve apps and components.
     Up(Box<up::Up>),
     /// Start a host that joins a lattice.
@@ -243,6 +262,10 @@ enum Command {
     Trace(trace::TraceArgs),
     /// Print the invocations of an actor with their arguments and results.
     Spy(spy::SpyArgs),
+    /// Write a flame graph of where an actor spends processor time.
+    Profile(profile::ProfileArgs),
+    #[command(flatten)]
+    Stores(stores::Command),
     /// Deliver dead messages again.
     #[command(subcommand)]
     Messages(messages::Command),
@@ -250,6 +273,9 @@ enum Command {
     Doctor(doctor::Doctor),
     /// Print a completion script for a shell.
     Completions(completions::Completions),
+    /// Write the manual pages into a folder, for packages.
+    #[command(hide = true)]
+    ManPages { folder: PathBuf },
     /// Run a program until it exits or stdin is closed. Only `weft` itself runs this command.
     #[command(hide = true)]
     Supervise {
@@ -264,6 +290,8 @@ enum Command {
         profile: ProfileArg,
         #[arg(long)]
         output_file: PathBuf,
+        #[arg(long)]
+        incremental: bool,
     },
 }
 
@@ -283,6 +311,16 @@ fn main() -> ExitCode {
         Err(error) => error.exit(),
     };
     let result = match command {
+        Command::Project(command) => match project::run(&command, output) {
+            Ok(code) => return code,
+            Err(failure) => Err(failure),
+        },
+        Command::Import(import) => import::run(&import, output),
+        Command::Profile(profile) => profile::run(&profile, output),
+        Command::Stores(command) => stores::run(command, output),
+        Command::ManPages { folder } => {
+            clap_mangen::generate_to(Cli::command(), &folder).map_err(Failure::io("write to", &folder))
+        }
         Command::Up(up) => up::run(*up, output),
         Command::Host(host) => with_config_file(*host).and_then(|host| host::run(host, output)),
         Command::Actor(actor) => actor::run(&actor, output),
@@ -311,7 +349,7 @@ fn main() -> ExitCode {
         Command::Delete(delete) => delete::run(&delete, output),
         Command::Push(push) => push::run(&push, output),
         Command::Artifacts(artifacts) => artifacts::run(&artifacts, output),
-        Command::Validate(validate) => validate::run(&validate, output),
+        Command::Validate(validate) => validate::files(&validate.files, output),
         Command::Schema => validate::schema(),
         Command::Logs(logs) => logs::run(&logs, output),
         Command::Top(top) => top::run(&top, output),
@@ -322,7 +360,11 @@ fn main() -> ExitCode {
         Command::Doctor(doctor) => doctor::run(&doctor, output),
         Command::Completions(completions) => completions::run::<Cli>(&completions),
         Command::Supervise { command } => return supervise(&command),
-        Command::CompileChild { profile, output_file } => return compile_child(profile, &output_file),
+        Command::CompileChild {
+            profile,
+            output_file,
+            incremental,
+        } => return compile_child(profile, incremental, &output_file),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -385,8 +427,8 @@ fn supervise(command: &[String]) -> ExitCode {
     }
 }
 
-fn compile_child(profile: ProfileArg, output: &std::path::Path) -> ExitCode {
-    match run_child(profile.into(), output) {
+fn compile_child(profile: ProfileArg, is_incremental: bool, output: &Path) -> ExitCode {
+    match run_child(profile.into(), is_incremental, output) {
         Ok(Ok(())) => ExitCode::SUCCESS,
         Ok(Err(refusal)) => {
             print_stderr(&refusal);
@@ -429,9 +471,13 @@ fn with_progress<T>(what: &str, output: Output, work: impl FnOnce() -> T) -> T {
 
 /// Writes a result to stdout.
 fn print(text: &str) -> Result<(), Failure> {
+    print_bytes(&[text.as_bytes(), b"\n"].concat())
+}
+
+fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     use std::io::Write as _;
     let mut stdout = std::io::stdout().lock();
-    match writeln!(stdout, "{text}").and_then(|()| stdout.flush()) {
+    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
         // A closed pipe is no failure: its reader, such as `head`, needs no more output.
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(Failure::new(Exit::Failed, &error))

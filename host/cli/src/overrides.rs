@@ -25,8 +25,16 @@ impl Overrides {
         self.overlays.is_empty() && self.set.is_empty()
     }
 
+    /// The files among them.
+    pub(super) fn files(&self) -> &[PathBuf] {
+        &self.overlays
+    }
+
     /// Reads the manifest in `file`, and applies these. Returns it with its text.
     pub(super) fn apply(&self, file: &Path) -> Result<(Manifest, String), Failure> {
+        if self.is_empty() {
+            return app_files::parsed(file);
+        }
         let mut texts = vec![(file.display().to_string(), app_files::text(file)?)];
         for file in &self.overlays {
             texts.push((file.display().to_string(), app_files::text(file)?));

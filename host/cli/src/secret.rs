@@ -13,7 +13,7 @@ use weft_host::data;
 use weft_runtime::files::make_folder;
 use weft_secrets::{Context, KeyFileError, Keyring, Recipient, Secret};
 
-use super::admin_client::HostArgs;
+use super::admin_client::{AdminClient, Answer, HostArgs};
 use super::deploy::show;
 use super::get::{self, Get};
 use super::{Exit, Failure, Output, print, print_json, print_stderr};
@@ -150,10 +150,27 @@ pub(super) fn run(secret: SecretArgs, output: Output) -> Result<(), Failure> {
 
 fn put(put: &Put, output: Output) -> Result<(), Failure> {
     let value = read(put)?;
-    let client = put.host.client()?;
+    let stored = store(
+        &put.host.client()?,
+        &put.name,
+        &value,
+        put.public_key.as_ref(),
+        None,
+    )?;
+    show(&stored, output)
+}
+
+/// Stores the next version of a secret, sealed to `recipient` or else to the host's key.
+pub(super) fn store(
+    client: &AdminClient,
+    name: &str,
+    value: &Secret,
+    recipient: Option<&Recipient>,
+    by: Option<&str>,
+) -> Result<Answer<weft_api::Changed>, Failure> {
     let known: Secrets = client.get("/v1/secrets")?;
-    let (name, version) = next(&put.name, &known)?;
-    let recipient = match &put.public_key {
+    let (name, version) = next(name, &known)?;
+    let recipient = match recipient {
         Some(recipient) => recipient.clone(),
         None => host_recipient(&known)?,
     };
@@ -162,17 +179,16 @@ fn put(put: &Put, output: Output) -> Result<(), Failure> {
         version,
     };
     let sealed = recipient
-        .seal(&context, &value)
+        .seal(&context, value)
         .map_err(|error| Failure::new(Exit::Input, &error))?;
-    drop(value);
     let body = PutSecret {
         name,
         version,
         key: sealed.key,
         sealed: sealed.text,
-        by: None,
+        by: by.map(str::to_owned),
     };
-    show(&client.send(Method::PUT, "/v1/secrets", &body)?, output)
+    client.send(Method::PUT, "/v1/secrets", &body)
 }
 
 fn read(put: &Put) -> Result<Secret, Failure> {

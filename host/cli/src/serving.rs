@@ -7,7 +7,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use weft_compose::units::{duration_text, size_text};
 use weft_compose::{HostName, Limits};
-use weft_host::config::{Config, Deployment};
+use weft_host::config::{Config, Deployment, Purpose};
 use weft_host::ingress::IngressLimits;
 use weft_host::ingress::tls::CertificateFiles;
 use weft_host::mesh::LatticeSettings;
@@ -148,6 +148,7 @@ impl Serving {
             preview_from: self.preview_from,
             capacity_target: self.capacity_target,
             ingress,
+            purpose: Purpose::Service,
             profile: self.profile.into(),
             instances: self.instances,
             unload_after: self.unload_after,

@@ -24,6 +24,9 @@ pub(super) enum Command {
         /// Also let it see the payloads of calls and messages, where its role may read. An admin always may.
         #[arg(long)]
         payloads: bool,
+        /// Also let it use `weft kv`, `sql` and `blob`: a reader reads keys and objects, a deployer does everything in its apps.
+        #[arg(long)]
+        stores: bool,
         #[command(flatten)]
         host: HostArgs,
     },
@@ -44,6 +47,7 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
             name,
             role,
             payloads,
+            stores,
             host,
         } => {
             // Only its digest leaves this process.
@@ -52,6 +56,7 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
                 name,
                 role: role.to_string(),
                 payloads,
+                stores,
                 digest: Digest::of(secret.as_bytes()).to_string(),
                 by: None,
             };

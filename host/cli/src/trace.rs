@@ -116,25 +116,15 @@ pub(super) fn waterfall(trace: &Trace) -> String {
         ),
         aligned(&rows),
     ];
-    let has_failed_child = |span: &Span| {
-        spans
-            .iter()
-            .any(|child| child.is_error && child.parent_id.as_ref() == Some(&span.span_id))
-    };
-    lines.extend(
-        spans
-            .iter()
-            .filter(|span| span.is_error && !has_failed_child(span))
-            .map(|span| {
-                let cause = span.cause.as_ref().unwrap_or(&span.outcome);
-                text(&format!(
-                    "cause: {} {} on {}: {cause}",
-                    service_name(&span.actor),
-                    name(span),
-                    span.host
-                ))
-            }),
-    );
+    lines.extend(first_failures(spans).map(|span| {
+        let cause = span.cause.as_ref().unwrap_or(&span.outcome);
+        text(&format!(
+            "cause: {} {} on {}: {cause}",
+            service_name(&span.actor),
+            name(span),
+            span.host
+        ))
+    }));
     lines.dedup();
     lines.extend(trace.corrections.iter().map(|correction| {
         let (host, by) = (
@@ -152,12 +142,24 @@ pub(super) fn waterfall(trace: &Trace) -> String {
     lines.join("\n")
 }
 
+/// The spans where failures began.
+pub(super) fn first_failures(spans: &[Span]) -> impl Iterator<Item = &Span> {
+    let has_failed_child = |span: &Span| {
+        spans
+            .iter()
+            .any(|child| child.is_error && child.parent_id.as_ref() == Some(&span.span_id))
+    };
+    spans
+        .iter()
+        .filter(move |span| span.is_error && !has_failed_child(span))
+}
+
 fn started(span: &Span) -> String {
     or_dash(moment(span.start_us.unsigned_abs() / 1_000_000))
 }
 
 /// A function without the package and version of its interface, or a request with its path.
-fn name(span: &Span) -> String {
+pub(super) fn name(span: &Span) -> String {
     text(
         &match ["rpc.service", "rpc.method", "url.path"].map(|key| span.attributes.get(key)) {
             [Some(interface), Some(function), _] => format!(

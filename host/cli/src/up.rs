@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::RangedU64ValueParser;
+use rustix::process::{Signal, set_parent_process_death_signal};
 use serde_json::json;
 use weft_compose::limits::REUSE;
 use weft_compose::units::{duration_text, size_text};
 use weft_compose::{AllowPattern, Limits};
 use weft_host::admin::HostStatus;
-use weft_host::config::{Config, Deployment};
+use weft_host::config::{Config, Deployment, Purpose};
 use weft_host::data::DataDir;
 use weft_host::deploy::BY_COMPONENT;
 use weft_host::host::Host;
@@ -78,6 +79,9 @@ pub(super) struct Up {
     /// Maximum size of a request's body.
     #[arg(long, value_name = "SIZE", default_value = size_text(Limits::default().request_body_bytes), value_parser = bytes)]
     max_body: u64,
+    /// Set by `weft dev` and `weft test`, which run the host as their child.
+    #[arg(long, hide = true, value_parser = ["development", "test"])]
+    purpose: Option<String>,
     #[command(flatten)]
     serving: Serving,
 }
@@ -126,7 +130,17 @@ pub(super) fn run(up: Up, output: Output) -> Result<(), Failure> {
         return Err(Failure::text(Exit::Input, text));
     }
     let log_format = up.serving.log_format(output);
-    let config = up.serving.into_config(deployments, limits, None, None);
+    let mut config = up.serving.into_config(deployments, limits, None, None);
+    if let Some(purpose) = up.purpose {
+        config.purpose = if purpose == "test" {
+            Purpose::Test
+        } else {
+            Purpose::Development
+        };
+        // A parent that is killed can't stop it.
+        set_parent_process_death_signal(Some(Signal::TERM))
+            .map_err(|error| Failure::new(Exit::Environment, &error))?;
+    }
     run_host(config, output, log_format)
 }
 
@@ -161,6 +175,9 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
         extra_layer: Some(Box::new(logs.layer())),
     })
     .map_err(|error| Failure::new(Exit::Usage, &error))?;
+    if config.purpose != Purpose::Service {
+        telemetry.tracer().describe_all();
+    }
     panics::watch(telemetry.metrics().clone());
 
     let host = tokio::select! {

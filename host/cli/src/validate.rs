@@ -19,15 +19,11 @@ use super::{Exit, Failure, Output, print, print_json};
 pub(super) struct Validate {
     /// Manifests to check.
     #[arg(value_name = "FILE", required = true)]
-    files: Vec<PathBuf>,
+    pub(super) files: Vec<PathBuf>,
 }
 
-pub(super) fn run(validate: &Validate, output: Output) -> Result<(), Failure> {
-    let manifests: Vec<_> = validate
-        .files
-        .iter()
-        .map(|file| app_files::parsed(file))
-        .collect();
+pub(super) fn files(files: &[PathBuf], output: Output) -> Result<(), Failure> {
+    let manifests: Vec<_> = files.iter().map(|file| app_files::parsed(file)).collect();
     let references = manifests
         .iter()
         .flatten()
@@ -35,7 +31,7 @@ pub(super) fn run(validate: &Validate, output: Output) -> Result<(), Failure> {
     let registries = RegistryArgs::from_env().registries(references)?;
     let mut faults = Vec::new();
     let mut sound = Vec::new();
-    for (file, manifest) in iter::zip(&validate.files, manifests) {
+    for (file, manifest) in iter::zip(files, manifests) {
         let read = manifest.and_then(|(manifest, text)| {
             let deployment = app_files::with_components(manifest, &text, file, &registries)?;
             Ok((deployment, text))

@@ -8,6 +8,7 @@
 pub mod aot;
 pub mod compile;
 pub mod description;
+mod functions;
 pub mod imports;
 pub mod inspect;
 pub mod lazy;

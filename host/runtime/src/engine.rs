@@ -11,6 +11,7 @@ use wasmtime::{
     Config, Enabled, InstanceAllocationStrategy, OptLevel, PoolingAllocationConfig, WasmBacktraceDetails,
 };
 
+use crate::profiler;
 use crate::system::SystemFacts;
 
 /// How often running guests are checked: the longest time that a busy guest holds its thread before others get it.
@@ -211,8 +212,15 @@ impl Engine {
 ///
 /// # Errors
 /// Only if wasmtime refuses the configuration itself.
-pub(crate) fn compile_engine(profile: Profile) -> Result<wasmtime::Engine, EngineError> {
-    Ok(wasmtime::Engine::new(&base_config(profile))?)
+pub(crate) fn compile_engine(
+    profile: Profile,
+    functions: Option<Arc<dyn wasmtime::CacheStore>>,
+) -> Result<wasmtime::Engine, EngineError> {
+    let mut config = base_config(profile);
+    if let Some(functions) = functions {
+        config.enable_incremental_compilation(functions)?;
+    }
+    Ok(wasmtime::Engine::new(&config)?)
 }
 
 /// Settings that affect machine code, so they must be the same in the compile process and in the host.
@@ -231,6 +239,7 @@ fn base_config(profile: Profile) -> Config {
         // Registering unwind tables is quadratic in the number of loaded components (wasmtime #10084).
         .native_unwind_info(false)
         .wasm_backtrace_details(WasmBacktraceDetails::Disable)
+        .wasm_backtrace_max_frames(std::num::NonZero::new(profiler::FRAMES_MAX))
         // The rest of the stack is for host functions, which run on the guest's fiber and stay shallow.
         .max_wasm_stack(512 << 10)
         .async_stack_size(1 << 20)
@@ -329,6 +338,7 @@ fn spawn_epoch_ticker(engine: &wasmtime::Engine) -> Result<(), EngineError> {
         .name("weft-epoch".to_owned())
         .spawn(move || {
             while let Some(engine) = engine.upgrade() {
+                profiler::tick();
                 engine.increment_epoch();
                 drop(engine);
                 std::thread::sleep(EPOCH_TICK);
@@ -407,12 +417,12 @@ mod tests {
 
     #[test]
     fn machine_code_differs_between_engine_profiles() {
-        let fast = compile_engine(Profile::Fast).unwrap();
-        let dense = compile_engine(Profile::Dense).unwrap();
+        let fast = compile_engine(Profile::Fast, None).unwrap();
+        let dense = compile_engine(Profile::Dense, None).unwrap();
         assert_ne!(fingerprint(&fast), fingerprint(&dense));
         assert_eq!(
             fingerprint(&fast),
-            fingerprint(&compile_engine(Profile::Fast).unwrap())
+            fingerprint(&compile_engine(Profile::Fast, None).unwrap())
         );
     }
 }

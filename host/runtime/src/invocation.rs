@@ -295,6 +295,11 @@ impl CpuAccount {
         Duration::from_nanos(polled.saturating_sub(self.waited_ns.load(Ordering::Relaxed)))
     }
 
+    /// Whether the running poll began before `time`.
+    pub(crate) fn runs_since(&self, time: Instant) -> bool {
+        self.poll_started_ns.load(Ordering::Relaxed) <= since_start_ns(time)
+    }
+
     /// Whether the budget ran out.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.exhausted.load(Ordering::Relaxed)
@@ -532,10 +537,18 @@ impl CallError {
 
     /// The whole chain of causes for the operator, with the guest's backtrace if it has one.
     pub fn detail(&self) -> String {
-        self.source
-            .as_ref()
-            .map(|source| format!("{source:#}"))
-            .unwrap_or_default()
+        /// A heading and twenty frames.
+        const LINES_MAX: usize = 21;
+        let causes = self.source.iter().flat_map(wasmtime::Error::chain);
+        let causes = causes.map(|cause| {
+            cause
+                .to_string()
+                .lines()
+                .take(LINES_MAX)
+                .collect::<Vec<_>>()
+                .join("\n")
+        });
+        causes.collect::<Vec<_>>().join(": ")
     }
 }
 

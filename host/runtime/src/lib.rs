@@ -29,6 +29,7 @@ pub mod instance;
 pub mod invocation;
 pub mod link;
 pub mod memory;
+pub mod profiler;
 pub mod provider;
 pub mod quota;
 pub mod rollout;

@@ -121,6 +121,15 @@ pub enum Gate {
 }
 
 impl Gate {
+    /// The backend as actors use it: its writes pass this gate.
+    pub fn backend(&self) -> Backend {
+        match self {
+            Self::KeyValue(gate) => Backend::KeyValue(Arc::new(key_value::Guarded(gate.clone()))),
+            Self::Sql(gate) => Backend::Sql(Arc::new(sql::Guarded(gate.clone()))),
+            Self::BlobStore(gate) => Backend::BlobStore(Arc::new(blob_store::Guarded::new(gate.clone()))),
+        }
+    }
+
     /// Starts to track writes. When it returns, every untracked write has ended; `false` if they did not end in time.
     /// Writes to databases are not tracked.
     pub async fn track_writes(&self) -> bool {
@@ -312,28 +321,14 @@ impl Provider {
             Backend::Messaging(broker) => Some(broker.clone()),
             _ => None,
         };
+        let gated = |gate: Gate| {
+            let health_checks = gate.health_checks(&name, &health, check_interval);
+            (gate.backend(), Some(gate), health_checks)
+        };
         let (backend, gate, health_checks) = match backend {
-            Backend::KeyValue(store) => {
-                let inner = key_value::Gate::new(store, health.clone());
-                let guarded = Backend::KeyValue(Arc::new(key_value::Guarded(inner.clone())));
-                let gate = Gate::KeyValue(inner);
-                let health_checks = gate.health_checks(&name, &health, check_interval);
-                (guarded, Some(gate), health_checks)
-            }
-            Backend::Sql(database) => {
-                let inner = sql::Gate::new(database, health.clone());
-                let guarded = Backend::Sql(Arc::new(sql::Guarded(inner.clone())));
-                let gate = Gate::Sql(inner);
-                let health_checks = gate.health_checks(&name, &health, check_interval);
-                (guarded, Some(gate), health_checks)
-            }
-            Backend::BlobStore(store) => {
-                let inner = blob_store::Gate::new(store, health.clone());
-                let guarded = Backend::BlobStore(Arc::new(blob_store::Guarded::new(inner.clone())));
-                let gate = Gate::BlobStore(inner);
-                let health_checks = gate.health_checks(&name, &health, check_interval);
-                (guarded, Some(gate), health_checks)
-            }
+            Backend::KeyValue(store) => gated(Gate::KeyValue(key_value::Gate::new(store, health.clone()))),
+            Backend::Sql(database) => gated(Gate::Sql(sql::Gate::new(database, health.clone()))),
+            Backend::BlobStore(store) => gated(Gate::BlobStore(blob_store::Gate::new(store, health.clone()))),
             Backend::Messaging(broker) => {
                 let guarded = messaging::Guarded {
                     broker: broker.clone(),

@@ -20,6 +20,7 @@ use crate::bindings::stdio::Stdio;
 use crate::engine::TABLE_ELEMENTS_MAX;
 use crate::invocation::{Call, CpuCheck};
 use crate::memory::guests::Share;
+use crate::profiler;
 
 /// Bytes of host memory that one host call may take for the guest's arguments: half of the guest's own memory limit,
 /// within this range. A value of key-value has up to 8 MiB, a batch 16; a list of bytes that is passed to another actor
@@ -150,6 +151,7 @@ pub(crate) fn new_store(engine: &wasmtime::Engine, call: Arc<Call>) -> Store<Ins
     store.set_max_component_handles(HANDLES_MAX);
     store.set_epoch_deadline(1);
     store.epoch_deadline_callback(|store| {
+        profiler::sample(&store);
         Ok(match store.data().call().cpu.check() {
             CpuCheck::Go => UpdateDeadline::Continue(1),
             CpuCheck::Yield => UpdateDeadline::Yield(1),

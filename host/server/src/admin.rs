@@ -28,8 +28,10 @@ mod other_hosts;
 mod payloads;
 mod placements;
 pub mod problem;
+mod profile;
 mod quotas;
 mod revisions;
+mod rights;
 mod rollouts;
 mod schedules;
 pub(crate) mod scope;
@@ -37,6 +39,7 @@ mod secrets;
 pub mod server;
 mod spy;
 mod stats;
+mod stores;
 mod tokens;
 mod traces;
 mod uploads;
@@ -391,7 +394,10 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(Method::GET, "/v1/traces", traces::list),
         route(Method::GET, "/v1/trace", traces::gather),
         route(Method::GET, "/v1/spy", spy::follow),
-        route(Method::POST, "/v1/events/payloads", payloads::record),
+        route(Method::POST, "/v1/events/access", rights::record),
+        route(Method::GET, "/v1/profile", profile::sample),
+        route(Method::POST, "/v1/stores", stores::operate),
+        route(Method::POST, "/v1/schema", changes::migrate_schema),
         route(Method::GET, "/v1/messages/dead", messages::list),
         route(Method::POST, "/v1/messages/retry", messages::retry),
         route(Method::GET, "/v1/diagnostics", diagnostics::read),

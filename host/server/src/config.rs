@@ -17,6 +17,9 @@ use crate::ingress::IngressLimits;
 use crate::ingress::tls::CertificateFiles;
 use crate::mesh::LatticeSettings;
 
+/// The schema migrations of an app in their order, by provider.
+pub type SchemaFiles = BTreeMap<String, Vec<weft_api::SchemaFile>>;
+
 /// An app to be deployed.
 #[derive(Debug)]
 pub struct Deployment {
@@ -24,8 +27,21 @@ pub struct Deployment {
     pub manifest: Manifest,
     /// Its components, by actor.
     pub files: BTreeMap<String, ComponentBytes>,
+    /// Its schema migrations.
+    pub migrations: SchemaFiles,
     /// The name that records have for who deployed it.
     pub by: &'static str,
+}
+
+/// What a host is for. It decides how compiled code is cached; the code is the same.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// Components are compiled as a whole, and shared with the user's other hosts.
+    Service,
+    /// Components are shared likewise, and so are their functions.
+    Test,
+    /// Each component is soon replaced by the next build: few are retained, and only their functions are shared.
+    Development,
 }
 
 /// All settings of a host.
@@ -55,6 +71,8 @@ pub struct Config {
     pub capacity_target: u8,
     /// Limits on clients.
     pub ingress: IngressLimits,
+    /// What the host is for.
+    pub purpose: Purpose,
     /// The engine's profile.
     pub profile: Profile,
     /// Most instances that may be live at once, if fewer than the kernel grants.

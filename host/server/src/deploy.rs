@@ -12,6 +12,7 @@ pub(crate) mod placements;
 mod quotas;
 pub mod repeat;
 pub(crate) mod rollouts;
+pub(crate) mod schema;
 mod secrets;
 mod tokens;
 
@@ -43,7 +44,8 @@ use self::check::OtherActor;
 pub use self::outcome::DeployError;
 use self::outcome::app_index;
 pub(crate) use self::outcome::{DeployOptions, Deployed, Planned};
-use crate::config::Deployment;
+use self::schema::Databases;
+use crate::config::{Deployment, SchemaFiles};
 use crate::desired::{Desired, read_all};
 use crate::events;
 use crate::ingress::invoker::Invoker;
@@ -70,6 +72,7 @@ pub struct Deployer {
     progress: watch::Receiver<Progress>,
     mesh: Option<Arc<Mesh>>,
     invoker: Invoker,
+    databases: Databases,
 }
 
 impl Deployer {
@@ -81,6 +84,7 @@ impl Deployer {
         progress: watch::Receiver<Progress>,
         mesh: Option<Arc<Mesh>>,
         invoker: Invoker,
+        databases: Databases,
     ) -> Self {
         let pinning = progress.clone();
         components.set_pins(move || pins(&pinning.borrow().desired));
@@ -91,6 +95,7 @@ impl Deployer {
             progress,
             mesh,
             invoker,
+            databases,
         }
     }
 
@@ -120,12 +125,14 @@ impl Deployer {
         &self,
         manifest: &Manifest,
         files: BTreeMap<String, ComponentBytes>,
+        migrations: SchemaFiles,
         by: &str,
     ) -> Result<Deployed, DeployError> {
         let components = self.load(manifest, files, &BTreeMap::new()).await?;
         // The host does not serve yet, so no revision has calls to lose.
         let options = DeployOptions {
             immediate: true,
+            migrations,
             ..DeployOptions::default()
         };
         self.deploy_loaded(manifest, components, by, options).await
@@ -150,11 +157,12 @@ impl Deployer {
     /// Holds `components` until the reconciler has loaded them.
     async fn deploy_loaded(
         &self,
-        manifest: &Manifest,
+        declared: &Manifest,
         components: BTreeMap<String, Arc<LazyComponent>>,
         by: &str,
         options: DeployOptions,
     ) -> Result<Deployed, DeployError> {
+        let manifest = &declared.clone().without_sources();
         let desired = self.desired().await?;
         self.check(manifest, &components, &desired).await?;
         let digests = components
@@ -201,7 +209,12 @@ impl Deployer {
             self.add_plans(manifest, &desired, &mut change)?;
             Ok(change)
         };
-        if options.dry_run {
+        if !options.migrations.is_empty() {
+            // A deploy that would be refused must not change the schema.
+            planned(&*self.control, &app, &plan).await?;
+        }
+        let migrated = self.migrate_schemas(declared, &homes, &options, by).await?;
+        let mut deployed = if options.dry_run {
             let plan = |current: &CurrentApp, foreign: &deploy::Claims| {
                 let change = plan(current, foreign)?;
                 let planned = Planned {
@@ -211,12 +224,16 @@ impl Deployer {
                 Ok((change, planned))
             };
             let ((change, planned), index) = planned(&*self.control, &app, &plan).await?;
-            return Ok(Deployed {
+            Deployed {
                 planned: Some(planned),
                 ..Deployed::new(index, &change, Vec::new())
-            });
-        }
-        self.write_new(&app, by, true, plan).await
+            }
+        } else {
+            self.write_new(&app, by, true, plan).await?
+        };
+        deployed.changed |= !migrated.is_empty();
+        deployed.summary.splice(..0, migrated);
+        Ok(deployed)
     }
 
     /// The hosts for the data of providers that are new, by the providers' names in the app.

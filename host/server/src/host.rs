@@ -36,8 +36,9 @@ use self::metrics::{observe, observe_certificates};
 use crate::admin::{self, AdminError, HostStatus};
 use crate::capacity::Utilization;
 use crate::command::ProviderProcesses;
-use crate::config::{Config, Deployment};
+use crate::config::{Config, Deployment, Purpose};
 use crate::data::DataDir;
+use crate::deploy::schema::Databases;
 use crate::deploy::{self, BY_COMPONENT, DeployError, Deployer};
 use crate::ingress::busy::BusyThreads;
 use crate::ingress::forwarded::TrustedProxies;
@@ -61,6 +62,8 @@ use crate::shutdown::Shutdown;
 
 /// How long tasks may take to end after they were told to.
 const ABORT_MAX: Duration = Duration::from_secs(2);
+/// Bytes of machine code on a host for development: that of ten actors in JavaScript or Python.
+const DEVELOPMENT_CODE_BYTES_MAX: u64 = 384 << 20;
 
 /// How long a starting host waits for changes that it missed while it was stopped, if the controller does not answer.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
@@ -190,7 +193,7 @@ impl Host {
 
         let facts = SystemFacts::read();
         let engine = Engine::new(config.profile, config.instances, &facts)?;
-        let loader = loader(&engine, &data, metrics)?;
+        let loader = loader(&engine, &data, config.purpose, metrics)?;
         let mut residency = Residency::of(&facts, config.unload_after);
         if let Some(wanted) = config.components_loaded {
             residency.loaded_max = wanted.min(residency.loaded_max);
@@ -303,6 +306,10 @@ impl Host {
             progress.clone(),
             mesh.clone(),
             invoker.clone(),
+            Databases {
+                vault: vault.clone(),
+                provider_folder: data.providers(),
+            },
         );
         let leader = Leader {
             host: data.host_id().to_owned(),
@@ -488,7 +495,10 @@ impl Host {
             };
             let _ = tokio::time::timeout(CATCH_UP_MAX, caught_up).await;
         }
-        if let Err(error) = this.deploy_all(config.deployments, progress).await {
+        if let Err(error) = this
+            .deploy_all(config.deployments, config.purpose, progress)
+            .await
+        {
             this.drain().await;
             return Err(error);
         }
@@ -524,6 +534,7 @@ impl Host {
     async fn deploy_all(
         &self,
         deployments: Vec<Deployment>,
+        purpose: Purpose,
         mut progress: watch::Receiver<Progress>,
     ) -> Result<(), HostError> {
         let deployer = &self.status.deployer;
@@ -535,6 +546,7 @@ impl Host {
         for Deployment {
             mut manifest,
             files,
+            migrations,
             by,
         } in deployments
         {
@@ -549,7 +561,7 @@ impl Host {
                 );
             }
             let app = &manifest.app.value;
-            let deployed = deployer.deploy(&manifest, files, by).await?;
+            let deployed = deployer.deploy(&manifest, files, migrations, by).await?;
             for line in &deployed.summary {
                 tracing::info!(app = app.as_str(), "{line}");
             }
@@ -569,6 +581,7 @@ impl Host {
         // The sender lives as long as the reconciler, which ends later than this function.
         if let Ok(progress) = progress.wait_for(|progress| progress.rounds > 0).await
             && progress.desired.apps.is_empty()
+            && purpose == Purpose::Service
         {
             tracing::warn!("nothing is deployed: name a manifest or a component, or `weft deploy` one");
         }
@@ -743,11 +756,19 @@ fn address_of(listener: &TcpListener) -> SocketAddr {
         .unwrap_or_else(|_| SocketAddr::from(([0, 0, 0, 0], 0)))
 }
 
-fn loader(engine: &Arc<Engine>, data: &DataDir, metrics: &HostMetrics) -> Result<Loader, HostError> {
+fn loader(
+    engine: &Arc<Engine>,
+    data: &DataDir,
+    purpose: Purpose,
+    metrics: &HostMetrics,
+) -> Result<Loader, HostError> {
     let executable = std::env::current_exe().map_err(HostError::Executable)?;
-    let compiler = Compiler::new(executable, metrics.clone());
+    let compiler = Compiler::new(executable, metrics.clone()).incremental(purpose != Purpose::Service);
     let cache = AotCache::new(data.aot(), *data.host_key(), compiler, metrics.clone());
-    let cache = cache.sharing(SharedCode::of_user());
+    let cache = match purpose {
+        Purpose::Development => cache.bounded(DEVELOPMENT_CODE_BYTES_MAX),
+        Purpose::Service | Purpose::Test => cache.sharing(SharedCode::of_user()),
+    };
     let linker = bindings::linker(engine).map_err(HostError::Link)?;
     Ok(Loader::new(engine.clone(), linker, cache, metrics.clone()))
 }

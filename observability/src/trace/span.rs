@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -153,11 +154,15 @@ impl Span {
 
     /// Adds attributes, if it is sampled or has turned out to be worth retaining. Call it after it has ended.
     pub fn describe<const N: usize>(&self, attributes: impl FnOnce() -> [(&'static str, Value); N]) {
-        let Some((_, record)) = &self.recording else {
+        let Some((recorder, record)) = &self.recording else {
             return;
         };
         let mut record = lock(record);
-        if self.is_sampled || record.retains.is_some() || record.is_error() {
+        if self.is_sampled
+            || record.retains.is_some()
+            || record.is_error()
+            || recorder.describes_all.load(Relaxed)
+        {
             let bounded = attributes().map(|(key, value)| match value {
                 Value::Shared(text) if text.len() > TEXT_LEN_MAX => {
                     (key, truncated(&text, TEXT_LEN_MAX).as_str().into())

@@ -41,6 +41,9 @@ pub(super) const REGIONS: &[Column<(String, RegionCapacity)>] = &[
 pub(super) const TOKENS: &[Column<Token>] = &[
     ("NAME", |token| text(&token.name)),
     ("ROLE", |token| text(&token.role)),
+    ("STORES", |token| {
+        if token.stores { "yes" } else { "no" }.to_owned()
+    }),
     ("PAYLOADS", |token| {
         if token.payloads { "yes" } else { "no" }.to_owned()
     }),

@@ -1,5 +1,7 @@
 //! Helpers that start hosts and send them requests and commands.
 
+pub(crate) mod terminal;
+
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -37,6 +37,7 @@ pub struct AotCache {
     key: [u8; 32],
     compiler: Compiler,
     shared: Option<SharedCode>,
+    bytes_max: u64,
     metrics: HostMetrics,
 }
 
@@ -86,6 +87,7 @@ impl AotCache {
             key,
             compiler,
             shared: None,
+            bytes_max: CACHE_BYTES_MAX,
             metrics,
         }
     }
@@ -93,6 +95,11 @@ impl AotCache {
     /// Makes the cache take from `shared` what it lacks, and store there what it compiles.
     pub fn sharing(self, shared: Option<SharedCode>) -> Self {
         Self { shared, ..self }
+    }
+
+    /// Sets another bound on the bytes of machine code.
+    pub fn bounded(self, bytes_max: u64) -> Self {
+        Self { bytes_max, ..self }
     }
 
     /// Loads the component from the cache if it is there and intact, and otherwise compiles it in a child process.
@@ -127,7 +134,7 @@ impl AotCache {
         {
             self.seal(&beside, &path).map_err(failed("write", &path))?;
             if let Found::Hit(loaded) = self.look_up(engine, &path) {
-                trim(&self.folder, CACHE_BYTES_MAX, &path);
+                trim(&self.folder, self.bytes_max, &path);
                 return Ok(loaded);
             }
         }
@@ -145,7 +152,7 @@ impl AotCache {
         {
             tracing::info!(%error, "failed to share machine code with other data folders");
         }
-        trim(&self.folder, CACHE_BYTES_MAX, &path);
+        trim(&self.folder, self.bytes_max, &path);
         self.open(engine, &path)
             .map_err(failed("open", &path))?
             .map_err(AotError::Load)
@@ -229,7 +236,7 @@ impl AotCache {
 
     /// The authentication code of a file's bytes and of the name under which they may be loaded.
     fn authenticate(&self, path: &Path, file: &mut File) -> io::Result<[u8; 32]> {
-        authenticate(&self.key, path, file)
+        authenticate(&self.key, path, &mut buffered(file))
     }
 }
 
@@ -237,18 +244,24 @@ impl AotCache {
 ///
 /// # Errors
 /// If the bytes can't be read.
-pub fn authenticate(key: &[u8; 32], path: &Path, bytes: &mut impl io::Read) -> io::Result<[u8; 32]> {
+pub fn authenticate(key: &[u8; 32], path: &Path, bytes: &mut impl io::BufRead) -> io::Result<[u8; 32]> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).map_err(io::Error::other)?;
     let name = path.file_name().unwrap_or_default().as_encoded_bytes();
     mac.update(&(name.len() as u64).to_le_bytes());
     mac.update(name);
-    let mut buffer = vec![0; 64 << 10];
     loop {
-        match bytes.read(&mut buffer)? {
+        let read = bytes.fill_buf()?;
+        mac.update(read);
+        match read.len() {
             0 => return Ok(mac.finalize().into_bytes().into()),
-            n => mac.update(&buffer[..n]),
+            len => bytes.consume(len),
         }
     }
+}
+
+/// A file for [`authenticate`].
+pub(super) fn buffered<R: io::Read>(file: R) -> io::BufReader<R> {
+    io::BufReader::with_capacity(64 << 10, file)
 }
 
 /// A file of the cache.

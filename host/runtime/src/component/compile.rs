@@ -8,6 +8,7 @@
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, setrlimit};
@@ -16,6 +17,7 @@ use weft_observability::HostMetrics;
 use weft_observability::metrics::CompileOutcome;
 
 use super::ComponentBytes;
+use super::shared::SharedCode;
 use crate::engine::{Profile, compile_engine};
 
 /// Wall time for one component: a 115 MB one takes some 25 s on a laptop.
@@ -32,6 +34,7 @@ const CHILDREN_MAX: usize = 2;
 /// Runs compile processes.
 pub struct Compiler {
     executable: PathBuf,
+    is_incremental: bool,
     slots: tokio::sync::Semaphore,
     metrics: HostMetrics,
 }
@@ -67,8 +70,17 @@ impl Compiler {
     pub fn new(executable: PathBuf, metrics: HostMetrics) -> Self {
         Self {
             executable,
+            is_incremental: false,
             slots: tokio::sync::Semaphore::new(CHILDREN_MAX),
             metrics,
+        }
+    }
+
+    /// Sets whether functions that were compiled for other components of this user are reused.
+    pub fn incremental(self, is_incremental: bool) -> Self {
+        Self {
+            is_incremental,
+            ..self
         }
     }
 
@@ -126,6 +138,7 @@ impl Compiler {
             .arg("compile-child")
             .args(["--profile", profile.as_str(), "--output-file"])
             .arg(output)
+            .args(self.is_incremental.then_some("--incremental"))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
@@ -174,11 +187,22 @@ const CHILD_FAILS: i32 = 1;
 ///
 /// # Errors
 /// Any other failure, for example a full disk.
-pub fn run_child(profile: Profile, output: &Path) -> anyhow::Result<Result<(), String>> {
+pub fn run_child(
+    profile: Profile,
+    is_incremental: bool,
+    output: &Path,
+) -> anyhow::Result<Result<(), String>> {
     bound_this_process();
     let mut component = Vec::new();
     std::io::stdin().lock().read_to_end(&mut component)?;
-    let code = match compile_engine(profile)?.precompile_component(&component) {
+    let shared = is_incremental.then(SharedCode::of_user).flatten();
+    let functions = shared.map(|shared| Arc::new(shared.functions()));
+    let compiled =
+        compile_engine(profile, functions.clone().map(|cache| cache as _))?.precompile_component(&component);
+    if let Some(functions) = functions {
+        functions.trim();
+    }
+    let code = match compiled {
         Ok(code) => code,
         Err(error) => return Ok(Err(format!("{error:#}"))),
     };

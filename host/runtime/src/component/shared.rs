@@ -11,8 +11,9 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use super::aot::{CACHE_BYTES_MAX, authenticate, files, mac_path, trim};
+use super::aot::{CACHE_BYTES_MAX, authenticate, buffered, files, mac_path, trim};
 use super::compile::WALL_TIME_MAX;
+use super::functions::FunctionCache;
 use crate::digest::{Digest, hex};
 use crate::files::{make_folder, random_key, write_once};
 
@@ -88,6 +89,11 @@ impl SharedCode {
         })
     }
 
+    /// The user's cache of single functions.
+    pub(super) fn functions(&self) -> FunctionCache {
+        FunctionCache::new(self.folder.join("functions"), self.key)
+    }
+
     /// Locks the files of a component for the engine `fingerprint`. While another host compiles it, this waits, for at
     /// most as long as a compilation may take.
     ///
@@ -133,7 +139,11 @@ impl Entry<'_> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             copied => copied?,
         };
-        let mac = hex(&authenticate(&self.shared.key, &self.path, &mut File::open(to)?)?);
+        let mac = hex(&authenticate(
+            &self.shared.key,
+            &self.path,
+            &mut buffered(File::open(to)?),
+        )?);
         if mac != stored.trim() {
             tracing::warn!(path = %self.path.display(), "shared machine code is damaged: recompiling");
             fs::remove_file(to)?;
@@ -151,7 +161,7 @@ impl Entry<'_> {
     pub fn put(&self, from: &Path) -> io::Result<()> {
         let beside = self.path.with_extension("new");
         fs::copy(from, &beside)?;
-        let mac = authenticate(&self.shared.key, &self.path, &mut File::open(&beside)?)?;
+        let mac = authenticate(&self.shared.key, &self.path, &mut buffered(File::open(&beside)?))?;
         fs::write(mac_path(&self.path), hex(&mac))?;
         fs::rename(&beside, &self.path)?;
         trim(&self.shared.folder, CACHE_BYTES_MAX, &self.path);

@@ -9,6 +9,7 @@ use std::time::Instant;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::OwnedRwLockReadGuard;
+use weft_capabilities::sql::schema::Script;
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
 
 use super::gate::{self, PausedTooLong, WRITES_PAUSED};
@@ -97,6 +98,14 @@ impl Sql for Guarded {
                 _running: running,
             };
             Ok(Box::new(transaction) as Box<dyn SqlTransaction>)
+        }
+        .boxed()
+    }
+
+    fn run_script(&self, script: Script, deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
+        async move {
+            let _running = self.0.begin_write().await.map_err(paused_too_long)?;
+            self.0.store().run_script(script, deadline).await
         }
         .boxed()
     }

@@ -18,8 +18,8 @@ use weft_compose::token::{self, Role, TokenRecord};
 use weft_lattice::control::ControlStore;
 use weft_runtime::digest::Digest;
 
-use super::payloads::PayloadRight;
 use super::problem::Problem;
+use super::rights::Rights;
 use super::scope;
 
 /// Characters that are recorded of what a sender says about itself.
@@ -102,15 +102,15 @@ pub(super) async fn authorize(
     mut request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let (sender, role, payloads) = guard.check(request.headers()).await?;
-    scope::restrict(&mut request, &role)?;
+    let (sender, role, rights) = guard.check(request.headers()).await?;
+    scope::restrict(&mut request, &role, rights)?;
     request.extensions_mut().insert(Some(sender));
-    request.extensions_mut().insert(payloads);
+    request.extensions_mut().insert(rights);
     Ok(next.run(request).await)
 }
 
 impl Guard {
-    async fn check(&self, headers: &HeaderMap) -> Result<(Sender, Role, PayloadRight), Problem> {
+    async fn check(&self, headers: &HeaderMap) -> Result<(Sender, Role, Rights), Problem> {
         // A web page that rebinds its own name to this address still sends that name. Addresses can't be rebound.
         let host = headers
             .get(HOST)
@@ -141,18 +141,18 @@ impl Guard {
         })
     }
 
-    async fn identify(&self, given: Option<&str>) -> Option<(Sender, Role, PayloadRight)> {
+    async fn identify(&self, given: Option<&str>) -> Option<(Sender, Role, Rights)> {
         let given = given?;
         if equal_in_constant_time(given.as_bytes(), self.token.as_bytes()) {
-            return Some((Sender("token".into()), Role::Admin, PayloadRight(true)));
+            return Some((Sender("token".into()), Role::Admin, Rights::ALL));
         }
         let name = token::name_of(given)?;
         let entry = self.control.get(&key::token(name)).await.ok()??;
         let token: TokenRecord = decode(&entry.key, &entry.value).ok()?;
         // The time that digests take to compare says nothing about secrets.
         let is_valid = token.digest == Digest::of(given.as_bytes()).to_string();
-        let payloads = PayloadRight(token.payloads || token.role == Role::Admin);
-        is_valid.then(|| (Sender(format!("token:{name}").into()), token.role, payloads))
+        let rights = Rights::of(&token);
+        is_valid.then(|| (Sender(format!("token:{name}").into()), token.role, rights))
     }
 }
 

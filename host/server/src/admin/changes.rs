@@ -196,6 +196,7 @@ async fn deploy_manifest(
         expect,
         immediate,
         paused,
+        migrations,
         ..
     } = request;
     file.truncate(file.floor_char_boundary(FILE_LEN_MAX));
@@ -237,6 +238,7 @@ async fn deploy_manifest(
                 digest: None,
                 immediate,
                 paused,
+                migrations,
             },
         )
         .await;
@@ -245,6 +247,18 @@ async fn deploy_manifest(
         format!("{app} is a second app: {other} stays deployed, with its triggers and its data")
     }));
     Ok(deployed)
+}
+
+/// Runs the schema migrations that the leader has for a database of this host.
+pub(super) async fn migrate_schema(
+    State(admin): State<Admin>,
+    JsonBody(request): JsonBody<api::MigrateSchema>,
+) -> Result<Json<api::MigratedSchema>, Problem> {
+    admin.refuse_when_draining()?;
+    let migrated = admin.status.deployer.migrate_here(&request).await;
+    migrated
+        .map(Json)
+        .map_err(|why| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "store", why))
 }
 
 /// Deletes an app.

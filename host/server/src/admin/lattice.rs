@@ -77,7 +77,10 @@ pub(super) async fn forward_to_controller(
     // Components are pushed to the controller, which deploys them. What is on this host's disk is handled here.
     let of_controller = match path.strip_prefix("/v1/artifacts/") {
         Some(rest) => rest != "gc",
-        None => !matches!(*request.method(), Method::GET | Method::HEAD) && path != "/v1/call",
+        None => {
+            !matches!(*request.method(), Method::GET | Method::HEAD)
+                && !["/v1/call", "/v1/stores", "/v1/schema"].contains(&path)
+        }
     };
     if !of_controller {
         return next.run(request).await;
@@ -105,7 +108,7 @@ pub(super) async fn forward_to_controller(
 }
 
 /// How a host is called. Waits a moment for one that has only just joined, or has a new leader.
-pub(super) async fn reach_soon(group: &HostGroup) -> Option<Arc<GroupClient>> {
+pub(crate) async fn reach_soon(group: &HostGroup) -> Option<Arc<GroupClient>> {
     let until = tokio::time::Instant::now() + REACH_WAIT;
     loop {
         let reach = group.reach();

@@ -19,8 +19,9 @@ use weft_runtime::spy::json_of_bytes;
 
 use super::Admin;
 use super::access::Sender;
-use super::payloads::{PayloadRight, Redactor};
+use super::payloads::Redactor;
 use super::problem::{Checked, JsonBody, Problem, up_to};
+use super::rights::Rights;
 use super::scope::Scope;
 use crate::events;
 
@@ -82,7 +83,7 @@ pub(super) async fn list(
     State(admin): State<Admin>,
     scope: Scope,
     sender: Sender,
-    right: PayloadRight,
+    rights: Rights,
     Checked(Query(query)): Checked<Query<DeadMessageQuery>>,
 ) -> Result<Json<DeadMessages>, Problem> {
     let limit = up_to("limit", query.limit.unwrap_or(50), MESSAGES_MAX)?;
@@ -100,8 +101,8 @@ pub(super) async fn list(
                 "payloads are shown of one actor: name it",
             )
         };
-        right
-            .exercise(
+        rights
+            .see_payloads(
                 &admin,
                 &sender,
                 actor.as_ref().ok_or_else(unnamed)?,

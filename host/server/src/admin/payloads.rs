@@ -1,21 +1,6 @@
-//! Who may see the payloads of calls and messages, the event of that, and which fields stay hidden.
+//! Which fields of the payloads of calls and messages stay hidden.
 
-use axum::Json;
-use axum::extract::{FromRequestParts, State};
-use axum::http::{Request, StatusCode, request};
 use serde_json::{Map, Value, json};
-use weft_api::PayloadAccess;
-use weft_compose::ActorName;
-use weft_lattice::control::Transaction;
-
-use super::access::Sender;
-use super::logs::actor_of;
-use super::problem::{JsonBody, Problem};
-use super::scope::{NAMESPACE, Scope, denied};
-use super::{Admin, lattice};
-use crate::deploy::DeployError;
-use crate::events::with_event;
-use crate::mesh::service::HOST_TARGET;
 
 /// A field whose name has one of these is always hidden.
 const CREDENTIALS: [&str; 16] = [
@@ -41,98 +26,6 @@ const HIDDEN: &str = "***";
 const TEXT_LEN_MAX: usize = 1_024;
 /// How deep values are shown, well within what readers of JSON accept.
 const DEPTH_MAX: usize = 32;
-
-/// Whether the sender may see payloads. A token says so; without one, only a sender with all rights may.
-#[derive(Clone, Copy)]
-pub(super) struct PayloadRight(pub(super) bool);
-
-impl<S: Sync> FromRequestParts<S> for PayloadRight {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut request::Parts, _: &S) -> Result<Self, Problem> {
-        Ok(parts
-            .extensions
-            .get()
-            .copied()
-            .unwrap_or(Self(!parts.headers.contains_key(NAMESPACE))))
-    }
-}
-
-impl PayloadRight {
-    /// Checks the right, and records its use. Nothing is shown without the event.
-    pub(super) async fn exercise(
-        self,
-        admin: &Admin,
-        sender: &Sender,
-        actor: &ActorName,
-        what: &str,
-    ) -> Result<(), Problem> {
-        if !self.0 {
-            return Err(denied(
-                "payloads need the rights of a host, or a token of `weft token create --payloads`".to_owned(),
-            ));
-        }
-        let Some(mesh) = admin.status.mesh.as_ref().filter(|mesh| !mesh.leads()) else {
-            return commit(admin, sender, actor, what).await;
-        };
-        let access = PayloadAccess {
-            actor: actor.to_string(),
-            what: what.to_owned(),
-        };
-        let recorded = async {
-            let reach = lattice::reach_soon(&*mesh.leader().await?).await?;
-            let request = Request::post("/v1/events/payloads").header("host", "localhost");
-            let (request, caller) = (
-                request.body(json!(access).to_string().into()).ok()?,
-                format!("{} at {}", sender.as_str(), mesh.name),
-            );
-            lattice::forward_to_host(&reach, HOST_TARGET, &caller, request)
-                .await
-                .status()
-                .is_success()
-                .then_some(())
-        };
-        recorded.await.ok_or_else(|| {
-            let detail =
-                "looking at payloads is an event, and no controller records it: see `weft get controllers`";
-            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-controller", detail)
-        })
-    }
-}
-
-pub(super) async fn record(
-    State(admin): State<Admin>,
-    scope: Scope,
-    sender: Sender,
-    JsonBody(access): JsonBody<PayloadAccess>,
-) -> Result<Json<Value>, Problem> {
-    commit(
-        &admin,
-        &sender,
-        &actor_of(&admin, &scope, &access.actor)?,
-        &access.what,
-    )
-    .await?;
-    Ok(Json(json!({})))
-}
-
-async fn commit(admin: &Admin, sender: &Sender, actor: &ActorName, what: &str) -> Result<(), Problem> {
-    let message = format!("looked at the payloads of the {what} of {actor}");
-    let event = with_event(
-        Transaction::by(sender.as_str()),
-        "payloads",
-        Some(&actor.app_name()),
-        &message,
-    );
-    admin
-        .status
-        .deployer
-        .control()
-        .commit(event)
-        .await
-        .map_err(DeployError::from)?;
-    Ok(())
-}
 
 /// Hides fields by words in their names, whatever their case and separators.
 pub(super) struct Redactor(Vec<String>);

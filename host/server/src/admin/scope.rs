@@ -17,6 +17,7 @@ use weft_compose::token::Role;
 use super::Admin;
 use super::names;
 use super::problem::Problem;
+use super::rights::Rights;
 use crate::deploy::Deployed;
 use crate::reconcile::{Condition, Progress};
 
@@ -64,7 +65,7 @@ pub(super) async fn check(request: Request, next: Next) -> Response {
 ///
 /// # Errors
 /// If that is nothing of what it asks for.
-pub(super) fn restrict(request: &mut Request, role: &Role) -> Result<(), Problem> {
+pub(super) fn restrict(request: &mut Request, role: &Role, rights: Rights) -> Result<(), Problem> {
     let (reads, path) = (request.method() == Method::GET, request.uri().path());
     // Not the stored records, which have passwords, nor components and tokens.
     let of_lattice = [
@@ -79,6 +80,8 @@ pub(super) fn restrict(request: &mut Request, role: &Role) -> Result<(), Problem
     let (namespace, app) = match role {
         Role::Admin => return Ok(()),
         Role::Reader if reads && (is_open(&Method::GET, path) || of_lattice.contains(&path)) => return Ok(()),
+        // Its handler tells reads from writes.
+        Role::Reader if path == "/v1/stores" && rights.reads_stores => return Ok(()),
         Role::Reader => {
             return Err(denied(
                 "the token has the role `reader`: this needs a deployer or an admin".to_owned(),
@@ -111,9 +114,10 @@ pub(super) fn is_open(method: &Method, path: &str) -> bool {
             "POST",
             "/v1/deploy" | "/v1/rollback" | "/v1/call" | "/v1/moves" | "/v1/rollouts" | "/v1/schedules/run",
         ) => true,
-        // Their handlers check the right to see payloads.
-        ("GET", "/v1/spy" | "/v1/messages/dead") => true,
-        ("GET", "/v1/stats" | "/v1/traces" | "/v1/trace") | ("POST", "/v1/messages/retry") => true,
+        // Their handlers check the rights to data.
+        ("GET", "/v1/spy" | "/v1/messages/dead") | ("POST", "/v1/stores") => true,
+        ("GET", "/v1/stats" | "/v1/traces" | "/v1/trace" | "/v1/profile")
+        | ("POST", "/v1/messages/retry") => true,
         ("PUT" | "DELETE", "/v1/links" | "/v1/placements" | "/v1/secrets") => true,
         ("DELETE", path) => path == "/v1/moves" || path.starts_with("/v1/apps/"),
         // Components belong to no namespace: a client that knows the digest has the bytes already.

@@ -14,8 +14,9 @@ use weft_runtime::spy::{Captured, SPIES_MAX, Spy};
 use super::access::Sender;
 use super::lattice::FORWARDED;
 use super::lines::{Remote, line, respond, with_keep_alive};
-use super::payloads::{PayloadRight, Redactor};
+use super::payloads::Redactor;
 use super::problem::{Checked, Problem, up_to};
+use super::rights::Rights;
 use super::scope::Scope;
 use super::{Admin, with_query};
 
@@ -30,7 +31,7 @@ pub(super) async fn follow(
     State(admin): State<Admin>,
     scope: Scope,
     sender: Sender,
-    right: PayloadRight,
+    rights: Rights,
     headers: HeaderMap,
     Checked(Query(query)): Checked<Query<SpyQuery>>,
 ) -> Result<Response, Problem> {
@@ -46,9 +47,9 @@ pub(super) async fn follow(
         DURATION_MAX_S,
     )?);
     // The host that asks has recorded the event.
-    let is_of_host = right.0 && sender.is_of_lattice() && headers.contains_key(FORWARDED);
+    let is_of_host = rights.sees_payloads && sender.is_of_lattice() && headers.contains_key(FORWARDED);
     if !is_of_host {
-        right.exercise(&admin, &sender, &actor, "calls").await?;
+        rights.see_payloads(&admin, &sender, &actor, "calls").await?;
     }
     let spy = Spy::start(actor.clone(), rate).ok_or_else(|| {
         let detail = format!("{SPIES_MAX} spies run on this host already: end one");

@@ -28,6 +28,7 @@ pub(super) async fn list(
         name: name.clone(),
         role: record.role.to_string(),
         payloads: record.payloads || record.role == Role::Admin,
+        stores: record.stores || record.role == Role::Admin,
         by: record.by.clone(),
         at: record.at.clone(),
     });
@@ -52,6 +53,7 @@ pub(super) async fn put(
             .parse()
             .map_err(|error: String| Problem::new(StatusCode::BAD_REQUEST, "role", error))?,
         payloads: request.payloads,
+        stores: request.stores,
         digest: parse_digest(&request.digest)?.to_string(),
         by: by.clone(),
         at: jiff::Timestamp::now().to_string(),

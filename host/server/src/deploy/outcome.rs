@@ -6,6 +6,7 @@ use weft_compose::{AppName, FaultKind, Faults};
 use weft_lattice::control::{CommitError, Index, ReadError};
 use weft_runtime::artifact::ArtifactError;
 
+use crate::config::SchemaFiles;
 use crate::reconcile::Condition;
 
 /// The result of a change.
@@ -50,6 +51,8 @@ pub(crate) struct DeployOptions {
     pub immediate: bool,
     /// Whether its rollout begins paused.
     pub paused: bool,
+    /// The schema migrations that the manifest names.
+    pub migrations: SchemaFiles,
 }
 
 /// The index of the app's last change. Each change of any of its records writes its own one.

@@ -44,7 +44,8 @@ impl Deployer {
         change.puts.push((key::token(name), encode(token)));
         let rights = [token.role.to_string()]
             .into_iter()
-            .chain(token.payloads.then(|| "payloads".to_owned()));
+            .chain(token.payloads.then(|| "payloads".to_owned()))
+            .chain(token.stores.then(|| "stores".to_owned()));
         change
             .summary
             .push(Sign::Added, format!("token {name}"), rights.collect());

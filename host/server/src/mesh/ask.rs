@@ -5,14 +5,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Request;
 use http_body_util::BodyExt as _;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use weft_api::Actors;
+use serde_json::json;
+use weft_api::{Actors, Problem};
 use weft_compose::{ActorName, HostName};
 
 use super::Mesh;
 use super::http::{send, whole};
 use super::service::HOST_TARGET;
-use crate::admin::lattice::call;
+use crate::admin::lattice::{call, reach_soon};
 
 /// Longest wait for one host's response: callers retry.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
@@ -29,6 +31,32 @@ impl Mesh {
             serde_json::from_slice(&body).ok()
         };
         tokio::time::timeout(ANSWER_WAIT, answered).await.ok().flatten()
+    }
+
+    /// The response of the host `name` to a `POST`, or why there is none.
+    pub(crate) async fn post<T: DeserializeOwned>(
+        &self,
+        name: &HostName,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, String> {
+        let reach = reach_soon(&self.host(name)).await.ok_or("it can't be reached")?;
+        let request = Request::post(path).header("host", "localhost");
+        let request = request
+            .body(whole(json!(body).to_string().into()))
+            .map_err(|error| error.to_string())?;
+        let answered = send(&reach, call(HOST_TARGET, self.name.as_str()), false, request).await;
+        let (head, body) = answered.map_err(|failure| failure.to_string())?.0.into_parts();
+        let body = body
+            .collect()
+            .await
+            .map_err(|error| error.to_string())?
+            .to_bytes();
+        match head.status.is_success() {
+            true => serde_json::from_slice(&body).map_err(|error| error.to_string()),
+            false => Err(serde_json::from_slice(&body)
+                .map_or_else(|_| head.status.to_string(), |problem: Problem| problem.detail)),
+        }
     }
 
     /// Whether `actor` runs on the host `name`, according to that host.

@@ -92,6 +92,8 @@ fn clients_of_one_namespace_are_denied_lattice_wide_routes() {
             "GET /v1/traces",
             "GET /v1/trace",
             "GET /v1/spy",
+            "GET /v1/profile",
+            "POST /v1/stores",
             "GET /v1/messages/dead",
             "POST /v1/messages/retry",
         ]

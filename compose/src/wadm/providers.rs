@@ -1,0 +1,186 @@
+//! Converts the providers of wasmCloud, which are known by the names of their images, to backends.
+
+use serde_json::{Value, json};
+
+use super::links::Link;
+use super::source::Settings;
+use super::{Converter, name_of};
+use crate::capability::Capability::{self, BlobStore, KeyValue, Messaging, Sql};
+use crate::capability::OUTSIDE;
+use crate::name::label_from;
+use crate::secret::encode_for_url;
+
+/// Whether a setting that was left out has to be replaced, and by what.
+pub(super) fn nearest(key: &str) -> (bool, &'static str) {
+    match key {
+        "client_jwt" | "client_seed" => (true, "put both into a credentials file, and name it in `creds`"),
+        "consumers" => (true, "use the backend `jetstream`, which makes its own consumers"),
+        "tls_ca" | "ssl_certs_file" => (true, "use `caFile`, or the system's certificates"),
+        "tls_cert_file" | "tls_priv_key_file" => (true, "start the host with `--https` and `--tls`"),
+        "readonly_mode" => (true, "give the route `methods: [GET, HEAD]`"),
+        "timeout_ms" => (false, "use `limits.timeout`"),
+        "root" => (false, "objects are in the host's data folder"),
+        _ if key == "cache_control" || key.starts_with("cors") => {
+            (true, "let the actor or a proxy set the headers")
+        }
+        _ if key.starts_with("alias") => (false, "a link's `bucket` chooses the container"),
+        _ => (false, "it has no counterpart"),
+    }
+}
+
+impl<'a> Converter<'a> {
+    /// The name of a provider with the settings of a link. Links with different settings get different providers.
+    pub(super) fn provider(&mut self, capability: Capability, link: &mut Link<'a>) -> String {
+        if let Some(name) = self.shared(link.provider) {
+            return name;
+        }
+        let (backend, mut config) = self.backend(capability, link);
+        if let Some(options) = config.as_object_mut() {
+            options.retain(|_, value| !value.is_null());
+        }
+        let (first, provider) = (
+            name_of(link.provider),
+            json!({ "capability": capability, "backend": backend, "config": config }),
+        );
+        if matches!(capability, KeyValue | BlobStore) {
+            self.note(link.provider, format!("{first} begins empty, as each app has its own space in a store: copy what wasmCloud stored"));
+        }
+        let (mut name, mut count) = (first.clone(), 1);
+        while self.manifest["providers"]
+            .get(&name)
+            .is_some_and(|other| *other != provider)
+        {
+            count += 1;
+            name = format!("{first}-{count}");
+        }
+        self.manifest["providers"][&name] = provider;
+        name
+    }
+
+    fn backend(
+        &mut self,
+        capability: Capability,
+        Link {
+            at,
+            provider,
+            settings,
+            ..
+        }: &mut Link<'a>,
+    ) -> (&'static str, Value) {
+        let (name, image) = (
+            name_of(*provider),
+            provider.get("properties.image").text().unwrap_or_default(),
+        );
+        let file = label_from(
+            image
+                .split('@')
+                .next()
+                .unwrap_or_default()
+                .rsplit('/')
+                .next()
+                .unwrap_or_default(),
+        );
+        let is = |product: &str| {
+            file.split('-')
+                .any(|word| word.trim_start_matches("kv") == product)
+        };
+        if capability == BlobStore && (is("s3") || is("azure")) {
+            self.task(
+                *at,
+                format!(
+                    "all containers of {name} are in one bucket: create `{}`, or name another in `bucket`",
+                    self.app
+                ),
+            );
+        }
+        match capability {
+            KeyValue if is("redis") => (
+                "redis",
+                json!({ "url": settings.take("url").as_deref().unwrap_or("redis://127.0.0.1:6379") }),
+            ),
+            KeyValue if is("nats") => {
+                settings.take("enable_bucket_auto_create");
+                let mut config = nats(settings);
+                config["bucket"] = settings.take("bucket").into();
+                ("nats", config)
+            }
+            Messaging | BlobStore if is("nats") => ("nats", nats(settings)),
+            BlobStore if is("fs") => ("fs", json!({})),
+            BlobStore if is("s3") => {
+                let [endpoint, region, id, key] =
+                    ["endpoint", "region", "access_key_id", "secret_access_key"]
+                        .map(|key| settings.take(key));
+                (
+                    "s3",
+                    json!({ "bucket": self.app, "endpoint": endpoint, "region": region, "accessKeyId": id, "secretAccessKey": key }),
+                )
+            }
+            BlobStore if is("azure") => {
+                let [account, key, endpoint] =
+                    ["storage_account", "storage_access_key", "cloud_location"].map(|key| settings.take(key));
+                (
+                    "azure",
+                    json!({ "bucket": self.app, "account": account, "accessKey": key, "endpoint": endpoint }),
+                )
+            }
+            Sql if is("postgres") || at.get("package").text() == Some("postgres") => {
+                let url = postgres_url(settings)
+                    .unwrap_or_else(|| format!("${{{}}}", self.secret(*at, &format!("{name}-url"))));
+                let connections = settings
+                    .take("postgres_pool_size")
+                    .and_then(|size| size.parse::<u32>().ok());
+                ("postgres", json!({ "url": url, "connections": connections }))
+            }
+            Messaging => {
+                self.task(*provider, format!("{image} has no counterpart, so {name} uses NATS: set its `url`, and for stored messages the backend `jetstream`"));
+                ("nats", nats(settings))
+            }
+            _ => {
+                let nearest = if is("vault") {
+                    "use `secrets`"
+                } else {
+                    "choose another backend"
+                };
+                self.task(
+                    *provider,
+                    format!(
+                        "{image} has no counterpart: {nearest}, or write {name} with the crate weft-provider"
+                    ),
+                );
+                (OUTSIDE, json!({}))
+            }
+        }
+    }
+}
+
+fn nats(settings: &mut Settings) -> Value {
+    let servers = [
+        settings.take_list("cluster_uri"),
+        settings.take_list("cluster_uris"),
+    ]
+    .concat();
+    let urls = servers.into_iter().map(
+        |server| match server.contains("://") || server.starts_with("${") {
+            true => server,
+            false => format!("nats://{server}"),
+        },
+    );
+    let url = urls.reduce(|all, next| format!("{all} {next}"));
+    json!({ "url": url.as_deref().unwrap_or("nats://127.0.0.1:4222"), "caFile": settings.take("tls_ca_file") })
+}
+
+fn postgres_url(settings: &mut Settings) -> Option<String> {
+    let mut take = |key: &str| settings.take(&format!("postgres_{key}"));
+    let (host, port) = (take("host")?, take("port").unwrap_or_else(|| "5432".to_owned()));
+    let [user, password, database] =
+        ["username", "password", "database"].map(|key| match take(key).unwrap_or_default() {
+            secret if secret.starts_with("${") => secret,
+            text => encode_for_url(&text.replace("$${", "${")),
+        });
+    let has_tls =
+        take("tls_required").is_some_and(|value| matches!(value.to_lowercase().as_str(), "true" | "yes"));
+    Some(format!(
+        "postgres://{user}:{password}@{host}:{port}/{database}{}",
+        if has_tls { "?sslmode=require" } else { "" }
+    ))
+}

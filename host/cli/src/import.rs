@@ -1,0 +1,34 @@
+//! `weft import`: converts the manifest of another platform.
+
+use std::path::PathBuf;
+
+use serde_json::json;
+use weft_compose::wadm;
+
+use super::get::text;
+use super::{Exit, Failure, Output, app_files, print, print_json, print_stderr};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Example:\n  weft import wadm.yaml > app.yaml\n\nPrints the manifest; save it beside the original, as paths of components stay relative. What is\nleft to do, and what behaves differently, is listed on stderr and in comments."
+)]
+pub(super) struct Import {
+    /// Manifest of wadm.
+    file: PathBuf,
+}
+
+pub(super) fn run(import: &Import, output: Output) -> Result<(), Failure> {
+    let (file, source) = (import.file.to_string_lossy(), app_files::text(&import.file)?);
+    let (manifest, notes) =
+        wadm::convert(&file, &source).map_err(|faults| Failure::text(Exit::Input, faults.render(&source)))?;
+    if output == Output::Json {
+        return print_json(&json!({ "manifest": manifest.to_yaml(), "notes": notes }));
+    }
+    let mut comments = String::new();
+    for note in &notes {
+        let line = text(&format!("{file}:{note}"));
+        print_stderr(&line);
+        comments += &format!("# {line}\n");
+    }
+    print((comments + &manifest.to_yaml()).trim_end())
+}

@@ -1,0 +1,184 @@
+//! Makes a component from a file of answers, so that hosts need not know fakes.
+//!
+//! Each line is `FUNCTION(ARGUMENTS) -> RESULT`, with values in WAVE and `..` for any arguments. The types are those with
+//! which the callers import the function. Its code tries the lines in their order ([`code`]), by the bytes that the values
+//! have in the canonical ABI ([`layout`]).
+
+mod code;
+mod layout;
+
+use std::collections::BTreeMap;
+
+use wasm_wave::untyped::UntypedFuncCall;
+use wasm_wave::value::{Value, resolve_wit_func_type};
+use wasm_wave::wasm::WasmFunc as _;
+use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
+use wit_parser::decoding::{DecodedWasm, decode};
+use wit_parser::{Function, InterfaceId, Resolve, WorldKey};
+
+/// The interfaces that a fake exports.
+#[derive(Default)]
+pub(super) struct Interfaces {
+    resolve: Resolve,
+    ids: BTreeMap<String, InterfaceId>,
+}
+
+/// A function with its lines.
+struct Export<'a> {
+    interface: &'a str,
+    function: &'a Function,
+    answers: Vec<Answer>,
+}
+
+struct Answer {
+    /// `None` for any.
+    arguments: Option<Vec<Value>>,
+    result: Option<Value>,
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    format!("{error:#}")
+}
+
+impl Interfaces {
+    /// Adds the interfaces that a component imports, as far as they are `wanted`.
+    pub(super) fn add_imports(
+        &mut self,
+        component: &[u8],
+        wanted: impl Fn(&str) -> bool,
+    ) -> Result<(), String> {
+        let DecodedWasm::Component(mut resolve, world) = decode(component).map_err(text)? else {
+            return Ok(());
+        };
+        let imports = resolve.worlds[world].imports.keys().filter_map(|key| match key {
+            WorldKey::Interface(id) => Some((resolve.id_of(*id)?, *id)),
+            WorldKey::Name(_) => None,
+        });
+        let imports: Vec<_> = imports.filter(|(name, _)| wanted(name)).collect();
+        if imports.is_empty() {
+            return Ok(());
+        }
+        // The worlds of all components have the same name, and must be equal to be merged.
+        resolve.worlds[world].imports.clear();
+        resolve.worlds[world].exports.clear();
+        let moved = self.resolve.merge(resolve).map_err(text)?;
+        self.ids.extend(
+            imports
+                .into_iter()
+                .filter_map(|(name, id)| Some((name, moved.interfaces[id.index()]?))),
+        );
+        Ok(())
+    }
+
+    /// The component that gives the answers in `file`. An error begins with the number of its line.
+    pub(super) fn component(mut self, file: &str) -> Result<Vec<u8>, String> {
+        let mut exports = Vec::new();
+        for (interface, id) in &self.ids {
+            let functions = self.resolve.interfaces[*id].functions.values();
+            exports.extend(functions.map(|function| Export {
+                interface,
+                function,
+                answers: Vec::new(),
+            }));
+        }
+        for (at, line) in file
+            .trim_start_matches('\u{feff}')
+            .lines()
+            .map(str::trim)
+            .enumerate()
+        {
+            if !(line.is_empty() || line.starts_with('#') || line.starts_with("//")) {
+                add_line(&self.resolve, &mut exports, line).map_err(|why| format!("{}: {why}", at + 1))?;
+            }
+        }
+        let module = code::module(&self.resolve, &exports);
+        self.wrap(module)
+            .map_err(|why| format!("1: failed to make a component: {why}"))
+    }
+
+    fn wrap(&mut self, mut module: Vec<u8>) -> Result<Vec<u8>, String> {
+        // `%` makes a name of what may be a keyword.
+        let exports: String = self
+            .ids
+            .keys()
+            .map(|name| format!("export %{};", name.replace(':', ":%").replace('/', "/%")))
+            .collect();
+        let package = self
+            .resolve
+            .push_str(
+                "fake.wit",
+                &format!("package weft:fake; world fake {{ {exports} }}"),
+            )
+            .map_err(text)?;
+        let world = self.resolve.select_world(&[package], None).map_err(text)?;
+        embed_component_metadata(&mut module, &self.resolve, world, StringEncoding::UTF8).map_err(text)?;
+        ComponentEncoder::default()
+            .validate(true)
+            .module(&module)
+            .map_err(text)?
+            .encode()
+            .map_err(text)
+    }
+}
+
+fn add_line(resolve: &Resolve, exports: &mut [Export<'_>], line: &str) -> Result<(), String> {
+    const FORM: &str = "expected FUNCTION(ARGUMENTS) -> RESULT on one line, or FUNCTION(..) -> RESULT";
+    let (name, rest) = line.split_once('(').ok_or(FORM)?;
+    let export = find(exports, name.trim())?;
+    let types = resolve_wit_func_type(resolve, export.function).map_err(text)?;
+    // A text among the arguments may have an arrow too.
+    let arrows = rest
+        .match_indices("->")
+        .map(|(at, _)| (rest[..at].trim(), rest[at + 2..].trim()));
+    let (call, result) = arrows
+        .chain([(rest, "")])
+        .find_map(|(arguments, result)| match arguments {
+            "..)" => Some((None, result)),
+            _ => Some((
+                Some(
+                    UntypedFuncCall::parse(&format!("f({arguments}"))
+                        .ok()?
+                        .into_owned(),
+                ),
+                result,
+            )),
+        })
+        .ok_or(FORM)?;
+    let params: Vec<_> = types.params().collect();
+    let arguments = call
+        .map(|call| call.to_wasm_params(&params))
+        .transpose()
+        .map_err(|error| format!("the arguments don't fit {types}: {error}"))?;
+    let result = match types.results().next() {
+        Some(ty) => Some(
+            wasm_wave::from_str(&ty, result)
+                .map_err(|error| format!("the result does not fit {types}: {error}"))?,
+        ),
+        None if result.is_empty() => None,
+        None => return Err(format!("{name} has no result: remove it")),
+    };
+    export.answers.push(Answer { arguments, result });
+    Ok(())
+}
+
+/// The export that `FUNCTION` or `INTERFACE.FUNCTION` names.
+fn find<'e, 'a>(exports: &'e mut [Export<'a>], name: &str) -> Result<&'e mut Export<'a>, String> {
+    let full = |export: &Export<'_>| {
+        format!(
+            "{}.{}",
+            export.interface.split(['/', '@']).nth(1).unwrap_or_default(),
+            export.function.name
+        )
+    };
+    let known: Vec<_> = exports.iter().map(full).collect();
+    let mut named = exports
+        .iter_mut()
+        .filter(|export| export.function.name == name || full(export) == name);
+    match (named.next(), named.next()) {
+        (Some(export), None) => Ok(export),
+        _ => Err(format!(
+            "`{name}` is not one of the functions that the actor's callers use: [{}]",
+            known.join(", ")
+        )),
+    }
+}

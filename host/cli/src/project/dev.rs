@@ -1,0 +1,226 @@
+//! `weft dev`: builds, deploys, waits for a change, and begins again.
+//!
+//! A build is never interrupted by a save: what was saved meanwhile is built next.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use weft_api::Apps;
+use weft_host::data::DataDir;
+
+use super::build::build_all;
+use super::host::{ENV_FILE, LocalHost};
+use super::process::{catch_signals, is_stopping};
+use super::sources::{Files, Scanner};
+use super::{Project, ProjectArgs, requests};
+use crate::args::address;
+use crate::console::open_browser;
+use crate::overrides::Overrides;
+use crate::registry::RegistryArgs;
+use crate::{Exit, Failure, Output, app_files, print, print_stderr};
+
+/// The shortest pause between two scans. In a large project it is ten times as long as a scan.
+const SCAN_INTERVAL: Duration = Duration::from_millis(100);
+/// A build that changes its own sources can't be told from somebody who saves during each build, except that people also
+/// save between builds. So after this many such builds in a row there is a [`PAUSE`], and after twice as many no further one.
+const RESTLESS_BUILDS: u32 = 2;
+const PAUSE: Duration = Duration::from_secs(3);
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft dev\n  weft dev --fresh --open\n  weft dev --overlay local.yaml --http 127.0.0.1:3000\n\nData stays in the project's folder .weft, where other commands find the host. The value of\nsecret:api-key is API_KEY in .env. If a build or a deploy fails, the previous one is served on."
+)]
+pub(crate) struct Dev {
+    /// Address to serve on; port 0 selects a free one.
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080", env = "WEFT_HTTP", value_parser = address)]
+    http: SocketAddr,
+    /// Open the app in a browser once it is served.
+    #[arg(long)]
+    open: bool,
+    /// First delete the project's folder .weft, with all data in it.
+    #[arg(long)]
+    fresh: bool,
+    #[command(flatten)]
+    project: ProjectArgs,
+    #[command(flatten)]
+    overrides: Overrides,
+}
+
+pub(super) fn run(dev: &Dev, output: Output) -> Result<(), Failure> {
+    let project = dev.project.find()?;
+    catch_signals()?;
+    let data = project.path(".weft");
+    if dev.fresh {
+        let _unused_by_others = DataDir::open(&data)?;
+        std::fs::remove_dir_all(&data).map_err(Failure::io("delete", &data))?;
+    }
+    let mut watcher = Watcher {
+        dev,
+        project: &project,
+        host: LocalHost::start(&project, "development", &data, dev.http)?,
+        scanner: Scanner::new(&project),
+        roots: Vec::new(),
+        seen: Files::new(),
+        output,
+    };
+    let is_old = AtomicBool::new(true);
+    thread::scope(|scope| {
+        let (_running, ended) = mpsc::channel();
+        scope.spawn(|| requests::follow(&data, &is_old, ended, output));
+        watcher.run(&is_old)
+    })
+}
+
+struct Watcher<'a> {
+    dev: &'a Dev,
+    project: &'a Project,
+    host: LocalHost,
+    scanner: Scanner<'a>,
+    /// What is watched, and its files when the last build began.
+    roots: Vec<PathBuf>,
+    seen: Files,
+    output: Output,
+}
+
+impl Watcher<'_> {
+    fn run(&mut self, is_old: &AtomicBool) -> Result<(), Failure> {
+        let (mut opens, mut restless) = (self.dev.open, 0);
+        while !is_stopping() {
+            let served = self.update();
+            is_old.store(served.is_err(), Relaxed);
+            match served {
+                Err(_) if is_stopping() => break,
+                Err(failure) => self.report_failure(&failure)?,
+                Ok(time) => {
+                    let (url, ms) = (&self.host.url, time.as_millis() as u64);
+                    self.report(
+                        &format!("serving {url} ({ms} ms after the build)"),
+                        &json!({ "event": "serving", "url": url, "swap_ms": ms }),
+                    )?;
+                    if std::mem::take(&mut opens) && open_browser(url).is_none() {
+                        print_stderr("weft: no browser was opened: that needs a desktop with xdg-open");
+                    }
+                }
+            }
+            let changed = self.changed()?;
+            restless = if changed.is_some() { restless + 1 } else { 0 };
+            let patience = match changed {
+                Some(_) if restless < RESTLESS_BUILDS => continue,
+                Some(_) if restless < 2 * RESTLESS_BUILDS => PAUSE,
+                Some(file) => {
+                    print_stderr(&format!(
+                        "weft: {} changes during each build, so the next one waits for a save: if the build writes it, add it to .gitignore",
+                        file.display()
+                    ));
+                    Duration::MAX
+                }
+                None => Duration::MAX,
+            };
+            if self.wait(patience)? {
+                restless = 0;
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds and deploys. Returns the time from the end of the build until it was served.
+    fn update(&mut self) -> Result<Duration, Failure> {
+        let (project, overrides) = (self.project, &self.dev.overrides);
+        // Each file is scanned before it is read, so that no save is missed.
+        self.roots = [
+            &[project.manifest.clone(), project.path(ENV_FILE)],
+            overrides.files(),
+        ]
+        .concat();
+        self.seen = self.scanner.scan(&self.roots)?;
+        let (manifest, text) = overrides.apply(&project.manifest)?;
+        self.roots.extend(
+            manifest
+                .actors
+                .values()
+                .flat_map(|actor| self.scanner.inputs(actor)),
+        );
+        let migrations = manifest
+            .providers
+            .values()
+            .filter_map(|provider| provider.migrations.as_ref());
+        self.roots
+            .extend(migrations.map(|folder| project.path(&folder.value)));
+        self.roots.sort();
+        self.roots.dedup();
+        let first = std::mem::replace(&mut self.seen, self.scanner.scan(&self.roots)?);
+        self.seen.extend(first);
+
+        build_all(project, &manifest, &mut self.scanner, false)?;
+        let built = Instant::now();
+        let registries = RegistryArgs::from_env().registries(app_files::references(&manifest))?;
+        let deployment = app_files::with_components(manifest, &text, &project.manifest, &registries)?;
+        app_files::check(&deployment, &text)?;
+        let changed = self.host.deploy(project, deployment, self.output)?;
+        for line in changed
+            .summary
+            .iter()
+            .filter(|line| line.starts_with("+ migration"))
+        {
+            print_stderr(line);
+        }
+        Ok(built.elapsed())
+    }
+
+    /// A file that has changed since the last scan.
+    fn changed(&mut self) -> Result<Option<PathBuf>, Failure> {
+        let before = std::mem::replace(&mut self.seen, self.scanner.scan(&self.roots)?);
+        let mut files = before.keys().chain(self.seen.keys());
+        Ok(files
+            .find(|file| before.get(*file) != self.seen.get(*file))
+            .cloned())
+    }
+
+    /// Waits for a change, and returns whether there was one.
+    fn wait(&mut self, patience: Duration) -> Result<bool, Failure> {
+        let began = Instant::now();
+        while !is_stopping() && began.elapsed() < patience {
+            let (scan, ended) = (Instant::now(), self.host.process.ended());
+            let has_changed = self.changed()?.is_some();
+            // Also after a change: editors and git write several files, in several steps.
+            thread::sleep(if has_changed {
+                SCAN_INTERVAL
+            } else {
+                SCAN_INTERVAL.max(10 * scan.elapsed())
+            });
+            if let Some(status) = ended.filter(|_| !is_stopping()) {
+                return Err(Failure::text(
+                    Exit::Failed,
+                    format!("the host has ended ({status})"),
+                ));
+            }
+            if has_changed {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn report_failure(&self, failure: &Failure) -> Result<(), Failure> {
+        let (message, url) = (&failure.message, &self.host.url);
+        let Apps { apps, .. } = self.host.client.get("/v1/apps")?;
+        let state = match apps.is_empty() {
+            true => "nothing is served yet".to_owned(),
+            false => format!("{url} still has the old build"),
+        };
+        let event = json!({ "event": "failed", "message": message, "has_old_build": !apps.is_empty() });
+        self.report(&format!("{message}\n{state}; waiting for a change"), &event)
+    }
+
+    fn report(&self, text: &str, event: &Value) -> Result<(), Failure> {
+        match self.output {
+            Output::Text => print(text),
+            Output::Json => print(&event.to_string()),
+        }
+    }
+}

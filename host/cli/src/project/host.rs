@@ -1,0 +1,206 @@
+//! The host of `weft dev` and `weft test`: a child process, and the deploys to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use heck::ToShoutySnakeCase as _;
+use http::Method;
+use weft_api::{Apps, Changed, DeleteSecret, Secrets};
+use weft_compose::secret::Template;
+use weft_compose::{Manifest, SecretSource};
+use weft_host::config::Deployment;
+use weft_secrets::Secret;
+
+use super::Project;
+use super::process::Process;
+use crate::admin_client::AdminClient;
+use crate::{Exit, Failure, Output, app_files, deploy, print_stderr, rollout, secret};
+
+pub(super) const ENV_FILE: &str = ".env";
+/// What the host records as the author of changes.
+const BY: &str = "weft dev";
+
+pub(super) struct LocalHost {
+    pub(super) url: String,
+    pub(super) client: AdminClient,
+    pub(super) process: Process,
+    /// The values that it was given, by the full names of the secrets.
+    secrets: BTreeMap<String, String>,
+}
+
+impl LocalHost {
+    /// Starts `weft up --purpose PURPOSE`, and waits until it serves.
+    pub(super) fn start(
+        project: &Project,
+        purpose: &str,
+        data: &Path,
+        http: SocketAddr,
+    ) -> Result<Self, Failure> {
+        let mut up =
+            Command::new(std::env::current_exe().map_err(|error| Failure::new(Exit::Failed, &error))?);
+        up.args(["up", "--purpose", purpose, "--http", &http.to_string(), "--data"])
+            .arg(data);
+        up.args([
+            "--monitor=127.0.0.1:0",
+            "--output=text",
+            "--instances=1000",
+            "--drain-timeout=1s",
+            "--shutdown-delay=0s",
+            "--artifact-bytes=64MiB",
+        ]);
+        up.envs(
+            read_env(project)?
+                .into_iter()
+                .filter(|(name, _)| name.starts_with("WEFT_SECRET_")),
+        );
+        if std::env::var_os("WEFT_LOG").is_none() {
+            up.env("WEFT_LOG", "warn,guest=debug");
+        }
+        let mut process = Process::start(
+            up.env_remove("WEFT_HTTPS")
+                .stdin(Stdio::null())
+                .stdout(Stdio::piped()),
+        )?;
+        // It prints one line when it is ready, and otherwise its error on stderr.
+        if process
+            .0
+            .stdout
+            .take()
+            .and_then(|stdout| BufReader::new(stdout).lines().next())
+            .is_none()
+        {
+            return Err(Failure::text(Exit::Environment, "the host did not start"));
+        }
+        let client = AdminClient::new(data)?;
+        let weft_api::Host { http: url, .. } = client.get("/v1/host")?;
+        Ok(Self {
+            url,
+            client,
+            process,
+            secrets: BTreeMap::new(),
+        })
+    }
+
+    /// Deploys an app with its probes, but without the steps of its rollout.
+    pub(super) fn deploy(
+        &mut self,
+        project: &Project,
+        mut deployment: Deployment,
+        output: Output,
+    ) -> Result<Changed, Failure> {
+        let manifest = &mut deployment.manifest;
+        manifest.rollout = None;
+        for actor in manifest.actors.values_mut() {
+            actor.placement = None;
+        }
+        self.put_secrets(project, manifest)?;
+        let (app, text) = (manifest.app.value.clone(), manifest.to_yaml());
+        let mut request = deploy::pushed(&self.client, deployment, text, &project.manifest, output)?;
+        request.by = Some(BY.to_owned());
+        // Under its previous name, the app still has its routes.
+        let Apps { apps, .. } = self.client.get("/v1/apps")?;
+        for renamed in apps
+            .iter()
+            .filter(|other| other.by.contains(BY) && other.name != app.as_str())
+        {
+            let _: Changed = self
+                .client
+                .send(Method::DELETE, &format!("/v1/apps/{}", renamed.name), &())?;
+        }
+        let changed: Changed = self.client.send(Method::POST, "/v1/deploy", &request)?;
+        if let Some(started) = &changed.rollout {
+            rollout::follow(&self.client, started, changed.index, false, Output::Json)?;
+        }
+        for warning in &changed.warnings {
+            print_stderr(&format!("weft: warning: {warning}"));
+        }
+        Ok(changed)
+    }
+
+    /// Gives each `secret:NAME` the value that `.env` or else the environment has for it.
+    fn put_secrets(&mut self, project: &Project, manifest: &Manifest) -> Result<(), Failure> {
+        let variables = read_env(project)?;
+        for name in secrets_of(manifest) {
+            let (variable, full) = (
+                name.to_shouty_snake_case(),
+                format!("{}/{name}", manifest.app.value),
+            );
+            let in_file = variables
+                .iter()
+                .find(|(key, _)| key.eq_ignore_ascii_case(&variable));
+            let Some(value) = in_file
+                .map(|(_, value)| value.clone())
+                .or_else(|| std::env::var(&variable).ok())
+            else {
+                print_stderr(&format!(
+                    "weft: warning: secret:{name} has no value: add {variable}=VALUE to {ENV_FILE}"
+                ));
+                self.delete_secret(full)?;
+                continue;
+            };
+            if self.secrets.get(&full) != Some(&value) {
+                let secret = Secret::new(value.clone().into_bytes())
+                    .map_err(|error| Failure::new(Exit::Input, &error))?;
+                secret::store(&self.client, &full, &secret, None, Some(BY))?;
+                self.secrets.insert(full, value);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the value that `.env` had before. One of `weft secret put` stays.
+    fn delete_secret(&mut self, name: String) -> Result<(), Failure> {
+        self.secrets.remove(&name);
+        let Secrets { secrets, .. } = self.client.get("/v1/secrets")?;
+        if secrets
+            .iter()
+            .any(|secret| secret.name == name && secret.by.contains(BY))
+        {
+            let _: Changed =
+                self.client
+                    .send(Method::DELETE, "/v1/secrets", &DeleteSecret { name, by: None })?;
+        }
+        Ok(())
+    }
+}
+
+fn secrets_of(manifest: &Manifest) -> BTreeSet<String> {
+    let options = manifest
+        .providers
+        .values()
+        .flat_map(|provider| provider.config.values());
+    let templates: Vec<Template> = options.filter_map(|text| text.parse().ok()).collect();
+    let of_actors = manifest.actors.values().flat_map(|actor| actor.secrets.values());
+    let sealed = templates
+        .iter()
+        .flat_map(Template::sources)
+        .chain(of_actors)
+        .filter_map(|source| match source {
+            SecretSource::Sealed(name) => Some(name.clone()),
+            _ => None,
+        });
+    sealed.collect()
+}
+
+fn read_env(project: &Project) -> Result<BTreeMap<String, String>, Failure> {
+    let file = project.path(ENV_FILE);
+    if !file.is_file() {
+        return Ok(BTreeMap::new());
+    }
+    let text = app_files::text_of("the file", &file)?.replace("\r\n", "\n");
+    let text = text.trim_start_matches('\u{feff}');
+    let variables: Result<_, _> = dotenvy::from_read_iter(text.as_bytes()).collect();
+    // The library's own message has the value.
+    variables.map_err(|error| {
+        let at = match error {
+            dotenvy::Error::LineParse(wrong, _) => text.find(wrong.trim()),
+            _ => None,
+        };
+        let line = text[..at.unwrap_or_default()].matches('\n').count() + 1;
+        let expected = "expected NAME=VALUE, with `_` for `-` in the name, and single quotes around a value with spaces or `$`";
+        Failure::text(Exit::Input, format!("{}:{line}: {expected}", file.display()))
+    })
+}

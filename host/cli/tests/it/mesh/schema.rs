@@ -1,0 +1,155 @@
+//! Schema migrations, in Postgres and in SQLite on another host than the leader.
+
+use weft_servers::Postgres;
+
+use super::{Lattice, component};
+use crate::support::guests::SQL;
+use crate::support::{AppFile, Weft, assert_has};
+
+fn manifest(backend: &str) -> String {
+    format!(
+        "
+apiVersion: weft/v1
+name: books
+actors:
+  web: {{ component: {}, build: 'false', links: {{ weft:sql: {{ provider: db }} }} }}
+providers:
+  db: {{ capability: sql, migrations: ., backend: {backend} }}
+",
+        component(SQL)
+    )
+}
+
+async fn sql(host: &Weft, statement: &str) -> String {
+    host.cli(&["sql", "books", statement]).await
+}
+
+/// What holds for each backend. `own` is a file with what only this one has, which adds the row 2.
+async fn check(lattice: &Lattice, backend: &str, own: &str) -> AppFile {
+    let (app, host) = (AppFile::new(&manifest(backend)), &lattice.hosts[0]);
+    let (deploy, rows) = (["deploy", &app.arg()], async || {
+        sql(host, "select n from t order by n").await
+    });
+    let first =
+        "BEGIN;\nCREATE TABLE t (n INTEGER PRIMARY KEY);\nINSERT INTO t VALUES (1);\nCOMMIT; -- the end";
+    app.beside("1_first.sql", first);
+    assert_has(
+        &host.cli(&["plan", &app.arg()]).await,
+        "+ migration 1_first.sql of db",
+    );
+    assert_has(&host.cli(&deploy).await, "+ migration 1_first.sql of db");
+    lattice.settle().await;
+
+    app.beside("2_own.sql", own);
+    host.cli_fails(3, &["deploy", &app.arg(), "--expect", "0"]).await;
+    assert_eq!(rows().await, "n\n1\n");
+    let (one, other) = tokio::join!(host.cli(&deploy), lattice.hosts[1].cli(&deploy));
+    assert_eq!((one + &other).matches("+ migration").count(), 1);
+    app.beside(
+        "1_first.sql",
+        format!("\u{feff}{}\r\n", first.replace('\n', "\r\n")),
+    );
+    assert_has(&host.cli(&deploy).await, "nothing to change");
+
+    app.write(&(manifest(backend) + "version: two"));
+    app.beside("10_last.sql", "INSERT INTO t VALUES (3);\n\nSELEC 1;");
+    assert_has(
+        &host.cli_fails(3, &deploy).await,
+        "10_last.sql failed: the statement can't be run: line 3",
+    );
+    app.beside("10_last.sql", "INSERT INTO t VALUES (3); ROLLBACK;");
+    assert_has(&host.cli_fails(3, &deploy).await, "10_last.sql failed");
+    app.beside("10_last.sql", "INSERT INTO t VALUES (3);");
+    app.beside("1_first.sql", first.replace("(1)", "(0)"));
+    assert_has(
+        &host.cli_fails(3, &deploy).await,
+        "1_first.sql was changed after it ran",
+    );
+    assert_eq!(rows().await, "n\n1\n2\n");
+    assert_eq!(host.api("/v1/apps")["apps"][0]["revision"], 1);
+
+    // The rollout has not made its first step.
+    app.beside("1_first.sql", first);
+    host.cli(&["deploy", &app.arg(), "--paused", "--set", "actors.web.config.a=b"])
+        .await;
+    assert_eq!(rows().await, "n\n1\n2\n3\n");
+    host.cli(&deploy).await;
+    host.cli(&["rollback", "books"]).await;
+    assert_eq!(rows().await, "n\n1\n2\n3\n");
+    assert_has(
+        &host.cli(&["events"]).await,
+        "ran 10_last.sql in default/books/db",
+    );
+    app
+}
+
+#[tokio::test]
+async fn sqlite_migrations_run_once_at_home_and_replace_a_table_without_losing_rows() {
+    let mut lattice = Lattice::of(2).await;
+    let own = "PRAGMA foreign_keys = OFF;
+        CREATE TABLE child (n REFERENCES t ON DELETE CASCADE); INSERT INTO child VALUES (1);
+        ALTER TABLE child ADD COLUMN m INTEGER NOT NULL DEFAULT 1 CHECK (m > 0);
+        CREATE TEMP TABLE old AS SELECT * FROM t; CREATE TABLE new (n INTEGER PRIMARY KEY); INSERT INTO new SELECT * FROM old;
+        DROP TABLE t; ALTER TABLE new RENAME TO t;
+        CREATE TRIGGER noted AFTER INSERT ON t BEGIN SELECT ';'; END; INSERT INTO t VALUES (2)";
+    let app = check(&lattice, "sqlite, host: h2", own).await;
+    assert_eq!(sql(&lattice.hosts[0], "select n from child").await, "n\n1\n");
+    for (text, reason) in [
+        ("DELETE FROM t", "rows of child refer"),
+        ("ATTACH ':memory:' AS other", "not authorized"),
+    ] {
+        app.beside("11.sql", text);
+        assert_has(
+            &lattice.hosts[0].cli_fails(3, &["deploy", &app.arg()]).await,
+            reason,
+        );
+    }
+    lattice.hosts.remove(1).stop();
+    assert_has(
+        &lattice.hosts[0].cli_fails(3, &["deploy", &app.arg()]).await,
+        "on h2, which has its data",
+    );
+    assert!(
+        !lattice.hosts[0]
+            .data
+            .path()
+            .join("providers/default/books")
+            .exists()
+    );
+}
+
+#[tokio::test]
+async fn postgres_migrations_run_once_with_what_actors_may_not_use() {
+    let (server, lattice) = (Postgres::start(), Lattice::of(2).await);
+    let own =
+        "SET search_path = ''; DO $$ BEGIN INSERT INTO public.t VALUES (2); PERFORM pg_sleep(0.5); END $$";
+    let app = check(
+        &lattice,
+        &format!("postgres, config: {{ url: '{}' }}", server.url()),
+        own,
+    )
+    .await;
+    app.beside("11.sql", "-- no-transaction\nCREATE INDEX CONCURRENTLY ON t (n);");
+    app.beside("12.sql", "INSERT INTO t VALUES (4); COMMIT; SELECT 1 / 0");
+    for reason in [
+        "after 11.sql had run, 12.sql failed",
+        "12.sql is running, or has run in part",
+    ] {
+        assert_has(
+            &lattice.hosts[0].cli_fails(3, &["deploy", &app.arg()]).await,
+            reason,
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_host_that_starts_with_an_app_runs_its_new_migrations() {
+    let app = AppFile::new(&manifest("sqlite"));
+    app.beside("1.sql", "CREATE TABLE t (n)");
+    let data = Weft::app(&app, &[]).stop();
+    app.beside("2.sql", "INSERT INTO t VALUES (1)");
+    assert_eq!(
+        sql(&Weft::up(&[app.path()], &[], &[], data), "select n from t").await,
+        "n\n1\n"
+    );
+}

@@ -1,0 +1,121 @@
+//! A shell of a user who has installed `weft` and the tools for components in Rust.
+
+use std::ffi::OsStr;
+use std::net::SocketAddr;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use tempfile::NamedTempFile;
+
+/// `cargo xtask actors` writes it.
+const RUST_TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/guests/rust-tools.sh");
+/// How long commands may print nothing while a test waits for a line.
+const SILENCE_MAX: Duration = Duration::from_secs(100);
+
+/// Whether a variable configures the build that this test is part of.
+fn is_build_setting(variable: &OsStr) -> bool {
+    let name = variable.to_string_lossy();
+    let starts = ["CARGO_BUILD_", "CARGO_PROFILE_", "CARGO_TARGET_", "RUSTC"];
+    starts.iter().any(|start| name.starts_with(start))
+        || name.contains("RUSTFLAGS")
+        || name == "LD_LIBRARY_PATH"
+}
+
+/// A shell that runs commands. Its process group is killed when this is dropped.
+pub(crate) struct Terminal {
+    shell: Child,
+    output: NamedTempFile,
+    /// The lines that were waited for or passed.
+    read: usize,
+}
+
+impl Terminal {
+    /// Starts commands in `folder`. Hosts take free ports.
+    pub(crate) fn open(folder: &Path, commands: &str) -> Self {
+        let (output, mut shell) = (NamedTempFile::new().unwrap(), Command::new("sh"));
+        shell.args(["-e", "-c", &format!(". \"$RUST_TOOLS\"\n{commands}")]);
+        for (name, _) in std::env::vars_os().filter(|(name, _)| is_build_setting(name)) {
+            shell.env_remove(name);
+        }
+        let weft = Path::new(env!("CARGO_BIN_EXE_weft")).parent().unwrap();
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let path = [weft.to_owned()].into_iter().chain(std::env::split_paths(&path));
+        shell
+            .env("PATH", std::env::join_paths(path).unwrap())
+            .env("RUST_TOOLS", RUST_TOOLS)
+            .env("GUESTS", Path::new(RUST_TOOLS).parent().unwrap())
+            .env("WEFT_CACHE_DIR", concat!(env!("CARGO_TARGET_TMPDIR"), "/cache"))
+            .env("WEFT_HTTP", "127.0.0.1:0")
+            .current_dir(folder)
+            .stdin(Stdio::null())
+            .stdout(output.as_file().try_clone().unwrap())
+            .stderr(output.as_file().try_clone().unwrap())
+            .process_group(0);
+        Self {
+            shell: shell.spawn().unwrap(),
+            output,
+            read: 0,
+        }
+    }
+
+    /// Runs commands to their end, and returns what they printed: as an error if one failed.
+    pub(crate) fn run(folder: &Path, commands: &str) -> Result<String, String> {
+        Self::open(folder, commands).end()
+    }
+
+    fn end(mut self) -> Result<String, String> {
+        match self.shell.wait().unwrap().success() {
+            true => Ok(self.output()),
+            false => Err(self.output()),
+        }
+    }
+
+    /// Presses Ctrl-C, and returns as [`Self::run`] does.
+    pub(crate) fn interrupt(self) -> Result<String, String> {
+        kill_process_group(Pid::from_child(&self.shell), Signal::INT).unwrap();
+        self.end()
+    }
+
+    fn output(&self) -> String {
+        String::from_utf8_lossy(&std::fs::read(&self.output).unwrap()).into_owned()
+    }
+
+    /// Waits for the next line that contains `text`, and returns it.
+    pub(crate) fn wait_for(&mut self, text: &str) -> String {
+        let mut heard = Instant::now();
+        loop {
+            let (has_ended, output) = (self.shell.try_wait().unwrap().is_some(), self.output());
+            for line in output
+                .split_inclusive('\n')
+                .skip(self.read)
+                .filter(|line| line.ends_with('\n'))
+            {
+                (self.read, heard) = (self.read + 1, Instant::now());
+                if line.contains(text) {
+                    return line.to_owned();
+                }
+            }
+            assert!(
+                !has_ended && heard.elapsed() < SILENCE_MAX,
+                "no `{text}` in:\n{output}"
+            );
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// Waits until `weft dev` serves its next build.
+    pub(crate) fn served(&mut self) -> SocketAddr {
+        let line = self.wait_for("serving http://");
+        line.split([' ', '/']).find_map(|word| word.parse().ok()).unwrap()
+    }
+}
+
+impl Drop for Terminal {
+    fn drop(&mut self) {
+        let _ = kill_process_group(Pid::from_child(&self.shell), Signal::KILL);
+        let _ = self.shell.wait();
+    }
+}

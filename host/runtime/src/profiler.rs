@@ -1,0 +1,119 @@
+//! Samples the stacks of an actor's guests at epoch ticks, while an operator asks for it.
+//!
+//! Owns the counts. Without a profiler, a guest pays one atomic load per tick. Must not know other hosts, or how stacks are shown.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use wasmtime::{FrameInfo, StoreContextMut, WasmBacktrace};
+use weft_compose::ActorName;
+
+use crate::store::InstanceState;
+
+/// Profilers on a host at once.
+pub const PROFILERS_MAX: usize = 4;
+/// The innermost frames of a stack that are captured.
+pub(crate) const FRAMES_MAX: usize = 128;
+/// Bytes of a function's name, which the guest chooses.
+const NAME_LEN_MAX: usize = 512;
+/// Bytes of the different stacks of one profiler. Further ones are counted together.
+const STACKS_LEN_MAX: usize = 4 << 20;
+
+static RUNNING: Mutex<Vec<Arc<Samples>>> = Mutex::new(Vec::new());
+static IS_RUNNING: AtomicBool = AtomicBool::new(false);
+static LAST_TICK: Mutex<Option<Instant>> = Mutex::new(None);
+
+struct Samples {
+    actor: ActorName,
+    /// The count of each stack, and the bytes of all stacks.
+    stacks: Mutex<(HashMap<String, u64>, usize)>,
+}
+
+/// Samples an actor until it is dropped.
+pub struct Profiler(Arc<Samples>);
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Profiler {
+    /// `None` if there are [`PROFILERS_MAX`] already.
+    pub fn start(actor: ActorName) -> Option<Self> {
+        let mut running = Some(lock(&RUNNING)).filter(|running| running.len() < PROFILERS_MAX)?;
+        let samples = Arc::new(Samples {
+            actor,
+            stacks: Mutex::default(),
+        });
+        running.push(samples.clone());
+        IS_RUNNING.store(true, Relaxed);
+        Some(Self(samples))
+    }
+
+    /// The number of samples by stack: a line for each function, outermost first.
+    pub fn finish(self) -> BTreeMap<String, u64> {
+        let (stacks, _) = std::mem::take(&mut *lock(&self.0.stacks));
+        stacks.into_iter().collect()
+    }
+}
+
+impl Drop for Profiler {
+    fn drop(&mut self) {
+        let mut running = lock(&RUNNING);
+        running.retain(|samples| !Arc::ptr_eq(samples, &self.0));
+        IS_RUNNING.store(!running.is_empty(), Relaxed);
+    }
+}
+
+/// Called by the ticker before each tick.
+pub(crate) fn tick() {
+    if IS_RUNNING.load(Relaxed) {
+        *lock(&LAST_TICK) = Some(Instant::now());
+    }
+}
+
+/// Called by a guest that has noticed a tick.
+pub(crate) fn sample(store: &StoreContextMut<'_, InstanceState>) {
+    if !IS_RUNNING.load(Relaxed) {
+        return;
+    }
+    let call = store.data().call();
+    // A guest also notices ticks that passed while it waited, which is no processor time.
+    if !lock(&LAST_TICK).is_some_and(|tick| call.cpu.runs_since(tick)) {
+        return;
+    }
+    let wanted: Vec<_> = lock(&RUNNING)
+        .iter()
+        .filter(|samples| samples.actor == call.actor.name)
+        .cloned()
+        .collect();
+    if wanted.is_empty() {
+        return;
+    }
+    let names: Vec<_> = WasmBacktrace::force_capture(store)
+        .frames()
+        .iter()
+        .rev()
+        .map(name)
+        .collect();
+    let stack = names.join("\n");
+    for samples in wanted {
+        let (counts, len) = &mut *lock(&samples.stacks);
+        match counts.get_mut(&stack) {
+            Some(count) => *count += 1,
+            None if *len >= STACKS_LEN_MAX => *counts.entry("(other stacks)".to_owned()).or_default() += 1,
+            None => {
+                *len += stack.len();
+                counts.insert(stack.clone(), 1);
+            }
+        }
+    }
+}
+
+fn name(frame: &FrameInfo) -> String {
+    match frame.func_name() {
+        Some(name) => name[..name.floor_char_boundary(NAME_LEN_MAX)].replace('\n', " "),
+        None => format!("function {}", frame.func_index()),
+    }
+}

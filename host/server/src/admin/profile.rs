@@ -1,0 +1,57 @@
+//! `GET /v1/profile`: samples the guests of an actor on all hosts.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use weft_api::{Profile, ProfileQuery};
+use weft_runtime::profiler::{PROFILERS_MAX, Profiler};
+
+use super::access::Sender;
+use super::problem::{Checked, Problem};
+use super::scope::Scope;
+use super::{Admin, other_hosts, with_query};
+
+/// Clients add up several of these, so that sampling ends when they go. Other hosts are given twice as long.
+const DURATION: Duration = Duration::from_secs(1);
+
+pub(super) async fn sample(
+    State(admin): State<Admin>,
+    scope: Scope,
+    sender: Sender,
+    Checked(Query(query)): Checked<Query<ProfileQuery>>,
+) -> Result<Json<Profile>, Problem> {
+    let actor = scope.complete(
+        "actor",
+        &query.actor,
+        admin.progress(&scope).desired.actors.keys(),
+    )?;
+    let path = with_query(
+        "/v1/profile",
+        &ProfileQuery {
+            actor: actor.to_string(),
+            local: true,
+        },
+    );
+    let profiler = Profiler::start(actor).ok_or_else(|| {
+        let detail = format!("{PROFILERS_MAX} profilers run on this host already: end one");
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", detail)
+    })?;
+    let own = async {
+        tokio::time::sleep(DURATION).await;
+        profiler.finish()
+    };
+    let others = async {
+        match query.local {
+            true => Default::default(),
+            false => other_hosts::gather(&admin, &scope, &sender, &path).await,
+        }
+    };
+    let (stacks, (others, unanswered)) = tokio::join!(own, others);
+    let mut profile = Profile { stacks, unanswered };
+    for other in others {
+        profile.merge(other);
+    }
+    Ok(Json(profile))
+}

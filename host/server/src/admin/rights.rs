@@ -1,0 +1,130 @@
+//! The rights to an app's data, which no role but `admin` includes, and the events of their use.
+
+use axum::Json;
+use axum::extract::{FromRequestParts, State};
+use axum::http::{Request, StatusCode, request};
+use serde_json::{Value, json};
+use weft_api::{DataAccess, DataKind};
+use weft_compose::ActorName;
+use weft_compose::token::{Role, TokenRecord};
+use weft_lattice::control::Transaction;
+
+use super::access::Sender;
+use super::problem::{JsonBody, Problem};
+use super::scope::{NAMESPACE, denied};
+use super::{Admin, lattice};
+use crate::deploy::DeployError;
+use crate::events::with_event;
+use crate::mesh::service::HOST_TARGET;
+
+/// What the sender may do with data. A token says so; without one, only a sender with all rights may do anything.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Rights {
+    pub(super) sees_payloads: bool,
+    pub(super) reads_stores: bool,
+    pub(super) writes_stores: bool,
+}
+
+impl<S: Sync> FromRequestParts<S> for Rights {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut request::Parts, _: &S) -> Result<Self, Problem> {
+        let unrestricted = (!parts.headers.contains_key(NAMESPACE)).then_some(Self::ALL);
+        Ok(parts
+            .extensions
+            .get()
+            .copied()
+            .or(unrestricted)
+            .unwrap_or_default())
+    }
+}
+
+impl Rights {
+    pub(super) const ALL: Self = Self {
+        sees_payloads: true,
+        reads_stores: true,
+        writes_stores: true,
+    };
+
+    pub(super) fn of(token: &TokenRecord) -> Self {
+        match token.role {
+            Role::Admin => Self::ALL,
+            _ => Self {
+                sees_payloads: token.payloads,
+                reads_stores: token.stores,
+                writes_stores: token.stores && token.role != Role::Reader,
+            },
+        }
+    }
+
+    /// Checks the right to see payloads, and records its use.
+    pub(super) async fn see_payloads(
+        self,
+        admin: &Admin,
+        sender: &Sender,
+        actor: &ActorName,
+        what: &str,
+    ) -> Result<(), Problem> {
+        if !self.sees_payloads {
+            return Err(denied(
+                "payloads need the rights of a host, or a token of `weft token create --payloads`".to_owned(),
+            ));
+        }
+        let access = DataAccess {
+            kind: DataKind::Payloads,
+            app: actor.app_name(),
+            message: format!("looked at the payloads of the {what} of {actor}"),
+        };
+        report(admin, sender, &access).await
+    }
+}
+
+/// Has the leader record an access. Without the event, it must not take place.
+pub(super) async fn report(admin: &Admin, sender: &Sender, access: &DataAccess) -> Result<(), Problem> {
+    let Some(mesh) = admin.status.mesh.as_ref().filter(|mesh| !mesh.leads()) else {
+        return commit(admin, sender, access).await;
+    };
+    let recorded = async {
+        let reach = lattice::reach_soon(&*mesh.leader().await?).await?;
+        let request = Request::post("/v1/events/access").header("host", "localhost");
+        let request = request.body(json!(access).to_string().into()).ok()?;
+        let caller = format!("{} at {}", sender.as_str(), mesh.name);
+        let answer = lattice::forward_to_host(&reach, HOST_TARGET, &caller, request).await;
+        answer.status().is_success().then_some(())
+    };
+    recorded.await.ok_or_else(|| {
+        let detail =
+            "looking at an app's data is an event, and no controller records it: see `weft get controllers`";
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-controller", detail)
+    })
+}
+
+pub(super) async fn record(
+    State(admin): State<Admin>,
+    sender: Sender,
+    JsonBody(access): JsonBody<DataAccess>,
+) -> Result<Json<Value>, Problem> {
+    commit(&admin, &sender, &access).await?;
+    Ok(Json(json!({})))
+}
+
+async fn commit(admin: &Admin, sender: &Sender, access: &DataAccess) -> Result<(), Problem> {
+    let kind = match access.kind {
+        DataKind::Payloads => "payloads",
+        DataKind::Stores => "stores",
+    };
+    let event = with_event(
+        Transaction::by(sender.as_str()),
+        kind,
+        Some(&access.app),
+        &access.message,
+    );
+    admin
+        .status
+        .deployer
+        .control()
+        .commit(event)
+        .await
+        .map_err(DeployError::from)?;
+    Ok(())
+}
