@@ -166,7 +166,7 @@ pub(super) struct Node {
     /// that is known.
     joining: Option<(NodeId, String)>,
     digests: Digests,
-    /// The tick of the last write, if a crash would undo it.
+    /// The tick of the last write, if a crash would undo it or make opening slow.
     unsynced: Option<u64>,
 }
 

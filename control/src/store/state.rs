@@ -273,7 +273,7 @@ pub(super) fn begin(db: &Database) -> Result<WriteTransaction> {
 }
 
 /// Begins a transaction that is durable after one sync instead of two. If it is the last one before a crash, opening reads
-/// the whole file. For entries of the log, which a change waits for on several controllers.
+/// the whole file. For entries of the log, which a change waits for.
 pub(super) fn begin_append(db: &Database) -> Result<WriteTransaction> {
     let mut txn = db.begin_write()?;
     txn.set_durability(Durability::Immediate)?;

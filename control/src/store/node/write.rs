@@ -30,8 +30,8 @@ impl Node {
         let mut applied_entries = batch.apply.iter();
         let changes_members = applied_entries.any(|entry| entry.get_entry_type() != EntryType::EntryNormal);
         let is_durable = batch.is_durable || changes_members;
-        let is_replicated = !is_direct && !batch.append.is_empty();
-        let txn = match (is_durable, is_replicated) {
+        let is_awaited = !batch.append.is_empty();
+        let txn = match (is_durable, is_awaited) {
             (true, true) => state::begin_append(&self.db)?,
             (true, false) => state::begin(&self.db)?,
             (false, _) => state::begin_repeatable(&self.db)?,
@@ -82,7 +82,7 @@ impl Node {
         if let Some(observe) = self.shared.on_sync.get().filter(|_| is_durable) {
             observe(started.elapsed());
         }
-        self.unsynced = (!is_durable).then_some(self.now);
+        self.unsynced = (!is_durable || is_direct).then_some(self.now);
 
         let log = self.raft.mut_store();
         if let Some(snapshot) = &batch.snapshot {
@@ -96,7 +96,7 @@ impl Node {
     }
 
     /// Makes what was applied durable. Otherwise a controller that starts without a majority serves older records than
-    /// it did before.
+    /// it did before. After it, opening the file is quick even after a crash.
     pub(in crate::store) fn flush(&mut self) -> Result<()> {
         if self.unsynced.take().is_some() {
             state::begin(&self.db)?.commit()?;
