@@ -23,7 +23,7 @@ use crate::name::label_from;
 pub struct Note {
     /// Its line in the original.
     pub line: u32,
-    /// Whether the app does not work before somebody acts on it.
+    /// Whether somebody has to act on it before the app is used.
     pub needs_action: bool,
     /// What differs, and the nearest thing.
     pub text: String,
@@ -261,12 +261,16 @@ impl<'a> Converter<'a> {
         let labels = spreads.iter().flatten();
         let (common, differing): (BTreeMap<&&str, &&str>, BTreeMap<_, _>) =
             labels.partition(|(key, value)| spreads.iter().all(|spread| spread.get(*key) == Some(*value)));
-        let mut placement = if common.is_empty() { json!({}) } else { json!({ "hostLabels": common }) };
+        let mut placement = if common.is_empty() {
+            json!({})
+        } else {
+            json!({ "hostLabels": common })
+        };
         if let Some(label) = differing.keys().next() {
-            self.note(scaler.get("spread"), format!("{actor} is spread evenly over hosts with any value of `{label}`, without weights: to exclude some, use `hostLabels`"));
+            self.task(scaler.get("spread"), format!("{actor} is spread evenly over hosts with any value of `{label}`, without weights: to exclude some, use `hostLabels`"));
             placement["spread"] = json!(label);
         }
-        if kind == "spreadscaler" {
+        if kind == "spreadscaler" && !differing.is_empty() {
             placement["hosts"] = spreads.len().into();
         }
         if !spreads.is_empty() {

@@ -1,4 +1,4 @@
-//! Reads a folder of schema migrations, also as sqlx, goose, dbmate and golang-migrate have them.
+//! Reads a folder of schema migrations, also as sqlx, goose, dbmate, Flyway and golang-migrate have them.
 
 use std::path::Path;
 
@@ -25,8 +25,18 @@ pub(super) fn read(folder: &Path) -> Result<Vec<SchemaFile>, Failure> {
             .to_string_lossy()
             .into_owned();
         let lower = name.to_lowercase();
-        if name.starts_with('.') || !lower.ends_with(".sql") || lower.ends_with(".down.sql") {
+        let is_undo = lower.ends_with(".down.sql")
+            || lower
+                .strip_prefix('u')
+                .is_some_and(|rest| !order(rest).is_empty());
+        if name.starts_with('.') || !lower.ends_with(".sql") || is_undo {
             continue;
+        }
+        if order(&name).is_empty() {
+            let text = format!(
+                "{name} does not begin with a number: name it like 0002_users.sql, or move it out of the folder"
+            );
+            return Err(Failure::text(Exit::Input, text));
         }
         len += file.metadata().map_err(Failure::io("read", &file))?.len();
         if len > LEN_MAX {
@@ -88,6 +98,7 @@ mod tests {
             ("01_a.sql", "a;\r--migrate:down\rDROP"),
             ("11_new.sql", "-- to do\n\n"),
             (".#9_b.sql", "x"),
+            ("U9__b.sql", "DROP"),
             ("README.md", "x"),
         ] {
             std::fs::write(folder.path().join(name), text).unwrap();
@@ -98,5 +109,7 @@ mod tests {
             .map(|file| file.sql)
             .collect();
         assert_eq!(texts, ["a;\n", "b;", "c;\n"]);
+        std::fs::write(folder.path().join("reset.sql"), "DROP").unwrap();
+        assert!(read(folder.path()).is_err());
     }
 }

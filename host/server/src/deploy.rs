@@ -120,7 +120,7 @@ impl Deployer {
     /// digest must already be on this host.
     ///
     /// # Errors
-    /// [`DeployError`]; nothing was changed.
+    /// [`DeployError`]; no record was changed, but schema migrations may have run.
     pub(crate) async fn deploy(
         &self,
         manifest: &Manifest,
@@ -142,7 +142,7 @@ impl Deployer {
     /// manifest names by path.
     ///
     /// # Errors
-    /// [`DeployError`]; nothing was changed.
+    /// As [`Self::deploy`].
     pub(crate) async fn deploy_stored(
         &self,
         manifest: &Manifest,

@@ -4,13 +4,20 @@
 //! transaction. So of two hosts that try at once, one fails at the primary key before it has run anything, and a file that
 //! commits a part of itself and then fails is known to be incomplete.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Instant;
 
 use super::{Sql, SqlError, SqlValue};
 
 /// The digest of a file that has begun.
 const INCOMPLETE: &str = "incomplete";
+
+/// The lines by which sqlx, goose and dbmate mark a file that can't run in a transaction.
+const NO_TRANSACTION: [&str; 3] = [
+    "-- no-transaction",
+    "-- +goose NO TRANSACTION",
+    "-- migrate:up transaction:false",
+];
 
 /// A file, between statements that record it.
 #[derive(Debug, Clone)]
@@ -43,8 +50,13 @@ pub enum MigrationError {
     #[error("failed to read which migrations have run")]
     Read(#[from] SqlError),
     /// A file differs from what ran under its name.
-    #[error("{0} was changed after it ran: restore it, and put the change into a new file")]
+    #[error(
+        "{0} was changed after it ran: restore it, and put the change into a new file, or begin with an empty database, as `weft dev --fresh` does"
+    )]
     Changed(String),
+    /// A file has run under another name.
+    #[error("{0} has run as {1}: give it that name again")]
+    Renamed(String, String),
     /// A file failed outside of its transaction.
     #[error(
         "{0} is running, or has run in part: undo what it did, and delete its row in weft_migrations with `weft sql`"
@@ -81,10 +93,24 @@ pub async fn pending<'m>(
             _ => None,
         })
         .collect();
+    let names: HashSet<_> = all.iter().map(|migration| &migration.name).collect();
+    let gone: HashMap<_, _> = ran
+        .iter()
+        .filter(|(name, _)| !names.contains(*name))
+        .map(|(name, digest)| (*digest, *name))
+        .collect();
     let mut pending = Vec::new();
     for migration in all {
         match ran.get(&migration.name) {
-            None => pending.push(migration),
+            None => match gone.get(migration.digest.as_str()) {
+                Some(before) => {
+                    return Err(MigrationError::Renamed(
+                        migration.name.clone(),
+                        before.to_string(),
+                    ));
+                }
+                None => pending.push(migration),
+            },
             Some(&INCOMPLETE) => return Err(MigrationError::Incomplete(migration.name.clone())),
             Some(digest) if *digest != migration.digest => {
                 return Err(MigrationError::Changed(migration.name.clone()));
@@ -116,7 +142,7 @@ impl Migration {
             ),
             body: sql.clone(),
             after: format!("UPDATE weft_migrations SET digest = '{digest}' WHERE name = '{name}'"),
-            is_atomic: !sql.trim_start().starts_with("-- no-transaction"),
+            is_atomic: !sql.lines().any(|line| NO_TRANSACTION.contains(&line.trim())),
         };
         let ran = database.run_script(script, deadline).await;
         let is_recorded = pending(database, std::slice::from_ref(self))

@@ -38,15 +38,15 @@ pub(super) fn run(build: &Build, output: Output) -> Result<(), Failure> {
     validate::files(&[project.manifest], output)
 }
 
-/// Builds what is out of date, and stops at the first failure.
+/// Builds what is out of date, and stops at the first failure. `false` if sources changed while they were built.
 pub(super) fn build_all(
     project: &Project,
     manifest: &Manifest,
     scanner: &mut Scanner<'_>,
     force: bool,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     // One command may build several actors.
-    let mut ran = HashSet::new();
+    let (mut ran, mut is_current) = (HashSet::new(), true);
     for (name, actor) in &manifest.actors {
         let (Some(command), ComponentRef::Path(file)) = (&actor.build, &actor.component.value) else {
             continue;
@@ -73,8 +73,9 @@ pub(super) fn build_all(
         let is_certain = inputs == inputs_digest(project, actor, scanner)?;
         fs::write(&stamp_file, if is_certain { &stamp } else { "" })
             .map_err(Failure::io("write", &stamp_file))?;
+        is_current &= is_certain;
     }
-    Ok(())
+    Ok(is_current)
 }
 
 fn inputs_digest(project: &Project, actor: &Actor, scanner: &mut Scanner<'_>) -> Result<Digest, Failure> {

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use weft_api::Apps;
+use weft_compose::capability::is_single_host;
+use weft_host::config::{Deployment, SchemaFiles};
 use weft_host::data::DataDir;
 
 use super::build::build_all;
@@ -66,6 +68,8 @@ pub(super) fn run(dev: &Dev, output: Output) -> Result<(), Failure> {
         scanner: Scanner::new(&project),
         roots: Vec::new(),
         seen: Files::new(),
+        is_stale: false,
+        first_migrations: SchemaFiles::new(),
         output,
     };
     let is_old = AtomicBool::new(true);
@@ -84,6 +88,10 @@ struct Watcher<'a> {
     /// What is watched, and its files when the last build began.
     roots: Vec<PathBuf>,
     seen: Files,
+    /// Whether the last build may have read a save that was undone since.
+    is_stale: bool,
+    /// The migrations of databases on servers, as they were at the start.
+    first_migrations: SchemaFiles,
     output: Output,
 }
 
@@ -92,6 +100,7 @@ impl Watcher<'_> {
         let (mut opens, mut restless) = (self.dev.open, 0);
         while !is_stopping() {
             let served = self.update();
+            let (changed, is_stale) = (self.changed()?, std::mem::take(&mut self.is_stale));
             is_old.store(served.is_err(), Relaxed);
             match served {
                 Err(_) if is_stopping() => break,
@@ -107,7 +116,6 @@ impl Watcher<'_> {
                     }
                 }
             }
-            let changed = self.changed()?;
             restless = if changed.is_some() { restless + 1 } else { 0 };
             let patience = match changed {
                 Some(_) if restless < RESTLESS_BUILDS => continue,
@@ -119,6 +127,7 @@ impl Watcher<'_> {
                     ));
                     Duration::MAX
                 }
+                None if is_stale => continue,
                 None => Duration::MAX,
             };
             if self.wait(patience)? {
@@ -156,11 +165,12 @@ impl Watcher<'_> {
         let first = std::mem::replace(&mut self.seen, self.scanner.scan(&self.roots)?);
         self.seen.extend(first);
 
-        build_all(project, &manifest, &mut self.scanner, false)?;
+        self.is_stale = !build_all(project, &manifest, &mut self.scanner, false)?;
         let built = Instant::now();
         let registries = RegistryArgs::from_env().registries(app_files::references(&manifest))?;
-        let deployment = app_files::with_components(manifest, &text, &project.manifest, &registries)?;
+        let mut deployment = app_files::with_components(manifest, &text, &project.manifest, &registries)?;
         app_files::check(&deployment, &text)?;
+        self.hold_migrations(&mut deployment);
         let changed = self.host.deploy(project, deployment, self.output)?;
         for line in changed
             .summary
@@ -170,6 +180,33 @@ impl Watcher<'_> {
             print_stderr(line);
         }
         Ok(built.elapsed())
+    }
+
+    /// A file that is saved half-written must not run on a server, which `--fresh` does not reset.
+    fn hold_migrations(
+        &mut self,
+        Deployment {
+            manifest, migrations, ..
+        }: &mut Deployment,
+    ) {
+        let is_on_server = |name: &str| {
+            manifest
+                .providers
+                .get(name)
+                .is_some_and(|provider| !is_single_host(&provider.backend.value))
+        };
+        for (name, files) in migrations.iter_mut().filter(|(name, _)| is_on_server(name)) {
+            let first = self
+                .first_migrations
+                .entry(name.clone())
+                .or_insert_with(|| files.clone());
+            if first != files {
+                print_stderr(&format!(
+                    "weft: the migrations of {name} have changed: start `weft dev` again to run them on its server"
+                ));
+                files.clone_from(first);
+            }
+        }
     }
 
     /// A file that has changed since the last scan.

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use heck::ToShoutySnakeCase as _;
 use http::Method;
-use weft_api::{Apps, Changed, DeleteSecret, Secrets};
+use weft_api::{Apps, Changed, DeleteSecret, Deploy, Secrets};
 use weft_compose::secret::Template;
 use weft_compose::{Manifest, SecretSource};
 use weft_host::config::Deployment;
@@ -29,6 +29,7 @@ pub(super) struct LocalHost {
     pub(super) process: Process,
     /// The values that it was given, by the full names of the secrets.
     secrets: BTreeMap<String, String>,
+    last_good: Option<Deploy>,
 }
 
 impl LocalHost {
@@ -81,6 +82,7 @@ impl LocalHost {
             client,
             process,
             secrets: BTreeMap::new(),
+            last_good: None,
         })
     }
 
@@ -101,22 +103,33 @@ impl LocalHost {
         let mut request = deploy::pushed(&self.client, deployment, text, &project.manifest, output)?;
         request.by = Some(BY.to_owned());
         // Under its previous name, the app still has its routes.
-        let Apps { apps, .. } = self.client.get("/v1/apps")?;
-        for renamed in apps
-            .iter()
-            .filter(|other| other.by.contains(BY) && other.name != app.as_str())
-        {
+        let Apps { mut apps, .. } = self.client.get("/v1/apps")?;
+        apps.retain(|other| other.by.contains(BY) && other.name != app.as_str());
+        for renamed in &apps {
             let _: Changed = self
                 .client
                 .send(Method::DELETE, &format!("/v1/apps/{}", renamed.name), &())?;
         }
-        let changed: Changed = self.client.send(Method::POST, "/v1/deploy", &request)?;
+        let send = |request| {
+            self.client
+                .send::<Deploy, Changed>(Method::POST, "/v1/deploy", request)
+        };
+        let sent = send(&request);
+        if let Some(last_good) = self
+            .last_good
+            .as_ref()
+            .filter(|_| sent.is_err() && !apps.is_empty())
+        {
+            send(last_good)?;
+        }
+        let changed = sent?;
         if let Some(started) = &changed.rollout {
             rollout::follow(&self.client, started, changed.index, false, Output::Json)?;
         }
         for warning in &changed.warnings {
             print_stderr(&format!("weft: warning: {warning}"));
         }
+        self.last_good = Some(request);
         Ok(changed)
     }
 

@@ -77,17 +77,16 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let pid = Pid::from_child(&self.0);
-        for signal in [Signal::TERM, Signal::KILL] {
-            if self.ended().is_some() {
-                return;
-            }
-            // If both fail, it has just ended.
-            let _ = kill_process_group(pid, signal).or_else(|_| kill_process(pid, signal));
-            let sent = Instant::now();
-            while self.ended().is_none() && sent.elapsed() < GRACE {
-                sleep(POLL_INTERVAL);
-            }
+        if self.ended().is_some() {
+            return;
         }
+        // These calls fail only for what has ended.
+        let (pid, began) = (Pid::from_child(&self.0), Instant::now());
+        let _ = kill_process_group(pid, Signal::TERM).or_else(|_| kill_process(pid, Signal::TERM));
+        while self.ended().is_none() && began.elapsed() < GRACE {
+            sleep(POLL_INTERVAL);
+        }
+        let _ = kill_process_group(pid, Signal::KILL);
+        let _ = self.0.kill().and_then(|()| self.0.wait());
     }
 }

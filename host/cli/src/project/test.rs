@@ -2,6 +2,8 @@
 
 use std::env;
 use std::ffi::OsString;
+use std::io::IsTerminal as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::Instant;
@@ -54,6 +56,10 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     ));
 
     set_environment(&mut command, &project, &host.url, data.path());
+    // Only the group in the foreground may read a terminal, and there Ctrl-C reaches all of it.
+    if !std::io::stdin().is_terminal() {
+        command.process_group(0);
+    }
     let status = Process::start(&mut command)?.wait()?;
     Ok(status
         .code()

@@ -76,9 +76,14 @@ impl Deployer {
                 _ => self.migrate_apart(record, &desired, files, options.dry_run).await,
             }
             .map_err(|why| refused(&why))?;
-            if !options.dry_run && !ran.is_empty() {
-                let message = format!("ran {} in {name}", ran.join(", "));
-                tracing::info!(provider = %name, by, files = ran.join(","), "ran schema migrations");
+            if !options.dry_run && (!ran.is_empty() || error.is_some()) {
+                // Readers see events, and an error may have values of rows.
+                let failed = error.as_ref().map(|_| "a migration that failed".to_owned());
+                let message = format!(
+                    "ran {} in {name}",
+                    [&ran[..], failed.as_slice()].concat().join(", ")
+                );
+                tracing::info!(provider = %name, by, files = ran.join(","), ok = error.is_none(), "ran schema migrations");
                 self.control
                     .commit(with_event(
                         Transaction::by(by),
@@ -132,14 +137,20 @@ impl Deployer {
         if request.is_new {
             return self
                 .migrate_apart(
-                    record(name, SQLITE, BTreeMap::new()), &Desired::default(),
+                    record(name, SQLITE, BTreeMap::new()),
+                    &Desired::default(),
                     &request.files,
                     request.dry_run,
                 )
                 .await;
         }
         // A host that starts has not opened its providers yet.
-        self.conditions_at(self.control.index().of_store()).await;
+        let (_, index) = self
+            .control
+            .range("", None, 1)
+            .await
+            .map_err(|error| error_chain(&error))?;
+        self.conditions_at(index.of_store()).await;
         let gate = self
             .progress()
             .guards

@@ -60,6 +60,13 @@ async fn check(lattice: &Lattice, backend: &str, own: &str) -> AppFile {
     app.beside("10_last.sql", "INSERT INTO t VALUES (3); ROLLBACK;");
     assert_has(&host.cli_fails(3, &deploy).await, "10_last.sql failed");
     app.beside("10_last.sql", "INSERT INTO t VALUES (3);");
+    let renamed = app.beside("3_first.sql", first);
+    std::fs::remove_file(renamed.with_file_name("1_first.sql")).unwrap();
+    assert_has(
+        &host.cli_fails(3, &deploy).await,
+        "3_first.sql has run as 1_first.sql",
+    );
+    std::fs::remove_file(renamed).unwrap();
     app.beside("1_first.sql", first.replace("(1)", "(0)"));
     assert_has(
         &host.cli_fails(3, &deploy).await,

@@ -116,3 +116,31 @@ async fn secrets_follow_the_env_file_and_are_never_printed() {
     assert!(!get(dev.served(), "/key").await.text().contains("hunter"));
     assert!(!dev.interrupt().unwrap().contains("hunter"));
 }
+
+#[test]
+fn saved_migrations_run_at_once_in_sqlite_and_not_on_a_server() {
+    let (project, server) = (Folder::of(HELLO), weft_servers::Postgres::start());
+    let databases = format!(
+        "providers:
+  file: {{ capability: sql, migrations: db, backend: sqlite }}
+  server: {{ capability: sql, migrations: db, backend: postgres, config: {{ url: '{}' }} }}",
+        server.url()
+    );
+    let app = APP.replace("providers:", &databases);
+    project.write("app.yaml", &app);
+    project.write("db/1.sql", "CREATE TABLE t AS SELECT 1 AS n");
+    let mut dev = project.open("weft dev");
+    dev.served();
+    project.write("db/2.sql", "DELETE FROM t");
+    dev.served();
+    project.write("db/3.sql", "wrong");
+    dev.wait_for("still has the old build");
+    project.write("app.yaml", &app.replace("name: app", "name: renamed"));
+    dev.wait_for("still has the old build");
+    for (provider, rows) in [("file", "n\n"), ("server", "n\n1\n")] {
+        assert_eq!(
+            project.run(&format!("weft sql app --provider {provider} 'select n from t'")),
+            rows
+        );
+    }
+}
