@@ -46,9 +46,11 @@ pub(super) fn run(args: &ProfileArgs, output: Output) -> Result<(), Failure> {
             local: false,
         },
     );
-    with_progress(&format!("sampling {actor}"), output, || {
-        (0..args.seconds).try_for_each(|_| client.get(&path).map(|second| profile.merge(second)))
-    })?;
+    with_progress(
+        &format!("sampling {actor} for {} s", args.seconds),
+        output,
+        || (0..args.seconds).try_for_each(|_| client.get(&path).map(|second| profile.merge(second))),
+    )?;
     let mut stacks = Stacks::new();
     for (stack, count) in &profile.stacks {
         let names = stack

@@ -11,6 +11,7 @@ mod draft;
 mod fakes;
 mod host;
 mod language;
+mod log;
 mod new;
 mod process;
 mod requests;

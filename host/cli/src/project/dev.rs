@@ -72,6 +72,10 @@ pub(super) fn run(dev: &Dev, output: Output) -> Result<(), Failure> {
         first_migrations: SchemaFiles::new(),
         output,
     };
+    print_stderr(&format!(
+        "listening on {}; the app is there after its build",
+        watcher.host.url
+    ));
     let is_old = AtomicBool::new(true);
     thread::scope(|scope| {
         let (_running, ended) = mpsc::channel();

@@ -5,6 +5,7 @@ use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::thread::{self, JoinHandle};
 
 use heck::ToShoutySnakeCase as _;
 use http::Method;
@@ -14,8 +15,8 @@ use weft_compose::{Manifest, SecretSource};
 use weft_host::config::Deployment;
 use weft_secrets::Secret;
 
-use super::Project;
 use super::process::Process;
+use super::{Project, log};
 use crate::admin_client::AdminClient;
 use crate::{Exit, Failure, Output, app_files, deploy, print_stderr, rollout, secret};
 
@@ -27,9 +28,19 @@ pub(super) struct LocalHost {
     pub(super) url: String,
     pub(super) client: AdminClient,
     pub(super) process: Process,
+    /// Dropped after the process, with whose log it ends.
+    _log: LogThread,
     /// The values that it was given, by the full names of the secrets.
     secrets: BTreeMap<String, String>,
     last_good: Option<Deploy>,
+}
+
+struct LogThread(Option<JoinHandle<()>>);
+
+impl Drop for LogThread {
+    fn drop(&mut self) {
+        drop(self.0.take().map(JoinHandle::join));
+    }
 }
 
 impl LocalHost {
@@ -47,6 +58,7 @@ impl LocalHost {
         up.args([
             "--monitor=127.0.0.1:0",
             "--output=text",
+            "--log-format=json",
             "--instances=1000",
             "--drain-timeout=1s",
             "--shutdown-delay=0s",
@@ -60,30 +72,40 @@ impl LocalHost {
         if std::env::var_os("WEFT_LOG").is_none() {
             up.env("WEFT_LOG", "warn,guest=debug");
         }
+        let client = AdminClient::new(data)?;
         let mut process = Process::start(
             up.env_remove("WEFT_HTTPS")
                 .stdin(Stdio::null())
-                .stdout(Stdio::piped()),
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped()),
         )?;
+        let log = LogThread(
+            process
+                .0
+                .stderr
+                .take()
+                .map(|stderr| thread::spawn(|| log::follow(stderr))),
+        );
+        let mut host = Self {
+            url: String::new(),
+            client,
+            process,
+            _log: log,
+            secrets: BTreeMap::new(),
+            last_good: None,
+        };
         // It prints one line when it is ready, and otherwise its error on stderr.
-        if process
+        let ready = host
+            .process
             .0
             .stdout
             .take()
-            .and_then(|stdout| BufReader::new(stdout).lines().next())
-            .is_none()
-        {
+            .and_then(|stdout| BufReader::new(stdout).lines().next());
+        if ready.is_none() {
             return Err(Failure::text(Exit::Environment, "the host did not start"));
         }
-        let client = AdminClient::new(data)?;
-        let weft_api::Host { http: url, .. } = client.get("/v1/host")?;
-        Ok(Self {
-            url,
-            client,
-            process,
-            secrets: BTreeMap::new(),
-            last_good: None,
-        })
+        host.url = host.client.get::<weft_api::Host>("/v1/host")?.http;
+        Ok(host)
     }
 
     /// Deploys an app with its probes, but without the steps of its rollout.

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use weft_api::{Span, Traces};
 
+use super::log;
 use crate::admin_client::AdminClient;
 use crate::get::text;
 use crate::trace::{first_failures, gather, micros, name};
@@ -47,7 +48,11 @@ pub(super) fn follow(
                 is_old.load(Relaxed),
             );
             print(&match output {
-                Output::Text => line(entry, &spans) + if is_old { "  [old build]" } else { "" },
+                Output::Text => {
+                    line(entry, &spans)
+                        + &cause(&client, &spans).unwrap_or_default()
+                        + if is_old { "  [old build]" } else { "" }
+                }
                 Output::Json => {
                     json!({ "event": "request", "spans": spans, "is_old_build": is_old }).to_string()
                 }
@@ -64,16 +69,33 @@ fn line(entry: &Span, spans: &[Span]) -> String {
         .get("http.response.status_code")
         .unwrap_or(&entry.outcome);
     let time = micros(entry.duration_us as f64);
-    let mut line = format!(
+    text(&format!(
         "{} {status}  {} {time}{}",
         name(entry),
         actor(entry),
         calls(entry, spans)
-    );
-    if let Some((span, cause)) = first_failures(spans).find_map(|span| Some((span, span.cause.as_ref()?))) {
-        line += &format!("  cause in {}: {cause}", actor(span));
+    ))
+}
+
+/// Where a failure began, and why. A trap or a status says less than what the guest has printed.
+fn cause(client: &AdminClient, spans: &[Span]) -> Option<String> {
+    let (span, mut stderr) = (first_failures(spans).last()?, Vec::new());
+    if span.kind != "client" && (span.outcome == "trap" || span.cause.is_none()) {
+        let path = format!("/v1/logs?invocation={}&actor={}", span.root_id, span.actor);
+        let read = client.lines(&path, |line| {
+            let line: Value = serde_json::from_str(line).unwrap_or_default();
+            stderr.extend(
+                line["message"]
+                    .as_str()
+                    .filter(|_| line["source"] == "stderr")
+                    .map(str::to_owned),
+            );
+            Ok(())
+        });
+        read.ok()?;
     }
-    text(&line)
+    let cause = log::reason(&stderr).or_else(|| span.cause.clone())?;
+    Some(text(&format!("  cause in {}: {cause}", actor(span))))
 }
 
 fn actor(span: &Span) -> &str {

@@ -100,14 +100,14 @@ const PACKAGES: &[Package] = &[
         version: "0.2.0-rc.1",
         interfaces: &["store"],
         files: files!("config-rc1"),
-        about: "the actor's `config` in the manifest",
+        about: "its `config: { KEY: VALUE }` in the manifest",
     },
     Package {
         name: "wasmcloud:secrets",
         version: "0.1.0-draft",
         interfaces: &["store", "reveal"],
         files: files!("wasmcloud-secrets"),
-        about: "the actor's `secrets` in the manifest",
+        about: "its `secrets: { KEY: secret:NAME }`, locally from .env",
     },
     Package {
         name: "wasi:logging",

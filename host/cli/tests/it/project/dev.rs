@@ -51,7 +51,8 @@ async fn a_request_is_one_line_with_its_calls_and_its_cause() {
     for (path, part, count) in [
         ("/deep?n=2", "(echo.deep ", 3),
         ("/repeat?n=30", "(30 × echo.bytes ", 1),
-        ("/trap", "failed)  cause in back: wasm trap", 1),
+        ("/trap", "failed)  cause in back: ", 1),
+        ("/trap", "the callee was asked to trap", 1),
     ] {
         get(address, path).await;
         let line = dev.wait_for("GET /");
