@@ -2,6 +2,7 @@
 //!
 //! A build is never interrupted by a save: what was saved meanwhile is built next.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -28,10 +29,11 @@ use crate::{Exit, Failure, Output, app_files, print, print_stderr};
 
 /// The shortest pause between two scans. In a large project it is ten times as long as a scan.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
-/// A build that changes its own sources can't be told from somebody who saves during each build, except that people also
-/// save between builds. So after this many such builds in a row there is a [`PAUSE`], and after twice as many no further one.
-const RESTLESS_BUILDS: u32 = 2;
-const PAUSE: Duration = Duration::from_secs(3);
+/// A file that only ever changes during builds may be written by them. The next build then waits, ten times as long each
+/// time: a loop dies down, and a save is still served.
+const PAUSE_MIN: Duration = Duration::from_millis(30);
+/// From this pause on, the user is told.
+const PAUSE_NOTICED: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -101,7 +103,7 @@ struct Watcher<'a> {
 
 impl Watcher<'_> {
     fn run(&mut self, is_old: &AtomicBool) -> Result<(), Failure> {
-        let (mut opens, mut restless) = (self.dev.open, 0);
+        let (mut opens, mut pause, mut edited) = (self.dev.open, PAUSE_MIN, BTreeSet::new());
         while !is_stopping() {
             let served = self.update();
             let (changed, is_stale) = (self.changed()?, std::mem::take(&mut self.is_stale));
@@ -120,22 +122,28 @@ impl Watcher<'_> {
                     }
                 }
             }
-            restless = if changed.is_some() { restless + 1 } else { 0 };
-            let patience = match changed {
-                Some(_) if restless < RESTLESS_BUILDS => continue,
-                Some(_) if restless < 2 * RESTLESS_BUILDS => PAUSE,
+            let patience = match changed.difference(&edited).next() {
                 Some(file) => {
-                    print_stderr(&format!(
-                        "weft: {} changes during each build, so the next one waits for a save: if the build writes it, add it to .gitignore",
-                        file.display()
-                    ));
-                    Duration::MAX
+                    if pause >= PAUSE_NOTICED {
+                        let (file, seconds) = (file.display(), pause.as_secs());
+                        print_stderr(&format!(
+                            "weft: {file} changes during each build, so the next one waits for a save or {seconds} s: if the build writes it, add it to .gitignore"
+                        ));
+                    }
+                    pause
                 }
-                None if is_stale => continue,
+                None if is_stale || !changed.is_empty() => continue,
                 None => Duration::MAX,
             };
-            if self.wait(patience)? {
-                restless = 0;
+            let saved = self.wait(patience)?;
+            pause = if saved.is_empty() {
+                pause.saturating_mul(10)
+            } else {
+                PAUSE_MIN
+            };
+            // What git or `rm` does to an output is no edit.
+            if saved.len() == 1 {
+                edited.extend(saved.into_iter().filter(|file| file.exists()));
             }
         }
         Ok(())
@@ -213,21 +221,23 @@ impl Watcher<'_> {
         }
     }
 
-    /// A file that has changed since the last scan.
-    fn changed(&mut self) -> Result<Option<PathBuf>, Failure> {
+    /// The files that have changed since the last scan.
+    fn changed(&mut self) -> Result<BTreeSet<PathBuf>, Failure> {
         let before = std::mem::replace(&mut self.seen, self.scanner.scan(&self.roots)?);
-        let mut files = before.keys().chain(self.seen.keys());
+        let files = before.keys().chain(self.seen.keys());
         Ok(files
-            .find(|file| before.get(*file) != self.seen.get(*file))
-            .cloned())
+            .filter(|file| before.get(*file) != self.seen.get(*file))
+            .cloned()
+            .collect())
     }
 
-    /// Waits for a change, and returns whether there was one.
-    fn wait(&mut self, patience: Duration) -> Result<bool, Failure> {
+    /// Waits for a change, and returns its files.
+    fn wait(&mut self, patience: Duration) -> Result<BTreeSet<PathBuf>, Failure> {
         let began = Instant::now();
         while !is_stopping() && began.elapsed() < patience {
             let (scan, ended) = (Instant::now(), self.host.process.ended());
-            let has_changed = self.changed()?.is_some();
+            let changed = self.changed()?;
+            let has_changed = !changed.is_empty();
             // Also after a change: editors and git write several files, in several steps.
             thread::sleep(if has_changed {
                 SCAN_INTERVAL
@@ -241,10 +251,10 @@ impl Watcher<'_> {
                 ));
             }
             if has_changed {
-                return Ok(true);
+                return Ok(changed);
             }
         }
-        Ok(false)
+        Ok(BTreeSet::new())
     }
 
     fn report_failure(&self, failure: &Failure) -> Result<(), Failure> {
