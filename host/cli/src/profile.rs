@@ -53,6 +53,12 @@ pub(super) fn run(args: &ProfileArgs, output: Output) -> Result<(), Failure> {
     )?;
     let mut stacks = Stacks::new();
     for (stack, count) in &profile.stacks {
+        // As while an instance is made.
+        let stack = if stack.is_empty() {
+            "(no function of the guest)"
+        } else {
+            stack
+        };
         let names = stack
             .lines()
             .map(|name| text(&format!("{:#}", rustc_demangle::demangle(name))));
