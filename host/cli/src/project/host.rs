@@ -102,7 +102,11 @@ impl LocalHost {
             .take()
             .and_then(|stdout| BufReader::new(stdout).lines().next());
         if ready.is_none() {
-            return Err(Failure::text(Exit::Environment, "the host did not start"));
+            let status = host.process.wait()?;
+            return Err(Failure::text(
+                Exit::Environment,
+                format!("the host did not start ({status})"),
+            ));
         }
         host.url = host.client.get::<weft_api::Host>("/v1/host")?.http;
         Ok(host)
