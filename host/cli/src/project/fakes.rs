@@ -106,7 +106,10 @@ impl Fakes {
     ) -> Result<Deployment, Failure> {
         let registries = RegistryArgs::from_env().registries(app_files::references(&manifest))?;
         let mut deployment = app_files::with_components(manifest, text, &project.manifest, &registries)?;
-        for (name, file) in &self.fakes {
+        // Components come first, as a file of answers gets its types from its callers.
+        let mut fakes = Vec::from_iter(&self.fakes);
+        fakes.sort_by_key(|(_, file)| !app_files::is_component(file));
+        for (name, file) in fakes {
             if deployment.manifest.actors.contains_key(name) {
                 replace_actor(&mut deployment, name, file)?;
             } else if let Some(database) = deployment

@@ -106,6 +106,16 @@ fn a_file_of_answers_matches_and_returns_values_of_all_types() {
         &told,
         "the fake has no answer for this call of test:call/echo#deep",
     );
+    let (answers, callers) = (
+        "--fake a/b/c=c.wave",
+        "--fake web=web.wasm --fake second=web.wasm",
+    );
+    for fakes in [format!("{answers} {callers}"), format!("{callers} {answers}")] {
+        assert_has(
+            &project.run(&format!("weft test {fakes} sh check")),
+            "same\n-2\n3\n",
+        );
+    }
     for (line, reason) in [
         ("text", "expected FUNCTION("),
         ("txt(..) -> 1", "`txt` is not"),
