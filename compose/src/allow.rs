@@ -1,5 +1,5 @@
-//! Patterns of allowed destinations of an actor's HTTP requests: `https://api.example.com`,
-//! `https://*.example.com:8443`, `http://10.0.0.0/8:8080`.
+//! Patterns of allowed destinations of an actor's requests and connections: `https://api.example.com`,
+//! `https://*.example.com:8443`, `http://10.0.0.0/8:8080`, `tcp://10.0.0.7:9000-9009`.
 //!
 //! Owns the grammar and what a pattern matches. It must not know how names are resolved: the HTTP client checks the
 //! resolved address again with [`AllowPattern::names_address`].
@@ -16,21 +16,44 @@ use crate::fault::excerpt;
 /// The longest host name, in bytes (RFC 1035).
 const HOST_LEN_MAX: usize = 253;
 
+const ALL_PORTS: (u16, u16) = (1, u16::MAX);
+
 /// A scheme, a host or range of addresses, and a port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct AllowPattern {
     scheme: Scheme,
     host: Host,
-    /// `None` for the default port of the scheme.
-    port: Option<u16>,
+    /// The first and the last port; `None` for the default port of the scheme.
+    ports: Option<(u16, u16)>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, strum::Display, strum::EnumString)]
+#[strum(serialize_all = "lowercase")]
 enum Scheme {
     Http,
     Https,
+    /// Both of the above.
+    #[strum(to_string = "*")]
     Any,
+    Tcp,
+    Udp,
+    Redis,
+    Rediss,
+    #[strum(to_string = "postgres", serialize = "postgresql")]
+    Postgres,
+}
+
+impl Scheme {
+    fn default_port(self) -> Option<u16> {
+        match self {
+            Self::Http => Some(80),
+            Self::Https => Some(443),
+            Self::Redis | Self::Rediss => Some(6379),
+            Self::Postgres => Some(5432),
+            Self::Any | Self::Tcp | Self::Udp => None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -47,7 +70,7 @@ enum Host {
 /// A text is not a pattern of destinations.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{text}` is not a valid destination of HTTP requests: {expected}, for example https://api.example.com, https://*.example.com:8443 or http://10.0.0.0/8:8080"
+    "`{text}` is not a valid destination: {expected}, for example https://api.example.com, https://*.example.com:8443 or http://10.0.0.0/8:8080"
 )]
 pub struct AllowError {
     /// The text as it was given; the start of a long one.
@@ -64,21 +87,40 @@ impl AllowPattern {
 
     /// Whether a request with this scheme, host (a name or an address, brackets or not) and port may be made.
     pub fn matches(&self, scheme: &str, host: &str, port: u16) -> bool {
+        self.matches_scheme_and_port(scheme, port) && self.matches_host(host)
+    }
+
+    /// Whether sockets may connect to `host` on some port, so that its name may be resolved.
+    pub fn allows_lookup(&self, host: &str) -> bool {
+        self.is_for_sockets() && self.matches_host(host)
+    }
+
+    /// Whether its scheme is `tcp` or `udp`.
+    pub fn is_for_sockets(&self) -> bool {
+        matches!(self.scheme, Scheme::Tcp | Scheme::Udp)
+    }
+
+    /// Whether it is for HTTP and has no range of ports, as every version of hosts can read it.
+    pub fn is_one_http_port(&self) -> bool {
+        matches!(self.scheme, Scheme::Http | Scheme::Https | Scheme::Any)
+            && self.ports.is_none_or(|(first, last)| first == last)
+    }
+
+    fn matches_host(&self, host: &str) -> bool {
         let host = host
             .trim_start_matches('[')
             .trim_end_matches(']')
             .trim_end_matches('.');
-        self.matches_scheme_and_port(scheme, port)
-            && match (&self.host, host.parse::<IpAddr>()) {
-                (Host::Any, _) => true,
-                (Host::Net(net), Ok(address)) => contains(net, address),
-                (Host::Net(_), Err(_)) | (_, Ok(_)) => false,
-                (Host::Name(name), _) => name.eq_ignore_ascii_case(host),
-                (Host::Subdomains(suffix), _) => {
-                    let at = host.len().saturating_sub(suffix.len());
-                    at > 0 && host.is_char_boundary(at) && host[at..].eq_ignore_ascii_case(suffix)
-                }
+        match (&self.host, host.parse::<IpAddr>()) {
+            (Host::Any, _) => true,
+            (Host::Net(net), Ok(address)) => contains(net, address),
+            (Host::Net(_), Err(_)) | (_, Ok(_)) => false,
+            (Host::Name(name), _) => name.eq_ignore_ascii_case(host),
+            (Host::Subdomains(suffix), _) => {
+                let at = host.len().saturating_sub(suffix.len());
+                at > 0 && host.is_char_boundary(at) && host[at..].eq_ignore_ascii_case(suffix)
             }
+        }
     }
 
     /// Whether the pattern names `address` itself or a range with it, so that a private one may be reached.
@@ -105,12 +147,18 @@ impl AllowPattern {
     }
 
     fn matches_scheme_and_port(&self, scheme: &str, port: u16) -> bool {
-        let (own, usual) = match scheme {
-            "http" => (Scheme::Http, 80),
-            "https" => (Scheme::Https, 443),
-            _ => return false,
+        let Ok(scheme) = scheme.parse::<Scheme>() else {
+            return false;
         };
-        (self.scheme == Scheme::Any || self.scheme == own) && self.port.unwrap_or(usual) == port
+        let is_http = matches!(scheme, Scheme::Http | Scheme::Https);
+        (if self.scheme == Scheme::Any {
+            is_http
+        } else {
+            self.scheme == scheme
+        }) && match self.ports {
+            Some((first, last)) => (first..=last).contains(&port),
+            None => scheme.default_port() == Some(port),
+        }
     }
 }
 
@@ -165,33 +213,34 @@ impl FromStr for AllowPattern {
         let (scheme, rest) = text
             .split_once("://")
             .ok_or_else(|| error("expected SCHEME://HOST[:PORT]"))?;
-        let scheme = match scheme {
-            "http" => Scheme::Http,
-            "https" => Scheme::Https,
-            "*" => Scheme::Any,
-            _ => return Err(error("expected the scheme http, https or *")),
-        };
+        let scheme: Scheme = scheme.parse().map_err(|_| {
+            error("expected the scheme http, https, * (both), tcp, udp, redis, rediss or postgres")
+        })?;
         // IPv6 addresses are in brackets, and have colons themselves.
         let port_at = rest.rfind(':').filter(|at| !rest[*at..].contains(']'));
-        let (host, port) = match port_at {
-            Some(at) => match rest[at + 1..].parse::<u16>() {
-                Ok(port) if port > 0 => (&rest[..at], Some(port)),
-                _ => return Err(error("expected a port from 1 to 65535")),
+        let (host, ports) = match port_at {
+            Some(at) => match ports_of(&rest[at + 1..]) {
+                None => return Err(error("expected a port from 1 to 65535, FIRST-LAST or *")),
+                ports => (&rest[..at], ports),
             },
+            None if matches!(scheme, Scheme::Tcp | Scheme::Udp) => return Err(error("expected a port")),
             None => (rest, None),
-        };
-        let host = host_of(host).map_err(error)?;
-        let usual = match scheme {
-            Scheme::Http => Some(80),
-            Scheme::Https => Some(443),
-            Scheme::Any => None,
         };
         Ok(Self {
             scheme,
-            host,
-            port: port.filter(|_| port != usual),
+            host: host_of(host).map_err(error)?,
+            ports: ports.filter(|_| ports != scheme.default_port().map(|port| (port, port))),
         })
     }
+}
+
+fn ports_of(text: &str) -> Option<(u16, u16)> {
+    if text == "*" {
+        return Some(ALL_PORTS);
+    }
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+    (1..=last).contains(&first).then_some((first, last))
 }
 
 fn host_of(text: &str) -> Result<Host, &'static str> {
@@ -255,11 +304,7 @@ impl From<AllowPattern> for String {
 
 impl fmt::Display for AllowPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self.scheme {
-            Scheme::Http => "http://",
-            Scheme::Https => "https://",
-            Scheme::Any => "*://",
-        })?;
+        write!(f, "{}://", self.scheme)?;
         match &self.host {
             Host::Any => f.write_str("*")?,
             Host::Name(name) => f.write_str(name)?,
@@ -274,7 +319,12 @@ impl fmt::Display for AllowPattern {
                 }
             }
         }
-        self.port.map_or(Ok(()), |port| write!(f, ":{port}"))
+        match self.ports {
+            None => Ok(()),
+            Some(ALL_PORTS) => f.write_str(":*"),
+            Some((first, last)) if first == last => write!(f, ":{first}"),
+            Some((first, last)) => write!(f, ":{first}-{last}"),
+        }
     }
 }
 
@@ -286,6 +336,26 @@ mod tests {
 
     fn pattern(text: &str) -> AllowPattern {
         text.parse().unwrap()
+    }
+
+    #[test]
+    fn pattern_allows_only_its_own_scheme_and_ports() {
+        for (text, allowed, denied) in [
+            ("*://a.example:*", ("https", 1), ("tcp", 443)),
+            ("tcp://a.example:80", ("tcp", 80), ("http", 80)),
+            ("udp://a.example:53", ("udp", 53), ("tcp", 53)),
+            ("tcp://a.example:10-12", ("tcp", 12), ("tcp", 13)),
+            ("rediss://a.example", ("rediss", 6379), ("redis", 6379)),
+            ("postgres://a.example", ("postgres", 5432), ("postgres", 5433)),
+        ] {
+            let pattern: AllowPattern = text.parse().unwrap();
+            assert_eq!(pattern.to_string(), text);
+            assert!(pattern.matches(allowed.0, "a.example", allowed.1), "{text}");
+            assert!(!pattern.matches(denied.0, "a.example", denied.1), "{text}");
+        }
+        for text in ["tcp://a.example", "tcp://a.example:2-1", "udp://a.example:0-1"] {
+            assert!(text.parse::<AllowPattern>().is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -24,6 +24,7 @@ use crate::key::{self, Key};
 use crate::link::{LinkKey, check_target};
 use crate::manifest::Manifest;
 use crate::migration::BackendConfig;
+use crate::mount::key_of_files;
 use crate::name::{ActorName, AppName, HostName};
 use crate::record::{
     ActorRecord, AppRecord, LinkRecord, LinkTarget, PlacementRecord, ProviderRecord, RecordError,
@@ -401,7 +402,12 @@ fn plan_revision(
 /// The last revision that ran other components than `actors` do.
 fn replaced(current: &CurrentApp, actors: &BTreeMap<String, ActorRecord>) -> Option<ReplacedRevision> {
     fn components<'r>(actors: impl Iterator<Item = &'r ActorRecord>) -> BTreeMap<String, String> {
-        let named = actors.map(|actor| (actor.name.name().to_owned(), actor.component.clone()));
+        let named = actors.flat_map(|actor| {
+            let name = actor.name.name();
+            [name.to_owned(), key_of_files(name)]
+                .into_iter()
+                .zip(actor.artifacts().cloned())
+        });
         named.collect()
     }
     let app = &current.app.as_ref()?.record;

@@ -502,7 +502,7 @@ impl Collector {
 }
 
 /// The part of a text that a fault quotes.
-pub(crate) fn excerpt(text: &str) -> String {
+pub fn excerpt(text: &str) -> String {
     let cut = &text[..text.floor_char_boundary(REPEATED_MAX)];
     let more = if cut.len() < text.len() { "..." } else { "" };
     format!("{cut}{more}")

@@ -49,6 +49,9 @@ pub struct Limits {
         skip_serializing_if = "is_default_reuse_idle"
     )]
     pub reuse_idle: Duration,
+    /// HTTP requests that one instance of a WASI 0.3 handler may serve at the same time.
+    #[serde(skip_serializing_if = "is_fresh")]
+    pub instance_concurrency: u32,
     /// Whether an invocation continues when its client disconnects before the response.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_client_abort: bool,
@@ -74,6 +77,7 @@ impl Default for Limits {
             log_bytes: 256 << 10,
             reuse: 1,
             reuse_idle: REUSE_IDLE_DEFAULT,
+            instance_concurrency: 1,
             ignore_client_abort: false,
         }
     }
@@ -81,7 +85,7 @@ impl Default for Limits {
 
 impl Limits {
     /// The keys of a manifest's `limits`, with the values as it writes them.
-    pub(crate) fn texts(&self) -> [(&'static str, String); 12] {
+    pub(crate) fn texts(&self) -> [(&'static str, String); 13] {
         let Self {
             concurrency,
             queue_len,
@@ -94,6 +98,7 @@ impl Limits {
             log_bytes,
             reuse,
             reuse_idle,
+            instance_concurrency,
             ignore_client_abort,
         } = *self;
         [
@@ -108,6 +113,7 @@ impl Limits {
             ("log", size_text(log_bytes)),
             ("reuse", reuse.to_string()),
             ("reuseIdle", duration_text(reuse_idle)),
+            ("instanceConcurrency", instance_concurrency.to_string()),
             ("ignoreClientAbort", ignore_client_abort.to_string()),
         ]
     }
@@ -138,6 +144,8 @@ pub(crate) const LOG_BYTES: RangeInclusive<u64> = 0..=(64 << 20);
 
 /// After a million invocations the cost of a new instance is negligible, and it frees what has leaked.
 pub const REUSE: RangeInclusive<u64> = 1..=1_000_000;
+/// Requests share the 1,024 handles of their instance, and each needs about ten.
+pub const INSTANCE_CONCURRENCY: RangeInclusive<u64> = 1..=64;
 /// An idle instance occupies a slot of the pool.
 pub(crate) const REUSE_IDLE: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(600);
 

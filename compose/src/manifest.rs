@@ -24,6 +24,7 @@ use crate::capability::Capability;
 use crate::fault::{Fault, FaultKind, Span, Spanned};
 use crate::limits::Limits;
 use crate::link::{DEFAULT_LINK, LinkKey};
+use crate::mount::{Mount, key_of_files};
 use crate::name::{ActorName, AppName, DEFAULT_NAMESPACE, HostName, NameError, ProviderName};
 use crate::placement::Placement;
 use crate::record::{CommandRecord, LinkTarget};
@@ -75,6 +76,12 @@ pub struct Actor {
     pub sources: Vec<String>,
     /// Its configuration.
     pub config: BTreeMap<String, String>,
+    /// Its environment variables, whose values may refer to secrets.
+    pub env: BTreeMap<String, String>,
+    /// Its arguments, after its name.
+    pub args: Vec<String>,
+    /// The files that it can read.
+    pub files: Vec<Spanned<Mount>>,
     /// Its resource limits.
     pub limits: Limits,
     /// Functions that may be retried, as `INTERFACE.FUNCTION`, sorted and without duplicates.
@@ -210,6 +217,9 @@ impl Manifest {
             if let Some(digest) = digests.get(name) {
                 actor.component.value = ComponentRef::Digest(digest.clone());
             }
+            if let Some(digest) = digests.get(&key_of_files(name)) {
+                actor.files = vec![Mount::Stored(digest.clone()).into()];
+            }
         }
         for provider in resolved.providers.values_mut() {
             provider.home = HostSelector::default();
@@ -237,13 +247,13 @@ impl Manifest {
             .sort_by_cached_key(|declared| (kind(&declared.trigger), declared.trigger.keys()));
     }
 
-    /// The same for output: values of actors' configuration, and secrets in options of backends, are replaced by `***`.
+    /// The same for output: values of actors' configuration and environment, and secrets in options of backends, are replaced by `***`.
     #[must_use]
     pub fn without_secrets(mut self) -> Self {
         for value in self
             .actors
             .values_mut()
-            .flat_map(|actor| actor.config.values_mut())
+            .flat_map(|actor| actor.config.values_mut().chain(actor.env.values_mut()))
         {
             "***".clone_into(value);
         }
@@ -275,6 +285,9 @@ impl Actor {
             build: None,
             sources: Vec::new(),
             config: BTreeMap::new(),
+            env: BTreeMap::new(),
+            args: Vec::new(),
+            files: Vec::new(),
             limits: Limits::default(),
             idempotent: Vec::new(),
             links: BTreeMap::new(),
@@ -282,6 +295,14 @@ impl Actor {
             allow_from: Vec::new(),
             placement: None,
             probe: None,
+        }
+    }
+
+    /// The digest of its files, if the manifest names them by it.
+    pub fn stored_files(&self) -> Option<&String> {
+        match &self.files.first()?.value {
+            Mount::Stored(digest) => Some(digest),
+            Mount::Source { .. } | Mount::Exclude(_) => None,
         }
     }
 

@@ -17,13 +17,17 @@ pub struct Interface {
     pub service: Service,
 }
 
+/// The release candidate that has the same types as WASI 0.3.0.
+pub const LAST_CANDIDATE: &str = "0.3.0-rc-2026-03-15";
+
 /// Which versions of an interface are served.
 #[derive(Debug, Clone, Copy)]
 pub enum Versions {
     /// Exactly these. An empty text is the interface without a version.
     Exact(&'static [&'static str]),
-    /// Every release of 0.2. Release candidates are not served, as they have other types under the same names.
-    Wasi0_2,
+    /// Every release of these lines of WASI, such as `0.2`. Release candidates have other types under the same names, except
+    /// for [`LAST_CANDIDATE`].
+    Wasi(&'static [&'static str]),
 }
 
 /// What an interface needs to be served.
@@ -31,7 +35,7 @@ pub enum Versions {
 pub enum Service {
     /// Nothing: every actor has it.
     BuiltIn,
-    /// Nothing: it behaves as if there were no environment variables, files, input or terminals.
+    /// Nothing: it has no input or terminals, and only the environment variables and files of the manifest.
     Empty,
     /// Nothing: every use is denied.
     Denied,
@@ -39,8 +43,12 @@ pub enum Service {
     Provider(Capability),
     /// A link to a provider of this capability with this backend.
     ProviderOn(Capability, &'static str),
-    /// A link with the allowed destinations.
+    /// A link with the allowed destinations of HTTP requests.
     Http,
+    /// A link with the allowed destinations of connections.
+    Network,
+    /// A link to an actor. Without one, the platform answers.
+    Replaceable,
 }
 
 /// What an import needs to be served.
@@ -58,10 +66,10 @@ pub enum Need {
     Unknown,
 }
 
-const fn wasi(name: &'static str, service: Service) -> Interface {
+const fn wasi(name: &'static str, lines: &'static [&'static str], service: Service) -> Interface {
     Interface {
         name,
-        versions: Versions::Wasi0_2,
+        versions: Versions::Wasi(lines),
         service,
     }
 }
@@ -74,42 +82,70 @@ const fn exact(name: &'static str, versions: &'static [&'static str], service: S
     }
 }
 
+const V0_2: &[&str] = &["0.2"];
+const V0_3: &[&str] = &["0.3"];
+const BOTH: &[&str] = &["0.2", "0.3"];
+const SECRETS: &[&str] = &["0.1.0-draft", "1.0.0", "2.0.0", "2.1.0"];
+const OTEL: &[&str] = &["0.2.0-rc.2"];
+
 const BLOB_STORE: Service = Service::Provider(Capability::BlobStore);
 const KEY_VALUE: Service = Service::Provider(Capability::KeyValue);
 const MESSAGING: Service = Service::Provider(Capability::Messaging);
 const POSTGRES: Service = Service::ProviderOn(Capability::Sql, "postgres");
+const SQLITE: Service = Service::ProviderOn(Capability::Sql, "sqlite");
 const SQL: Service = Service::Provider(Capability::Sql);
 
 /// All interfaces. Those of a package that are missing here need the same as its first one here.
 pub const INTERFACES: &[Interface] = &[
+    exact("fermyon:spin/llm", &["2.0.0"], Service::Replaceable),
+    exact("fermyon:spin/key-value", &["2.0.0"], KEY_VALUE),
+    exact("fermyon:spin/mqtt", &["2.0.0"], Service::Denied),
+    exact("fermyon:spin/mysql", &["2.0.0"], Service::Denied),
+    exact("fermyon:spin/postgres", &["2.0.0"], Service::Network),
+    exact("fermyon:spin/redis", &["2.0.0"], Service::Network),
+    exact("fermyon:spin/sqlite", &["2.0.0"], SQLITE),
+    exact("fermyon:spin/variables", &["2.0.0"], Service::Replaceable),
+    exact("spin:key-value/key-value", &["3.0.0"], KEY_VALUE),
+    exact("spin:mqtt/mqtt", &["3.0.0"], Service::Denied),
+    exact("spin:mysql/mysql", &["3.0.0"], Service::Denied),
+    exact(
+        "spin:postgres/postgres",
+        &["3.0.0", "4.0.0", "4.1.0", "4.2.0"],
+        Service::Network,
+    ),
+    exact("spin:redis/redis", &["3.0.0"], Service::Network),
+    exact("spin:sqlite/sqlite", &["3.0.0", "3.1.0"], SQLITE),
+    exact("spin:variables/variables", &["3.0.0"], Service::Replaceable),
     exact("wasi:blobstore/blobstore", &["0.2.0-draft"], BLOB_STORE),
     exact("wasi:blobstore/container", &["0.2.0-draft"], BLOB_STORE),
     exact("wasi:blobstore/types", &["0.2.0-draft"], BLOB_STORE),
-    wasi("wasi:cli/environment", Service::Empty),
-    wasi("wasi:cli/exit", Service::BuiltIn),
-    wasi("wasi:cli/stderr", Service::BuiltIn),
-    wasi("wasi:cli/stdin", Service::Empty),
-    wasi("wasi:cli/stdout", Service::BuiltIn),
-    wasi("wasi:cli/terminal-input", Service::Empty),
-    wasi("wasi:cli/terminal-output", Service::Empty),
-    wasi("wasi:cli/terminal-stderr", Service::Empty),
-    wasi("wasi:cli/terminal-stdin", Service::Empty),
-    wasi("wasi:cli/terminal-stdout", Service::Empty),
-    wasi("wasi:clocks/monotonic-clock", Service::BuiltIn),
-    wasi("wasi:clocks/wall-clock", Service::BuiltIn),
+    wasi("wasi:cli/environment", BOTH, Service::Empty),
+    wasi("wasi:cli/exit", BOTH, Service::BuiltIn),
+    wasi("wasi:cli/stderr", BOTH, Service::BuiltIn),
+    wasi("wasi:cli/stdin", BOTH, Service::Empty),
+    wasi("wasi:cli/stdout", BOTH, Service::BuiltIn),
+    wasi("wasi:cli/terminal-input", BOTH, Service::Empty),
+    wasi("wasi:cli/terminal-output", BOTH, Service::Empty),
+    wasi("wasi:cli/terminal-stderr", BOTH, Service::Empty),
+    wasi("wasi:cli/terminal-stdin", BOTH, Service::Empty),
+    wasi("wasi:cli/terminal-stdout", BOTH, Service::Empty),
+    wasi("wasi:clocks/monotonic-clock", BOTH, Service::BuiltIn),
+    wasi("wasi:clocks/system-clock", V0_3, Service::BuiltIn),
+    wasi("wasi:clocks/wall-clock", V0_2, Service::BuiltIn),
     exact(
         "wasi:config/store",
         &["0.2.0-draft", "0.2.0-draft-2024-09-27", "0.2.0-rc.1"],
         Service::BuiltIn,
     ),
     exact("wasi:config/runtime", &["0.2.0-draft"], Service::BuiltIn),
-    wasi("wasi:filesystem/preopens", Service::Empty),
-    wasi("wasi:filesystem/types", Service::Empty),
-    wasi("wasi:http/types", Service::BuiltIn),
-    wasi("wasi:http/outgoing-handler", Service::Http),
-    wasi("wasi:io/error", Service::BuiltIn),
-    wasi("wasi:io/poll", Service::BuiltIn),
-    wasi("wasi:io/streams", Service::BuiltIn),
+    wasi("wasi:filesystem/preopens", BOTH, Service::Empty),
+    wasi("wasi:filesystem/types", BOTH, Service::Empty),
+    wasi("wasi:http/types", BOTH, Service::BuiltIn),
+    wasi("wasi:http/outgoing-handler", V0_2, Service::Http),
+    wasi("wasi:http/client", V0_3, Service::Http),
+    wasi("wasi:io/error", V0_2, Service::BuiltIn),
+    wasi("wasi:io/poll", V0_2, Service::BuiltIn),
+    wasi("wasi:io/streams", V0_2, Service::BuiltIn),
     exact("wasi:keyvalue/store", &["0.2.0-draft", "0.2.0-draft2"], KEY_VALUE),
     exact(
         "wasi:keyvalue/atomics",
@@ -118,28 +154,34 @@ pub const INTERFACES: &[Interface] = &[
     ),
     exact("wasi:keyvalue/batch", &["0.2.0-draft", "0.2.0-draft2"], KEY_VALUE),
     exact("wasi:logging/logging", &["", "0.1.0-draft"], Service::BuiltIn),
-    wasi("wasi:random/insecure", Service::BuiltIn),
-    wasi("wasi:random/insecure-seed", Service::BuiltIn),
-    wasi("wasi:random/random", Service::BuiltIn),
-    wasi("wasi:sockets/instance-network", Service::Denied),
-    wasi("wasi:sockets/ip-name-lookup", Service::Denied),
-    wasi("wasi:sockets/network", Service::Denied),
-    wasi("wasi:sockets/tcp", Service::Denied),
-    wasi("wasi:sockets/tcp-create-socket", Service::Denied),
-    wasi("wasi:sockets/udp", Service::Denied),
-    wasi("wasi:sockets/udp-create-socket", Service::Denied),
+    exact("wasi:otel/logs", OTEL, Service::BuiltIn),
+    exact("wasi:otel/metrics", OTEL, Service::BuiltIn),
+    exact("wasi:otel/tracing", OTEL, Service::BuiltIn),
+    wasi("wasi:random/insecure", BOTH, Service::BuiltIn),
+    wasi("wasi:random/insecure-seed", BOTH, Service::BuiltIn),
+    wasi("wasi:random/random", BOTH, Service::BuiltIn),
+    wasi("wasi:sockets/instance-network", V0_2, Service::Network),
+    wasi("wasi:sockets/ip-name-lookup", BOTH, Service::Network),
+    wasi("wasi:sockets/network", V0_2, Service::Network),
+    wasi("wasi:sockets/tcp", V0_2, Service::Network),
+    wasi("wasi:sockets/tcp-create-socket", V0_2, Service::Network),
+    wasi("wasi:sockets/types", V0_3, Service::Network),
+    wasi("wasi:sockets/udp", V0_2, Service::Network),
+    wasi("wasi:sockets/udp-create-socket", V0_2, Service::Network),
     exact(
         "wasmcloud:bus/lattice",
         &["1.0.0", "2.0.0", "2.0.1"],
         Service::BuiltIn,
     ),
-    exact("wasmcloud:messaging/types", &["0.2.0"], Service::BuiltIn),
-    exact("wasmcloud:messaging/consumer", &["0.2.0"], MESSAGING),
+    exact("wasmcloud:messaging/types", &["0.2.0", "0.3.0"], Service::BuiltIn),
+    exact("wasmcloud:messaging/consumer", &["0.2.0", "0.3.0"], MESSAGING),
+    exact("wasmcloud:messaging/producer", &["0.3.0"], MESSAGING),
+    exact("wasmcloud:messaging/request-reply", &["0.3.0"], MESSAGING),
     exact("wasmcloud:postgres/query", &["0.1.1-draft"], POSTGRES),
     exact("wasmcloud:postgres/prepared", &["0.1.1-draft"], POSTGRES),
     exact("wasmcloud:postgres/types", &["0.1.1-draft"], POSTGRES),
-    exact("wasmcloud:secrets/store", &["0.1.0-draft"], Service::BuiltIn),
-    exact("wasmcloud:secrets/reveal", &["0.1.0-draft"], Service::BuiltIn),
+    exact("wasmcloud:secrets/store", SECRETS, Service::BuiltIn),
+    exact("wasmcloud:secrets/reveal", SECRETS, Service::BuiltIn),
     exact("weft:sql/database", &["0.1.0"], SQL),
     exact("weft:sql/types", &["0.1.0"], SQL),
 ];
@@ -152,7 +194,13 @@ impl Versions {
     pub fn contain(self, version: &str) -> bool {
         match self {
             Self::Exact(versions) => versions.contains(&version),
-            Self::Wasi0_2 => version.starts_with("0.2.") && !version.contains('-'),
+            Self::Wasi(lines) if version == LAST_CANDIDATE => lines.contains(&"0.3"),
+            Self::Wasi(lines) => {
+                !version.contains('-')
+                    && version
+                        .rsplit_once('.')
+                        .is_some_and(|(line, _)| lines.contains(&line))
+            }
         }
     }
 }
@@ -163,7 +211,8 @@ impl Service {
         match self {
             Self::BuiltIn | Self::Empty | Self::Denied => Need::Nothing,
             Self::Provider(capability) | Self::ProviderOn(capability, _) => Need::Provider(capability),
-            Self::Http => Need::Http,
+            Self::Http | Self::Network => Need::Http,
+            Self::Replaceable => Need::Actor,
         }
     }
 }
@@ -178,7 +227,7 @@ impl Interface {
 
     /// Whether its calls go to the target of a link. Interfaces that only have types of others have no calls.
     pub fn is_linked(&self) -> bool {
-        self.service.need() != Need::Nothing && !self.name.ends_with("/types")
+        !matches!(self.service.need(), Need::Nothing | Need::Actor) && !self.name.ends_with("/types")
     }
 }
 
@@ -206,7 +255,7 @@ const fn is_same(a: &[u8], b: &[u8]) -> bool {
 pub const fn versions(name: &str) -> &'static [&'static str] {
     match INTERFACES[position(name)].versions {
         Versions::Exact(versions) => versions,
-        Versions::Wasi0_2 => panic!("every release of 0.2 is served"),
+        Versions::Wasi(_) => panic!("every release of its lines is served"),
     }
 }
 
@@ -240,9 +289,16 @@ pub fn need(interface: &InterfacePattern) -> Need {
 /// The only backend that supports an interface; `None` if all backends of its capability do.
 pub fn only_backend(interface: &InterfacePattern) -> Option<&'static str> {
     of_package(&interface.package()).find_map(|served| match served.service {
-        Service::ProviderOn(_, backend) => Some(backend),
+        Service::ProviderOn(_, backend) if served.service.need() == need(interface) => Some(backend),
         _ => None,
     })
+}
+
+/// Whether an interface or a package is one of Spin's. Their stores are opened by the names of links, and components often
+/// import all of them, so none has to be linked.
+pub fn is_of_spin(name: &str) -> bool {
+    let package = name.split(['/', '@']).next().unwrap_or_default();
+    (package == "fermyon:spin" || package.starts_with("spin:")) && of_package(package).next().is_some()
 }
 
 /// Names that can be linked: packages, or single interfaces if others of their package need no link.
@@ -288,6 +344,11 @@ mod tests {
                 Need::Provider(Capability::Sql),
             ),
             ("wasmcloud:bus/lattice@2.0.1", Need::Nothing),
+            ("wasi:sockets", Need::Http),
+            ("fermyon:spin", Need::Actor),
+            ("fermyon:spin/config", Need::Actor),
+            ("fermyon:spin/variables", Need::Actor),
+            ("fermyon:spin/sqlite", Need::Provider(Capability::Sql)),
             ("wasi:messaging", Need::Unknown),
             ("shop:pricing/pricing", Need::Actor),
         ] {
@@ -301,10 +362,22 @@ mod tests {
         assert_eq!(
             names,
             [
+                "fermyon:spin/key-value",
+                "fermyon:spin/postgres",
+                "fermyon:spin/redis",
+                "fermyon:spin/sqlite",
+                "spin:key-value",
+                "spin:postgres",
+                "spin:redis",
+                "spin:sqlite",
                 "wasi:blobstore",
                 "wasi:http/outgoing-handler",
+                "wasi:http/client",
                 "wasi:keyvalue",
+                "wasi:sockets",
                 "wasmcloud:messaging/consumer",
+                "wasmcloud:messaging/producer",
+                "wasmcloud:messaging/request-reply",
                 "wasmcloud:postgres",
                 "weft:sql",
             ]

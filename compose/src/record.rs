@@ -112,6 +112,15 @@ pub struct ActorRecord {
     pub component: String,
     /// The actor's configuration.
     pub config: BTreeMap<String, String>,
+    /// Its environment variables, whose values may refer to secrets.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub env: BTreeMap<String, String>,
+    /// Its arguments, after its name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub args: Vec<String>,
+    /// The digest of the artifact with its files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<String>,
     /// Its resource limits.
     pub limits: Limits,
     /// Functions that may be retried, as `INTERFACE.FUNCTION`.
@@ -132,6 +141,11 @@ pub struct ActorRecord {
 }
 
 impl ActorRecord {
+    /// The digests of its component and its files.
+    pub fn artifacts(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.component).chain(&self.files)
+    }
+
     /// Whether an actor of `app` may be linked to this one.
     pub fn allows(&self, app: &AppName) -> bool {
         allows((self.name.namespace(), self.name.app()), &self.allow_from, app)
@@ -272,7 +286,7 @@ pub enum LinkTarget {
         /// The actor's name.
         name: ActorName,
     },
-    /// HTTP destinations.
+    /// Destinations of requests and connections.
     Http {
         /// A request is allowed if one of these patterns matches.
         allow: Vec<AllowPattern>,

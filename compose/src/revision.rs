@@ -77,7 +77,13 @@ pub(crate) fn parts_of(app: &AppRecord, manifest: &Manifest) -> Vec<RevisionReco
     let components: BTreeSet<_> = manifest
         .actors
         .values()
-        .map(|actor| actor.component.value.to_string())
+        .flat_map(|actor| {
+            actor
+                .stored_files()
+                .cloned()
+                .into_iter()
+                .chain([actor.component.value.to_string()])
+        })
         .collect();
     let components: Vec<_> = components.into_iter().collect();
     let mut texts = text.as_bytes().chunks(TEXT_LEN_MAX);

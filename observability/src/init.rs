@@ -42,6 +42,8 @@ pub struct TelemetryConfig {
     /// The resource attribute `service.namespace`.
     pub lattice: String,
     pub log_format: LogFormat,
+    /// What applies if `WEFT_LOG` is not set; empty for all from `info` on.
+    pub log_filter: &'static str,
     /// Receives each event that is logged, after the same filter.
     pub extra_layer: Option<Box<dyn Layer<Registry> + Send + Sync>>,
 }
@@ -116,10 +118,12 @@ impl Telemetry {
     {
         let environment = Environment(lookup);
         let directives = environment.get(logs::FILTER_VAR).map(|variable| variable.value);
-        let filter = logs::filter(directives.as_deref()).map_err(|source| InitError::Filter {
-            variable: logs::FILTER_VAR,
-            value: directives.unwrap_or_default(),
-            source,
+        let filter = logs::filter(directives.as_deref().or(Some(config.log_filter))).map_err(|source| {
+            InitError::Filter {
+                variable: logs::FILTER_VAR,
+                value: directives.unwrap_or_default(),
+                source,
+            }
         })?;
         let (source, metrics) = (
             Arc::new(Source::new(&config, environment)),
@@ -210,6 +214,10 @@ impl Scraper {
     /// The CPU time is proportional to the number of series: some 45 ms and 12 MB of text for a thousand actors. With
     /// many actors, don't call it on a thread that serves requests.
     pub fn render(&self, format: TextFormat) -> String {
-        format.render(&self.metrics.snapshot(), &self.source.attributes)
+        format.render(
+            &self.metrics.snapshot(),
+            &self.metrics.of_guests(),
+            &self.source.attributes,
+        )
     }
 }

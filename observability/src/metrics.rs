@@ -8,6 +8,7 @@
 mod actor;
 mod buckets;
 pub mod catalog;
+pub mod guest;
 mod host;
 mod http_series;
 mod instrument;
@@ -126,6 +127,10 @@ mod tests {
             .into_iter()
             .for_each(|dropped| actor.log_lines(1, dropped));
         actor.instance_reused();
+        for dropped in [false, true] {
+            actor.guest_span(dropped);
+            actor.guest_point(dropped);
+        }
         actor.record_route(["", "/"], 200, Duration::ZERO.into());
         actor.record_call("default/hello/other", false, Duration::ZERO.into());
         metrics.synced(Duration::ZERO);

@@ -105,7 +105,14 @@ impl Exporters {
                 let (metrics, source, now) = (metrics.clone(), source.clone(), SystemTime::now());
                 // Reading thousands of series takes milliseconds, which would delay the requests on this thread.
                 let read = tokio::task::spawn_blocking(move || {
-                    otlp_requests(metrics.snapshot(), &source, previous..now)
+                    let mut requests = otlp_requests(metrics.snapshot(), &source, previous..now);
+                    requests.extend(
+                        metrics
+                            .of_guests()
+                            .into_iter()
+                            .map(|series| series.into_otlp(&source, now)),
+                    );
+                    requests
                 });
                 for request in read.await.unwrap_or_default() {
                     if client.send(Export::Metrics(request)).await.is_err() {

@@ -4,6 +4,7 @@
 //! request that failed or was slow are retained for longer, and exported afterwards (`retention.rs`). Must not know
 //! other hosts: the caller of [`Tracer::run`] notifies them.
 
+mod guest;
 mod id;
 mod record;
 mod retention;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+pub use self::guest::{GuestEvent, GuestSpan};
 pub use self::id::{InvocationId, Position};
 pub use self::record::{Kind, Name, SpanRecord, service_name};
 use self::retention::Retention;

@@ -18,6 +18,7 @@ mod probe;
 mod process;
 mod shop;
 mod telemetry;
+mod wasi_0_3;
 
 use std::fs;
 use std::path::PathBuf;
@@ -44,7 +45,7 @@ pub(crate) struct Args {
     /// Use the programs in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Another build's `weft`, which the parts `commits` and `telemetry` measure beside this one
+    /// Another build's `weft`, which the parts `http`, `commits` and `telemetry` measure beside this one
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
 }
@@ -63,6 +64,9 @@ enum Part {
     Servers,
     /// HTTP hello at 1, 32 and 128 connections
     Http,
+    /// HTTP hello of WASI 0.3, with new, reused and shared instances
+    #[value(name = "wasi-0.3")]
+    Wasi0_3,
     /// HTTP hello without spans, with spans in memory, and with 1 % and all of them exported
     Telemetry,
     /// Start, memory
@@ -94,7 +98,7 @@ impl Part {
 
     /// Whether this part needs `wasmtime serve` as its yardstick.
     fn beside_wasmtime(self) -> bool {
-        matches!(self, Self::Http | Self::Process | Self::Shop)
+        matches!(self, Self::Http | Self::Wasi0_3 | Self::Process | Self::Shop)
     }
 }
 
@@ -108,7 +112,7 @@ struct Subjects {
     /// The `weft` of another build.
     before: Option<PathBuf>,
     nats: Option<PathBuf>,
-    /// The yardstick. It takes long to compile, so it is set up only if a part needs it.
+    /// The yardstick, if a part needs it.
     wasmtime: Option<PathBuf>,
     wrk: PathBuf,
     guests: PathBuf,
@@ -159,6 +163,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Servers => in_process::servers(&subjects, &mut rows),
             Part::Objects => in_process::objects(&subjects, &mut rows),
             Part::Http => http::measure(&subjects, &mut rows),
+            Part::Wasi0_3 => wasi_0_3::measure(&subjects, &mut rows),
             Part::Telemetry => telemetry::measure(&subjects, &mut rows),
             Part::Process => process::measure(&subjects, &mut rows),
             Part::Shop => shop::measure(&subjects, &mut rows),
@@ -199,6 +204,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
     };
     let mut guests = vec![
         "hello",
+        "hello-async",
         "hostile",
         "reply",
         "bench",

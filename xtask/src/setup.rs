@@ -11,6 +11,7 @@ pub(crate) mod provider;
 pub(crate) mod python;
 mod servers;
 pub(crate) mod wasm;
+mod wheel;
 
 use self::servers::Server;
 use crate::cache::Cache;

@@ -7,6 +7,7 @@
 
 #![expect(clippy::print_stdout, reason = "the table is this command's result")]
 
+mod foreign;
 mod fuzz;
 mod host;
 mod memory;
@@ -62,6 +63,8 @@ enum Part {
     Simulation,
     /// A new project in each language, from an empty folder to two actors and a test; the example for Next.js
     Templates,
+    /// Components that are built with the SDKs of Spin, wasmCloud and others; writes their table in the docs
+    Foreign,
 }
 
 /// The programs and folders that the parts use.
@@ -100,6 +103,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             fuzz::run(project, budget)?;
             return Ok(ExitCode::SUCCESS);
         }
+        Some(Part::Foreign) => return Ok(ExitCode::from(u8::from(!foreign::run(project)?.met))),
         Some(Part::Simulation) => return test::simulations(project, args.seeds),
         Some(Part::Overload | Part::Mixed | Part::Memory | Part::Templates) | None => {}
     }
@@ -117,6 +121,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
                 vec![Finding::new("memory", format!("{error:#}"), "run as root", false)]
             }),
             Part::Templates => templates::run(project, &subjects)?,
+            Part::Foreign => vec![foreign::run(project)?],
             Part::Fuzz => {
                 fuzz::run(project, budget)?;
                 vec![Finding::new("fuzz targets", "no crash", "no crash", true)]

@@ -95,6 +95,11 @@ fn answer(request: &IncomingRequest, target: &Target) -> Result<String, String> 
             bucket.set(name, value.as_bytes()).map_err(told)?;
             Ok(String::new())
         }
+        "open-first" => {
+            let bucket = store::open("chosen").map_err(told)?;
+            choose(target, &ALL[..3])?;
+            Ok(bucket.exists(name).map_err(told)?.to_string())
+        }
         "weave" => weave(target, name),
         "object" if is_get => {
             choose(target, &ALL[3..5])?;

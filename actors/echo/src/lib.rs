@@ -21,7 +21,9 @@ impl Guest for Echo {
         let target = Target::of(&request);
         match (request.method(), target.path.as_str()) {
             (Method::Post, "/") => echo(&request, response_out),
-            (Method::Get, "/headers") => respond(response_out, 200, &described(&request)),
+            (Method::Get, path) if path.starts_with("/headers") => {
+                respond(response_out, 200, &described(&request))
+            }
             (Method::Post, "/count") => count(&request, response_out, Duration::ZERO),
             (Method::Post, "/slow-read") => count(&request, response_out, target.millis("ms", 10)),
             (Method::Get, "/sse") => events(&target, response_out),

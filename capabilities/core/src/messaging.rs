@@ -18,7 +18,7 @@ pub use memory::MemoryMessaging;
 pub use subject::{INBOX, Scope, SubjectFault, matches};
 
 /// The longest body, in bytes: with headers and subjects a message stays below a megabyte, the default limit of NATS.
-pub(crate) const BODY_LEN_MAX: usize = 960 << 10;
+pub const BODY_LEN_MAX: usize = 960 << 10;
 /// The most headers of one message.
 pub const HEADERS_LEN_MAX: usize = 64;
 /// The most bytes of all header names and values of one message.

@@ -45,6 +45,9 @@ pub use crate::resolve::{Resolve, SystemResolver};
 
 /// An error of a request's body.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The longest name of a host, with a dot at its end (RFC 1035).
+const NAME_LEN_MAX: usize = 254;
 pub(crate) type RequestBody = UnsyncBoxBody<Bytes, BodyError>;
 
 /// Headers that apply to a single connection. The client sets them, not the caller.
@@ -226,18 +229,27 @@ impl HttpClient {
         self.0.tasks.wait().await;
     }
 
+    /// The addresses of a host, which may be an address itself.
+    ///
+    /// # Errors
+    /// If it has none.
+    pub async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, HttpError> {
+        if let Ok(address) = host.trim_matches(['[', ']']).parse() {
+            return Ok(vec![address]);
+        }
+        if host.len() > NAME_LEN_MAX {
+            return Err(HttpError::DnsError("the name is too long".to_owned()));
+        }
+        let (names, host) = (self.0.names.clone(), host.to_ascii_lowercase());
+        self.on_task(async move { names.resolve(&host).await }).await
+    }
+
     async fn connect(
         &self,
         key: &Key,
         allows: &(dyn Fn(IpAddr) -> bool + Sync),
     ) -> Result<pool::Connection, HttpError> {
-        let found = match key.address() {
-            Some(address) => vec![address],
-            None => {
-                let (names, host) = (self.0.names.clone(), key.host.clone());
-                self.on_task(async move { names.resolve(&host).await }).await?
-            }
-        };
+        let found = self.resolve(&key.host).await?;
         let first = found.first().copied();
         let addresses: Vec<_> = found
             .into_iter()

@@ -37,6 +37,7 @@ pub(crate) struct Bounded<S> {
     /// The remaining bytes of the message whose header was read.
     body_len: usize,
     overrun: Overrun,
+    binding: Option<Vec<u8>>,
 }
 
 impl<S> Bounded<S> {
@@ -47,7 +48,13 @@ impl<S> Bounded<S> {
             head_len: 0,
             body_len: 0,
             overrun,
+            binding: None,
         }
+    }
+
+    /// Sets the digest of the server's certificate, for channel binding.
+    pub(crate) fn bound_to(self, binding: Option<Vec<u8>>) -> Self {
+        Self { binding, ..self }
     }
 
     fn follow(&mut self, mut read: &[u8]) -> io::Result<()> {
@@ -102,7 +109,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Bounded<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream for Bounded<S> {
     fn channel_binding(&self) -> ChannelBinding {
-        ChannelBinding::none()
+        self.binding
+            .clone()
+            .map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
     }
 }
 

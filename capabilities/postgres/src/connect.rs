@@ -2,33 +2,33 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
-use tokio_postgres::config::{Host, SslMode};
-use tokio_postgres::tls::TlsConnect;
+use tokio_postgres::config::{self, ChannelBinding, Host};
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{CancelToken, Client, Config, NoTls};
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
-use tokio_util::task::TaskTracker;
+use tokio_util::either::Either;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use weft_capabilities::sql::SqlError;
-use weft_capabilities::sql::execution::TIME_MAX;
 use weft_capabilities::{Reachability, error_chain};
 use weft_tls::Trust;
 
-use crate::PostgresOptions;
+use crate::address::{Address, SslMode};
 use crate::bounded::{Bounded, Overrun};
 use crate::error::{self, OpenError};
+use crate::pooler;
 use crate::session::Session;
 use crate::target::{ServerRole, Target};
+use crate::tls::{self, Tls};
 
 /// The longest wait for a connection to one host: name lookup, TCP, TLS, and the login, for which the server starts a
 /// process.
@@ -39,66 +39,96 @@ const CANCEL_WAIT: Duration = Duration::from_secs(2);
 const IDLE_TRUST: Duration = Duration::from_secs(10);
 /// The longest wait for the answer to that check.
 const CHECK_WAIT: Duration = Duration::from_secs(1);
-const PORT_DEFAULT: u16 = 5432;
+
+/// How Postgres and PgBouncer refuse a login that has TLS, or lacks it.
+const WRONG_ENCRYPTION: [SqlState; 2] = [
+    SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+    SqlState::PROTOCOL_VIOLATION,
+];
 
 type Driver = Pin<Box<dyn Future<Output = Result<(), tokio_postgres::Error>> + Send>>;
+
+type Socket = Either<TcpStream, UnixStream>;
+
+#[derive(Clone)]
+enum Endpoint {
+    Name(String, u16),
+    Addresses(Vec<SocketAddr>),
+    Unix(PathBuf),
+}
+
+impl Endpoint {
+    /// Also returns the very endpoint that it reached.
+    async fn connect(&self) -> io::Result<(Socket, Self)> {
+        let stream = match self {
+            Self::Name(name, port) => TcpStream::connect((name.as_str(), *port)).await?,
+            Self::Addresses(addresses) => TcpStream::connect(&addresses[..]).await?,
+            Self::Unix(path) => return Ok((Either::Right(UnixStream::connect(path).await?), self.clone())),
+        };
+        stream.set_nodelay(true)?;
+        let reached = Self::Addresses(vec![stream.peer_addr()?]);
+        Ok((Either::Left(stream), reached))
+    }
+}
 
 /// The hosts, and how to log in.
 pub(crate) struct Connector {
     config: Config,
     hosts: Vec<(String, u16)>,
+    /// Where each of them is.
+    endpoints: Vec<Endpoint>,
+    ssl_mode: SslMode,
+    /// Whether a host has turned out to be a pooler.
+    is_pooler: AtomicBool,
+    /// Whether callers begin and end transactions themselves.
+    is_direct: bool,
     target: Target,
     /// The index of the host that is tried first.
     first: AtomicUsize,
     /// Incremented when the existing sessions become unusable, as their server accepts no writes.
     generation: AtomicUsize,
-    tls: Option<TlsConnector>,
+    tls: TlsConnector,
     runtime: Handle,
     tasks: TaskTracker,
 }
 
 impl Connector {
-    pub(crate) fn new(options: &PostgresOptions, tasks: TaskTracker) -> Result<Self, OpenError> {
-        let (mut config, target) = Target::read(&options.url).ok_or(OpenError::Address)?;
-        let ports = config.get_ports().to_vec();
-        let port = |n: usize| ports.get(n).or(ports.first()).copied().unwrap_or(PORT_DEFAULT);
-        let hosts: Vec<_> = config
-            .get_hosts()
-            .iter()
-            .enumerate()
-            .filter_map(|(n, host)| match host {
-                Host::Tcp(name) => Some((name.clone(), port(n))),
-                Host::Unix(_) => None,
-            })
-            .collect();
-        if hosts.is_empty() {
-            return Err(OpenError::NoHost);
-        }
-        let tls = match config.get_ssl_mode() {
-            SslMode::Require => Some(tls_connector(options.ca_file.as_deref())?),
-            _ => {
-                if let Err(unused) = options.check_ca_file() {
-                    tracing::warn!(host = hosts[0].0, "{unused}");
-                }
-                config.ssl_mode(SslMode::Disable);
-                None
-            }
-        };
+    /// With `resolved`, it connects only to these addresses of each host, for [`crate::direct`].
+    pub(crate) fn new(
+        address: &Address,
+        trust: Option<Trust>,
+        resolved: Option<Vec<Vec<SocketAddr>>>,
+        tasks: TaskTracker,
+    ) -> Result<Self, OpenError> {
+        let (mut config, tls) = (address.config.clone(), tls::connector(address, trust)?);
         if config.get_application_name().is_none() {
             config.application_name("weft");
         }
-        // The server's own timeouts, for when this host can't cancel a statement.
-        let settings = format!(
-            "{} -c statement_timeout={ms} -c idle_in_transaction_session_timeout={ms} -c TimeZone=UTC \
-             -c DateStyle=ISO -c bytea_output=hex -c extra_float_digits=1",
-            config.get_options().unwrap_or_default(),
-            ms = TIME_MAX.as_millis(),
-        );
-        config.options(settings);
+        let (hosts, endpoints) = address
+            .hosts()
+            .enumerate()
+            .map(|(n, (host, port))| match (host, config.get_hostaddrs().get(n)) {
+                (Host::Tcp(name), Some(ip)) => (
+                    (name.clone(), port),
+                    Endpoint::Addresses(vec![(*ip, port).into()]),
+                ),
+                (Host::Tcp(name), None) => ((name.clone(), port), Endpoint::Name(name.clone(), port)),
+                (Host::Unix(folder), _) => (
+                    (folder.display().to_string(), port),
+                    Endpoint::Unix(folder.join(format!(".s.PGSQL.{port}"))),
+                ),
+            })
+            .unzip();
         Ok(Self {
             config,
             hosts,
-            target,
+            is_direct: resolved.is_some(),
+            endpoints: resolved.map_or(endpoints, |all| {
+                all.into_iter().map(Endpoint::Addresses).collect()
+            }),
+            ssl_mode: address.ssl_mode,
+            is_pooler: address.is_pooler.into(),
+            target: address.target,
             first: AtomicUsize::new(0),
             generation: AtomicUsize::new(0),
             tls,
@@ -144,27 +174,35 @@ impl Connector {
         let unreachable = |error: io::Error| SqlError::Unavailable {
             message: format!("failed to connect to {host}:{port}: {error}"),
         };
-        let stream = TcpStream::connect((host, port)).await.map_err(unreachable)?;
-        stream.set_nodelay(true).map_err(unreachable)?;
-        let address = stream.peer_addr().map_err(unreachable)?;
         let overrun = Overrun::default();
-        let (client, role, driver): (Client, ServerRole, Driver) = match self.tls(host, overrun.clone())? {
-            None => {
-                let stream = Bounded::new(stream, overrun.clone());
-                let (client, driver) = self
-                    .config
-                    .connect_raw(stream, NoTls)
-                    .await
-                    .map_err(|error| error::of_connect(&error))?;
-                (client, ServerRole::of(&driver), Box::pin(driver))
-            }
-            Some(tls) => {
-                let (client, driver) = self
-                    .config
-                    .connect_raw(stream, tls)
-                    .await
-                    .map_err(|error| error::of_connect(&error))?;
-                (client, ServerRole::of(&driver), Box::pin(driver))
+        let is_tcp = !matches!(self.endpoints[number], Endpoint::Unix(_));
+        let mut is_tls = is_tcp && self.ssl_mode >= SslMode::Prefer;
+        let mut may_switch = is_tcp && matches!(self.ssl_mode, SslMode::Allow | SslMode::Prefer);
+        let mut is_pooler = self.is_pooler.load(Relaxed);
+        let mut refusal = None;
+        let ((client, role, driver), endpoint) = loop {
+            let (stream, endpoint) = self.endpoints[number].connect().await.map_err(unreachable)?;
+            let tls = is_tls
+                .then(|| self.tls(number, overrun.clone()))
+                .transpose()
+                .map_err(unreachable)?;
+            match self.log_in(stream, tls, is_pooler, &overrun).await {
+                Ok(opened) => break (opened, endpoint),
+                Err(error) if !is_pooler && pooler::refuses_options(&error) => is_pooler = true,
+                Err(error)
+                    if may_switch
+                        && error
+                            .code()
+                            .map_or(is_tls, |code| WRONG_ENCRYPTION.contains(code)) =>
+                {
+                    (is_tls, may_switch, refusal) = (!is_tls, false, Some(error));
+                }
+                // The server's own words say more than that it has no TLS.
+                Err(error) => {
+                    return Err(error::of_connect(
+                        &refusal.filter(|_| error.code().is_none()).unwrap_or(error),
+                    ));
+                }
             }
         };
         let driver = async {
@@ -172,7 +210,7 @@ impl Connector {
                 tracing::debug!(error = error_chain(&error), "a connection to Postgres ended");
             }
         };
-        let driver = self.tasks.spawn(driver).abort_handle();
+        let driver = AbortOnDropHandle::new(self.tasks.spawn(driver));
         let accepts = target.accepts(&client, role).await;
         if !accepts.map_err(|error| error::of_connect(&error))? {
             return Err(SqlError::Unavailable {
@@ -182,29 +220,73 @@ impl Connector {
                 ),
             });
         }
+        let is_pooler = is_pooler || pooler::ignores_options(&client).await;
+        if is_pooler && !self.is_pooler.swap(true, Relaxed) {
+            tracing::info!(
+                host,
+                port,
+                "this server of Postgres is a pooler: its sessions keep no settings or prepared statements"
+            );
+        }
+        let is_pooled = is_pooler && !self.is_direct;
+        if is_pooled {
+            pooler::learn_types(&client)
+                .await
+                .map_err(|error| error::of_connect(&error))?;
+        }
         let canceller = Canceller {
             number,
             generation,
             connector: self.clone(),
             token: client.cancel_token(),
-            host: host.to_owned(),
-            address,
+            is_tls,
+            endpoint,
         };
-        Ok(Session::new(client, driver, overrun, canceller))
+        let session = Session::new(client, driver.abort_handle(), overrun, canceller, is_pooled);
+        driver.detach();
+        Ok(session)
     }
 
-    fn tls(&self, host: &str, overrun: Overrun) -> Result<Option<Tls>, SqlError> {
-        let Some(connector) = self.tls.clone() else {
-            return Ok(None);
-        };
-        let name = ServerName::try_from(host.to_owned()).map_err(|_| SqlError::Unavailable {
-            message: format!("`{host}` can't be the name in a certificate"),
-        })?;
-        Ok(Some(Tls {
-            connector,
-            name,
+    async fn log_in(
+        &self,
+        stream: Socket,
+        tls: Option<Tls>,
+        is_pooler: bool,
+        overrun: &Overrun,
+    ) -> Result<(Client, ServerRole, Driver), tokio_postgres::Error> {
+        let mut login = self.config.clone();
+        if !is_pooler {
+            login.options(self.config.get_options().unwrap_or_default().to_owned() + &pooler::options());
+        }
+        Ok(match tls {
+            None => {
+                let (client, driver) = login
+                    .ssl_mode(config::SslMode::Disable)
+                    .connect_raw(Bounded::new(stream, overrun.clone()), NoTls)
+                    .await?;
+                (client, ServerRole::of(&driver), Box::pin(driver))
+            }
+            Some(tls) => {
+                let (client, driver) = login
+                    .ssl_mode(config::SslMode::Require)
+                    .connect_raw(stream, tls)
+                    .await?;
+                (client, ServerRole::of(&driver), Box::pin(driver))
+            }
+        })
+    }
+
+    fn tls(&self, number: usize, overrun: Overrun) -> io::Result<Tls> {
+        Ok(Tls {
+            connector: self.tls.clone(),
+            name: self.hosts[number]
+                .0
+                .clone()
+                .try_into()
+                .map_err(io::Error::other)?,
             overrun,
-        }))
+            binds_channel: self.config.get_channel_binding() == ChannelBinding::Require,
+        })
     }
 
     /// Runs work that must outlast its caller and the caller's runtime.
@@ -216,40 +298,6 @@ impl Connector {
     }
 }
 
-fn tls_connector(ca_file: Option<&Path>) -> Result<TlsConnector, OpenError> {
-    let trust = match ca_file {
-        None => Trust::system(),
-        Some(path) => Trust::only(path)?,
-    };
-    if let Some(reason) = trust.missing() {
-        tracing::warn!(
-            reason,
-            "no certificate of a Postgres server will be accepted: install the system's CA certificates, or set caFile"
-        );
-    }
-    Ok(TlsConnector::from(Arc::new(trust.client_config()?)))
-}
-
-/// TLS to one host, with a limit on decrypted messages.
-struct Tls {
-    connector: TlsConnector,
-    name: ServerName<'static>,
-    overrun: Overrun,
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> TlsConnect<S> for Tls {
-    type Stream = Bounded<TlsStream<S>>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Stream>> + Send>>;
-
-    fn connect(self, stream: S) -> Self::Future {
-        Box::pin(async move {
-            let stream = self.connector.connect(self.name, stream).await?;
-            Ok(Bounded::new(stream, self.overrun))
-        })
-    }
-}
-
 /// Cancels what a session runs, over a separate connection.
 pub(crate) struct Canceller {
     /// The index of the session's host.
@@ -257,8 +305,8 @@ pub(crate) struct Canceller {
     generation: usize,
     connector: Arc<Connector>,
     token: CancelToken,
-    host: String,
-    address: SocketAddr,
+    is_tls: bool,
+    endpoint: Endpoint,
 }
 
 impl Canceller {
@@ -280,10 +328,15 @@ impl Canceller {
         {
             first.store((self.number + 1) % hosts.len(), Relaxed);
             tracing::warn!(
-                host = self.host,
+                host = hosts[self.number].0,
                 "this host accepts no writes: the next one is tried first"
             );
         }
+    }
+
+    /// Replaces all sessions of this generation.
+    pub(crate) fn retire(&self) {
+        self.connector.generation.fetch_max(self.generation + 1, Relaxed);
     }
 
     /// Whether sessions of this generation are still usable.
@@ -306,21 +359,18 @@ impl Canceller {
     }
 
     async fn try_cancel(&self) -> io::Result<()> {
-        let stream = TcpStream::connect(self.address).await?.into_std()?;
-        // The client closes its half. The server closes the other one when it has sent the signal.
-        let mut answers = TcpStream::from_std(stream.try_clone()?)?;
-        let stream = TcpStream::from_std(stream)?;
-        let tls = self
-            .connector
-            .tls(&self.host, Overrun::default())
-            .map_err(io::Error::other)?;
-        match tls {
-            None => self.token.cancel_query_raw(stream, NoTls).await,
-            Some(tls) => self.token.cancel_query_raw(stream, tls).await,
+        let (mut stream, _) = self.endpoint.connect().await?;
+        match self.is_tls {
+            false => self.token.cancel_query_raw(&mut stream, NoTls).await,
+            true => {
+                self.token
+                    .cancel_query_raw(&mut stream, self.connector.tls(self.number, Overrun::default())?)
+                    .await
+            }
         }
         .map_err(io::Error::other)?;
-        let mut rest = Vec::new();
-        (&mut answers).take(1 << 10).read_to_end(&mut rest).await?;
+        // The client has closed its half. The server closes the other one when it has sent the signal.
+        stream.take(1 << 10).read_to_end(&mut Vec::new()).await?;
         Ok(())
     }
 

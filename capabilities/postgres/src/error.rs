@@ -11,7 +11,13 @@ pub enum OpenError {
     /// The address is invalid. It is not shown, as it may contain a password.
     #[error("the address is not a Postgres address: write it as postgres://USER:PASSWORD@HOST:PORT/DATABASE")]
     Address,
-    /// The address has no TCP host.
+    /// A parameter of the address is unknown, or has an unknown value.
+    #[error("the address has `{0}`, which is not supported or not with that value: change or remove it")]
+    Parameter(String),
+    /// It has only one of the files of a client certificate.
+    #[error("the address needs both `sslcert` and `sslkey`, or neither")]
+    HalfIdentity,
+    /// The address has no host.
     #[error("the address names no host: write it as postgres://USER:PASSWORD@HOST:PORT/DATABASE")]
     NoHost,
     /// The file of trusted certificates can't be used.

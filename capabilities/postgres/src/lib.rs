@@ -10,19 +10,24 @@
 //! Nothing that one user of a connection does is visible to the next one.
 //!
 //! Read next: `session.rs` for how statements run and how sessions are cleaned up, `plain.rs` for statements that need
-//! no cleanup, `pool.rs` for who gets which connection, `connect.rs` for how they are opened.
+//! no cleanup, `pool.rs` for who gets which connection, `connect.rs` for how they are opened, `pooler.rs` for
+//! what differs behind PgBouncer.
 
+mod address;
 mod bounded;
 mod connect;
+pub mod direct;
 mod error;
 mod param;
 mod plain;
 mod pool;
+mod pooler;
 mod script;
 mod session;
 mod statement;
 mod tables;
 mod target;
+mod tls;
 mod transaction;
 mod value;
 
@@ -33,19 +38,18 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio_postgres::Config;
-use tokio_postgres::config::SslMode;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::sql::execution::{Effect, Output, deadline_of};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::SqlTables;
 use weft_capabilities::sql::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue, check_statement};
+use weft_tls::Trust;
 
+use crate::address::{Address, SslMode};
 use crate::connect::{Connections, Connector};
 pub use crate::error::OpenError;
 use crate::pool::Pool;
 use crate::session::{Failure, Lease};
-use crate::target::Target;
 use crate::transaction::Transaction;
 
 /// The default number of connections: a tenth of a server's default limit, as other hosts need some, too.
@@ -80,8 +84,8 @@ impl Isolation {
 pub struct PostgresOptions {
     /// `postgres://USER:PASSWORD@HOST:PORT/DATABASE`, or Postgres's `key=value` form. Several hosts are tried in order,
     /// and `target_session_attrs` selects among them, as in libpq. If one refuses writes because it is read-only, as
-    /// after a failover, the next one is tried first. With `sslmode=require`, the connection uses TLS and the server's
-    /// certificate must be valid for its name. Otherwise, it is not encrypted.
+    /// after a failover, the next one is tried first. With `sslmode=require`, the server's certificate must be valid for
+    /// its name, as with `verify-full`.
     pub url: String,
     /// The most connections, at least one.
     pub connections: usize,
@@ -109,8 +113,8 @@ impl PostgresOptions {
     /// # Errors
     /// [`OpenError::CaFileWithoutTls`].
     pub fn check_ca_file(&self) -> Result<(), OpenError> {
-        let is_plain = |(config, _): (Config, Target)| config.get_ssl_mode() != SslMode::Require;
-        match self.ca_file.is_some() && Target::read(&self.url).is_some_and(is_plain) {
+        let is_plain = |address: Address| address.ssl_mode < SslMode::VerifyCa;
+        match self.ca_file.is_some() && Address::of_provider(&self.url).is_ok_and(is_plain) {
             true => Err(OpenError::CaFileWithoutTls),
             false => Ok(()),
         }
@@ -145,7 +149,18 @@ impl PostgresSql {
     /// [`OpenError`]: the address or the certificates can't be read.
     pub fn open(options: &PostgresOptions) -> Result<Self, OpenError> {
         let tasks = TaskTracker::new();
-        let connector = Arc::new(Connector::new(options, tasks.clone())?);
+        let address = Address::of_provider(&options.url)?;
+        let is_used = options
+            .check_ca_file()
+            .inspect_err(|unused| tracing::warn!("{unused}"))
+            .is_ok();
+        let trust = options
+            .ca_file
+            .as_deref()
+            .filter(|_| is_used)
+            .map(Trust::only)
+            .transpose()?;
+        let connector = Arc::new(Connector::new(&address, trust, None, tasks.clone())?);
         let pool = Pool::new(Connections::new(connector.clone()), options.connections.max(1));
         Ok(Self {
             pool,
@@ -169,13 +184,20 @@ impl PostgresSql {
         check_statement(text, &params)?;
         let deadline = deadline_of(deadline);
         let mut lease = self.lease(deadline).await?;
-        lease
-            .run(text, &params, effect, deadline)
-            .await
-            .map_err(|failure| match failure {
-                Failure::Reported(error) | Failure::ResultRefused(error) => error,
-                Failure::Lost => SqlError::MayHaveCommitted,
-            })
+        let mut ran = lease.run_alone(text, &params, effect, deadline).await;
+        // Behind a pooler, only a new session learns a type that was created since.
+        if matches!(ran, Err(Failure::Reported(SqlError::Busy))) && lease.is_retired() {
+            drop(lease);
+            ran = self
+                .lease(deadline)
+                .await?
+                .run_alone(text, &params, effect, deadline)
+                .await;
+        }
+        ran.map_err(|failure| match failure {
+            Failure::Reported(error) | Failure::ResultRefused(error) => error,
+            Failure::Lost => SqlError::MayHaveCommitted,
+        })
     }
 }
 

@@ -10,7 +10,12 @@ use weft_capabilities::sql::schema::Script;
 /// How long a statement waits for a lock, unless the script sets it: actors' statements on that table queue behind it.
 const LOCK_TIMEOUT: &str = "10s";
 
-pub(crate) async fn run(client: &Client, script: &Script, deadline: Instant) -> Result<(), SqlError> {
+pub(crate) async fn run(
+    client: &Client,
+    script: &Script,
+    is_pooled: bool,
+    deadline: Instant,
+) -> Result<(), SqlError> {
     let Script {
         before,
         body,
@@ -22,8 +27,13 @@ pub(crate) async fn run(client: &Client, script: &Script, deadline: Instant) -> 
         .saturating_duration_since(Instant::now())
         .as_millis()
         .max(1);
-    let before =
-        format!("{begin}; SET statement_timeout = {time_ms}; {before}; SET lock_timeout = '{LOCK_TIMEOUT}'");
+    // Outside of a transaction, a pooler would pass the settings on to other clients.
+    let before = match is_pooled && !is_atomic {
+        true => before.clone(),
+        false => format!(
+            "{begin}; SET statement_timeout = {time_ms}; {before}; SET lock_timeout = '{LOCK_TIMEOUT}'"
+        ),
+    };
     let after = format!("SET SESSION AUTHORIZATION DEFAULT; RESET ALL; {after}; {commit}");
     for text in [&before, body, &after] {
         client

@@ -17,11 +17,12 @@ use weft_capabilities::sql::{BoundedRows, Executed, SqlError, SqlValue};
 
 use crate::bounded::Overrun;
 use crate::connect::Canceller;
+use crate::direct::DirectError;
 use crate::param::{self, Param};
 use crate::plain::leaves_no_state;
 use crate::pool::PooledSession;
 use crate::statement::{self, Kind};
-use crate::{error, script, value};
+use crate::{error, pooler, script, value};
 
 /// The most prepared statements of a connection. Each has a plan in the server's memory.
 const STATEMENTS_MAX: usize = 128;
@@ -48,6 +49,8 @@ const RESET: &str = "SET SESSION AUTHORIZATION DEFAULT; RESET ALL; CLOSE ALL; UN
 /// A connection to the server.
 pub(crate) struct Session {
     client: Client,
+    /// Whether it leads to a [`pooler`].
+    is_pooled: bool,
     /// The runtime of its task.
     pub(crate) runtime: Id,
     /// Ends by itself once the client is dropped and all answers have arrived.
@@ -80,9 +83,16 @@ pub(crate) enum Failure {
 
 impl Session {
     /// For a connection whose task runs on this runtime.
-    pub(crate) fn new(client: Client, driver: AbortHandle, overrun: Overrun, canceller: Canceller) -> Self {
+    pub(crate) fn new(
+        client: Client,
+        driver: AbortHandle,
+        overrun: Overrun,
+        canceller: Canceller,
+        is_pooled: bool,
+    ) -> Self {
         Self {
             client,
+            is_pooled,
             runtime: Handle::current().id(),
             driver,
             overrun,
@@ -115,9 +125,27 @@ impl Session {
             .map_err(|error| self.failure(error))
     }
 
+    /// Ends a transaction behind a pooler. The reset is in the same message, after which the connection is another client's.
+    async fn end_pooled(&mut self, command: &str) -> Result<(), Failure> {
+        match (self.needs_reset, command) {
+            (false, _) => self.own(command).await,
+            // Deferred triggers still see the transaction's settings.
+            (true, "COMMIT") => {
+                self.own(&format!("SET CONSTRAINTS ALL IMMEDIATE; {RESET}; COMMIT"))
+                    .await
+            }
+            (true, _) => self.own(&format!("{command}; {RESET}")).await,
+        }?;
+        self.needs_reset = false;
+        Ok(())
+    }
+
     /// Ends the transaction, if there is one, and resets the connection if necessary. Returns whether it is still
     /// usable.
     async fn clear(&mut self, has_transaction: bool) -> Result<bool, Failure> {
+        if self.is_pooled {
+            return self.end_pooled("ROLLBACK").await.map(|()| true);
+        }
         if has_transaction {
             self.own("ROLLBACK").await?;
         }
@@ -125,7 +153,7 @@ impl Session {
             let answers = self.client.simple_query(RESET).await;
             let answers = answers.map_err(|error| self.failure(error))?;
             let last = answers.iter().rev().find_map(|answer| match answer {
-                SimpleQueryMessage::Row(row) => row.get(0),
+                SimpleQueryMessage::Row(row) => row.try_get(0).ok()?,
                 _ => None,
             });
             if last != Some("f") {
@@ -136,22 +164,22 @@ impl Session {
         Ok(true)
     }
 
-    /// Runs a statement. `once` forbids a second attempt with a new plan.
+    /// Runs a statement. Outside of a transaction, one whose plan is stale gets a second attempt.
     async fn run(
         &mut self,
         text: &str,
         params: &[SqlValue],
         effect: Effect,
-        once: bool,
+        in_transaction: bool,
     ) -> Result<Output, Failure> {
-        let (statement, kind) = self.prepared(text).await?;
+        let (statement, kind) = self.prepared(text, in_transaction).await?;
         match self.run_prepared(&statement, params, effect, kind).await {
             Err(error) if error::is_stale(&error) => {
                 self.statements.remove(text);
-                if once {
+                if in_transaction {
                     return Err(Failure::Reported(SqlError::Busy));
                 }
-                let (statement, kind) = self.prepared(text).await?;
+                let (statement, kind) = self.prepared(text, in_transaction).await?;
                 self.run_prepared(&statement, params, effect, kind)
                     .await
                     .unwrap_or_else(|error| Err(self.failure(error)))
@@ -161,21 +189,29 @@ impl Session {
     }
 
     /// Prepares the statement, if an actor may run it.
-    async fn prepared(&mut self, text: &str) -> Result<(Statement, Kind), Failure> {
+    async fn prepared(&mut self, text: &str, in_transaction: bool) -> Result<(Statement, Kind), Failure> {
         self.uses += 1;
-        if let Some(kept) = self.statements.get_mut(text) {
+        if let Some(kept) = self
+            .statements
+            .get_mut(text)
+            .filter(|kept| in_transaction || kept.kind != Kind::SetsLocally)
+        {
             kept.used = self.uses;
             self.needs_reset |= !kept.leaves_no_state;
             return Ok((kept.statement.clone(), kept.kind));
         }
-        let kind = statement::check(text).map_err(Failure::Reported)?;
+        let kind = statement::check(text, in_transaction).map_err(Failure::Reported)?;
         let leaves_no_state = leaves_no_state(text);
         self.needs_reset |= !leaves_no_state;
         let statement = match self.client.prepare(text).await {
             Ok(statement) => statement,
+            Err(error) if self.is_pooled && error::is_stale(&error) => {
+                self.canceller.retire();
+                return Err(Failure::Reported(SqlError::Busy));
+            }
             Err(error) => return Err(self.failure(error)),
         };
-        if text.len() <= STATEMENT_KEPT_LEN_MAX {
+        if !self.is_pooled && text.len() <= STATEMENT_KEPT_LEN_MAX {
             if self.statements.len() >= STATEMENTS_MAX {
                 let oldest = self.statements.iter().min_by_key(|(_, kept)| kept.used);
                 if let Some(oldest) = oldest.map(|(text, _)| text.clone()) {
@@ -215,7 +251,7 @@ impl Session {
         if effect == Effect::Changes {
             while stream.try_next().await?.is_some() {}
             let rows_affected = match kind {
-                Kind::Reads => 0,
+                Kind::Reads | Kind::SetsLocally => 0,
                 Kind::MayWrite => stream.rows_affected().unwrap_or(0),
             };
             return Ok(Ok(Output::Executed(Executed { rows_affected })));
@@ -270,6 +306,8 @@ pub(crate) struct Lease {
 enum Cleanup {
     Nothing,
     Transaction,
+    /// Usually nothing, but there may be a transaction.
+    Unknown,
     Statement,
 }
 
@@ -287,7 +325,21 @@ impl Lease {
             return Err(Failure::Lost);
         };
         self.left = Cleanup::Statement;
-        match timeout_at(deadline.into(), session.own(command)).await {
+        let done = async {
+            match (session.is_pooled, command.starts_with("BEGIN")) {
+                (false, _) => session.own(command).await,
+                (true, true) => {
+                    session
+                        .own(&pooler::with_settings(
+                            command,
+                            deadline.saturating_duration_since(Instant::now()),
+                        ))
+                        .await
+                }
+                (true, false) => session.end_pooled(command).await,
+            }
+        };
+        match timeout_at(deadline.into(), done).await {
             Ok(done) => {
                 self.left = Cleanup::Transaction;
                 done
@@ -300,7 +352,11 @@ impl Lease {
     pub(crate) async fn run_script(mut self, script: &Script, deadline: Instant) -> Result<(), SqlError> {
         let session = self.session.as_deref_mut().ok_or(SqlError::Closed)?;
         (self.left, session.needs_reset) = (Cleanup::Statement, true);
-        let ran = timeout_at(deadline.into(), script::run(&session.client, script, deadline)).await;
+        let ran = timeout_at(
+            deadline.into(),
+            script::run(&session.client, script, session.is_pooled, deadline),
+        )
+        .await;
         let ran = ran.map_err(|_| SqlError::DeadlineExceeded)?;
         self.left = if ran.is_ok() {
             Cleanup::Nothing
@@ -313,6 +369,55 @@ impl Lease {
     /// Reports that the transaction has ended.
     pub(crate) fn ended(&mut self) {
         self.left = Cleanup::Nothing;
+    }
+
+    pub(crate) fn is_retired(&self) -> bool {
+        self.session.as_ref().is_none_or(|session| session.is_closed())
+    }
+
+    /// Lends the client for statements of any kind. The session is reset after its use.
+    pub(crate) async fn with_client<T>(
+        &mut self,
+        run: impl AsyncFnOnce(&Client) -> Result<T, DirectError>,
+    ) -> Result<T, DirectError> {
+        let session = self.session.as_deref_mut().ok_or(SqlError::Closed)?;
+        (self.left, session.needs_reset, session.used) = (Cleanup::Statement, true, Instant::now());
+        let result = run(&session.client).await;
+        if session.overrun.happened() {
+            return Err(error::result_too_large().into());
+        }
+        if !matches!(result, Err(DirectError::Other(_))) {
+            self.left = Cleanup::Unknown;
+        }
+        result
+    }
+
+    /// Runs a statement as a transaction of its own.
+    pub(crate) async fn run_alone(
+        &mut self,
+        text: &str,
+        params: &[SqlValue],
+        effect: Effect,
+        deadline: Instant,
+    ) -> Result<Output, Failure> {
+        if !self.session.as_ref().is_some_and(|session| session.is_pooled) {
+            return self.run(text, params, effect, deadline).await;
+        }
+        statement::check(text, false).map_err(Failure::Reported)?;
+        let ran = async {
+            self.own("BEGIN", deadline).await?;
+            self.run(text, params, effect, deadline).await
+        };
+        let output = ran.await.map_err(|failure| match failure {
+            Failure::Lost if Instant::now() >= deadline => Failure::Reported(SqlError::DeadlineExceeded),
+            Failure::Lost => Failure::Reported(SqlError::Unavailable {
+                message: "the connection was lost".to_owned(),
+            }),
+            known => known,
+        })?;
+        self.own("COMMIT", deadline).await?;
+        self.ended();
+        Ok(output)
     }
 
     /// Runs a statement until `deadline`, and cancels it then.
@@ -378,8 +483,19 @@ async fn clean_up_and_return(mut session: PooledSession, mut left: Cleanup) {
         }
         if left == Cleanup::Statement {
             session.canceller.cancel().await;
+            // It may have left a prepared statement. A pooler closes the connection of a client that leaves in a transaction.
+            if session.is_pooled {
+                break;
+            }
         }
-        match timeout(END_WAIT, session.clear(left != Cleanup::Nothing)).await {
+        let cleared = async {
+            // A `ROLLBACK` without a transaction would be a warning in the server's log.
+            if left == Cleanup::Unknown {
+                let _ = session.own("BEGIN").await;
+            }
+            session.clear(left != Cleanup::Nothing).await
+        };
+        match timeout(END_WAIT, cleared).await {
             Ok(Ok(true)) => return session.return_to_pool(),
             // The cancel request was late.
             Ok(Err(Failure::Reported(SqlError::DeadlineExceeded))) if left != Cleanup::Nothing => {

@@ -43,10 +43,12 @@ const READS: &[&str] = &["EXPLAIN", "SELECT", "SHOW", "TABLE", "VALUES"];
 pub(crate) enum Kind {
     Reads,
     MayWrite,
+    /// It changes a setting until its transaction ends.
+    SetsLocally,
 }
 
 /// Refuses statements that actors may not run.
-pub(crate) fn check(statement: &str) -> Result<Kind, SqlError> {
+pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlError> {
     let word = first_word(statement);
     let is = |known: &&str| known.eq_ignore_ascii_case(word);
     if word.is_empty() && only_space(statement) {
@@ -59,15 +61,26 @@ pub(crate) fn check(statement: &str) -> Result<Kind, SqlError> {
             message: "it has a NUL byte".to_owned(),
         });
     }
+    if in_transaction
+        && is(&"SET")
+        && first_word(&skip(statement)[word.len()..]).eq_ignore_ascii_case("LOCAL")
+    {
+        return Ok(Kind::SetsLocally);
+    }
     if DENIED.iter().any(is) {
         return Err(SqlError::Denied {
             what: format!("`{}`", word.to_ascii_uppercase()),
         });
     }
     // It has the effect of `SET`. If it is written in another way, it runs, and the connection is reset afterwards.
-    if statement.to_ascii_lowercase().contains("set_config") {
+    let lower = statement.to_ascii_lowercase();
+    if lower.contains("set_config") {
+        let is_local = |call: &str| call.replace(char::is_whitespace, "").contains(",true)");
+        if in_transaction && is(&"SELECT") && lower.split("set_config").skip(1).all(is_local) {
+            return Ok(Kind::SetsLocally);
+        }
         return Err(SqlError::Denied {
-            what: "`set_config`".to_owned(),
+            what: "`set_config`, except as `SELECT set_config(…, true)` in a transaction,".to_owned(),
         });
     }
     if READS.iter().any(is) || statement.trim_start().starts_with('(') {
@@ -107,6 +120,10 @@ fn skip(statement: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn check(statement: &str) -> Result<Kind, SqlError> {
+        super::check(statement, false)
+    }
 
     #[test]
     fn statements_that_outlive_their_call_are_denied_in_any_spelling() {

@@ -1,8 +1,7 @@
 //! The required role of a session's server: `target_session_attrs`, as in libpq.
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_postgres::config::TargetSessionAttrs;
-use tokio_postgres::{Client, Config, Connection, SimpleQueryMessage};
+use tokio_postgres::{Client, Connection, SimpleQueryMessage};
 
 /// The required role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,26 +36,16 @@ impl ServerRole {
 }
 
 impl Target {
-    /// Reads an address. The library supports three of the six values.
-    pub(crate) fn read(url: &str) -> Option<(Config, Self)> {
-        if let Ok(config) = url.parse::<Config>() {
-            let target = match config.get_target_session_attrs() {
-                TargetSessionAttrs::ReadWrite => Self::ReadWrite,
-                TargetSessionAttrs::ReadOnly => Self::ReadOnly,
-                _ => Self::Any,
-            };
-            return Some((config, target));
-        }
-        let (before, rest) = url.split_at(url.rfind("target_session_attrs")?);
-        let others = [
-            ("prefer-standby", Self::PreferStandby),
-            ("primary", Self::Primary),
-            ("standby", Self::Standby),
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        let all = [
+            Self::Any,
+            Self::ReadWrite,
+            Self::ReadOnly,
+            Self::Primary,
+            Self::Standby,
+            Self::PreferStandby,
         ];
-        others.into_iter().find_map(|(name, target)| {
-            let known = format!("{before}{}", rest.replacen(name, "any", 1));
-            Some((known.parse().ok()?, target))
-        })
+        all.into_iter().find(|target| target.name() == name)
     }
 
     /// The roles to look for among all hosts, in order.
@@ -122,6 +111,7 @@ async fn is_on(client: &Client, question: &str) -> Result<bool, tokio_postgres::
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::address::Address;
 
     #[test]
     fn target_session_attrs_is_parsed_in_urls_and_key_value_strings() {
@@ -137,13 +127,15 @@ mod tests {
                 format!("postgres://standby:primary@a,b/any?target_session_attrs={name}&application_name=x"),
                 format!("host=a,b user=standby target_session_attrs={name}"),
             ] {
-                let (config, read) = Target::read(&url).unwrap();
+                let Address {
+                    config, target: read, ..
+                } = Address::of_provider(&url).unwrap();
                 assert_eq!((read, config.get_hosts().len()), (target, 2), "{url}");
                 assert_eq!(config.get_user(), Some("standby"));
             }
             assert_eq!(target.name(), name);
         }
-        assert!(Target::read("host=a target_session_attrs=sometimes").is_none());
-        assert!(Target::read("host=a port=x").is_none());
+        assert!(Address::of_provider("host=a target_session_attrs=sometimes").is_err());
+        assert!(Address::of_provider("host=a port=x").is_err());
     }
 }

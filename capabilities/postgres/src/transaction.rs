@@ -65,7 +65,7 @@ impl Execute for Transaction {
     async fn run(&mut self, text: &str, params: Vec<SqlValue>, effect: Effect) -> Result<Output, SqlError> {
         check_statement(text, &params)?;
         // A statement that is refused here never reaches the server, and so does not fail the transaction.
-        crate::statement::check(text)?;
+        crate::statement::check(text, true)?;
         let mut slot = self.lease.lock().await;
         // The slot is empty while the statement runs: if the caller leaves, the transaction ends.
         let mut lease = slot.take().ok_or_else(|| self.ended.error())?;

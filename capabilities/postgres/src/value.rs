@@ -9,6 +9,7 @@ use std::error::Error;
 use std::fmt::Write as _;
 
 use bytes::Bytes;
+use postgres_protocol::types::{Range, RangeBound, inet_from_sql, range_from_sql};
 use tokio_postgres::types::{FromSql, Kind, Type};
 use weft_capabilities::sql::{SqlError, SqlValue};
 
@@ -56,6 +57,7 @@ fn is_read(of_type: &Type) -> bool {
         Kind::Domain(base) => return is_read(base),
         Kind::Array(element) => return !matches!(element.kind(), Kind::Array(_)) && is_read(element),
         Kind::Enum(_) => return true,
+        Kind::Range(bound) => return is_read(bound),
         _ => {}
     }
     is_text(of_type)
@@ -76,6 +78,9 @@ fn is_read(of_type: &Type) -> bool {
             Type::TIMESTAMP,
             Type::TIMESTAMPTZ,
             Type::VOID,
+            Type::INTERVAL,
+            Type::INET,
+            Type::CIDR,
         ]
         .contains(of_type)
 }
@@ -116,18 +121,63 @@ fn value(of_type: &Type, raw: &[u8]) -> Option<SqlValue> {
         Type::FLOAT8 => SqlValue::Real(f64::from_be_bytes(raw.try_into().ok()?)),
         Type::BYTEA => SqlValue::Blob(Bytes::copy_from_slice(raw)),
         Type::VOID => SqlValue::Null,
-        _ => {
-            let mut text = String::new();
-            write_text(of_type, raw, &mut text)?;
-            SqlValue::Text(text)
-        }
+        _ => SqlValue::Text(text_of(of_type, raw)?),
     })
+}
+
+/// The text of a value, from its binary form.
+pub fn text_of(of_type: &Type, raw: &[u8]) -> Option<String> {
+    let mut text = String::new();
+    write_text(of_type, raw, &mut text).map(|()| text)
+}
+
+/// The elements of an array of at most one dimension, from its binary form.
+pub fn elements<T>(raw: &[u8], decode: fn(&[u8]) -> Option<T>) -> Option<Vec<Option<T>>> {
+    let mut reader = Reader(raw);
+    let (len, _first) = match (reader.i32()?, reader.i32()?, reader.i32()?) {
+        (0, ..) => (0, 0),
+        (1, ..) => (reader.i32()?, reader.i32()?),
+        _ => return None,
+    };
+    (0..len)
+        .map(|_| match usize::try_from(reader.i32()?) {
+            Ok(len) => decode(reader.take(len)?).map(Some),
+            Err(_) => Some(None),
+        })
+        .collect()
+}
+
+fn write_range(of_type: &Type, raw: &[u8], out: &mut String) -> Option<()> {
+    let Range::Nonempty(lower, upper) = range_from_sql(raw).ok()? else {
+        return out.write_str("empty").ok();
+    };
+    let end = |bound: RangeBound<Option<&[u8]>>, inclusive, exclusive| {
+        let (text, bracket) = match bound {
+            RangeBound::Inclusive(raw) => (text_of(of_type, raw?)?, inclusive),
+            RangeBound::Exclusive(raw) => (text_of(of_type, raw?)?, exclusive),
+            RangeBound::Unbounded => return Some((String::new(), exclusive)),
+        };
+        Some(
+            match text.is_empty()
+                || text.contains(|c: char| c.is_ascii_whitespace() || "\"\\()[],".contains(c))
+            {
+                true => (
+                    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\"")),
+                    bracket,
+                ),
+                false => (text, bracket),
+            },
+        )
+    };
+    let ((lower, open), (upper, close)) = (end(lower, '[', '(')?, end(upper, ']', ')')?);
+    write!(out, "{open}{lower},{upper}{close}").ok()
 }
 
 /// Writes a value in Postgres's text format.
 fn write_text(of_type: &Type, raw: &[u8], out: &mut String) -> Option<()> {
     match of_type.kind() {
         Kind::Domain(base) => return write_text(base, raw, out),
+        Kind::Range(bound) => return write_range(bound, raw, out),
         Kind::Array(element) => return write_array(element, raw, out),
         Kind::Enum(_) => {
             out.push_str(std::str::from_utf8(raw).ok()?);
@@ -173,6 +223,22 @@ fn write_text(of_type: &Type, raw: &[u8], out: &mut String) -> Option<()> {
             }
         }
         Type::JSONB => out.push_str(std::str::from_utf8(raw.strip_prefix(&[1])?).ok()?),
+        Type::INTERVAL => {
+            let mut reader = Reader(raw);
+            let (micros, days, months) = (
+                i64::from_be_bytes(reader.take(8)?.try_into().ok()?),
+                reader.i32()?,
+                reader.i32()?,
+            );
+            time::write_interval(months, days, micros, out)?;
+        }
+        Type::INET | Type::CIDR => {
+            let net = inet_from_sql(raw).ok()?;
+            write!(out, "{}", net.addr()).ok()?;
+            if *of_type == Type::CIDR || net.netmask() < if net.addr().is_ipv4() { 32 } else { 128 } {
+                write!(out, "/{}", net.netmask()).ok()?;
+            }
+        }
         Type::DATE => time::write_date(i32::from_be_bytes(raw.try_into().ok()?), out)?,
         Type::TIME => time::write_time(i64::from_be_bytes(raw.try_into().ok()?), out)?,
         Type::TIMESTAMP => time::write_timestamp(i64::from_be_bytes(raw.try_into().ok()?), "", out)?,

@@ -6,6 +6,7 @@
 //! changes both together whenever a key is created or deleted. So an update is a plain `SET`, a new key needs a script,
 //! and a listing is exact. A bucket is in one slot of a cluster. [`watch`] notifies of changes.
 
+pub mod direct;
 mod error;
 mod key;
 mod link;

@@ -1,16 +1,21 @@
-//! TLS of clients: which certificate authorities they trust.
+//! TLS of clients: which certificate authorities they trust, and the certificates that they present.
 //!
 //! Owns the reading of certificates, from files and from the system, and rustls's configuration. It must not know who
 //! connects to what. Clients that read a file themselves get a checked one from [`read_pem`].
+
+mod verifier;
 
 use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
+
+use self::verifier::Verifier;
+pub use self::verifier::Verify;
 
 /// Why a client can't use TLS as configured.
 #[derive(Debug, thiserror::Error)]
@@ -24,9 +29,21 @@ pub enum TlsError {
         #[source]
         source: Box<dyn Error + Send + Sync>,
     },
+    /// A client's private key can't be used.
+    #[error("failed to read the private key in {0}: name a PEM file with a key that has no password")]
+    Key(PathBuf),
     /// rustls refuses the configuration.
     #[error("failed to configure TLS")]
     Configuration(#[source] rustls::Error),
+}
+
+/// The PEM files by which a client proves who it is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Identity {
+    /// Its certificate, and those of intermediate authorities.
+    pub certificate: PathBuf,
+    /// Its private key.
+    pub key: PathBuf,
 }
 
 /// The certificate authorities that a client trusts.
@@ -59,6 +76,25 @@ impl Trust {
         })
     }
 
+    /// Trusts only those in a PEM text, which errors call `name`.
+    ///
+    /// # Errors
+    /// [`TlsError::Certificates`], also if it has no certificate.
+    pub fn of_pem(name: &str, pem: &[u8]) -> Result<Self, TlsError> {
+        Ok(Self {
+            roots: roots(name.as_ref(), parse(name.as_ref(), pem)?)?,
+            error: None,
+        })
+    }
+
+    /// Trusts nobody, for [`Verify::Nothing`].
+    pub fn nobody() -> Self {
+        Self {
+            roots: RootCertStore::empty(),
+            error: None,
+        }
+    }
+
     /// Trusts these, too.
     #[must_use]
     pub fn and(mut self, certificates: &[CertificateDer<'static>]) -> Self {
@@ -77,11 +113,36 @@ impl Trust {
     /// # Errors
     /// [`TlsError::Configuration`].
     pub fn client_config(self) -> Result<ClientConfig, TlsError> {
+        self.config_with(Verify::Full, None)
+    }
+
+    /// The configuration of a client that checks what `verify` says, and may present a certificate.
+    ///
+    /// # Errors
+    /// [`TlsError`].
+    pub fn config_with(self, verify: Verify, identity: Option<&Identity>) -> Result<ClientConfig, TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let algorithms = provider.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(TlsError::Configuration)?;
-        Ok(builder.with_root_certificates(self.roots).with_no_client_auth())
+        let builder = match verify {
+            Verify::Full => builder.with_root_certificates(self.roots),
+            verify => builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(Verifier {
+                    roots: self.roots,
+                    verify,
+                    algorithms,
+                })),
+        };
+        let Some(Identity { certificate, key }) = identity else {
+            return Ok(builder.with_no_client_auth());
+        };
+        let key = PrivateKeyDer::from_pem_file(key).map_err(|_| TlsError::Key(key.clone()))?;
+        builder
+            .with_client_auth_cert(read_certificates(certificate)?, key)
+            .map_err(|error| unusable(certificate, error))
     }
 }
 

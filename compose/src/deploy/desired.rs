@@ -10,6 +10,7 @@ use crate::deploy::{Record, Records};
 use crate::fault::{Collector, FaultKind};
 use crate::key;
 use crate::manifest::{ComponentRef, Manifest};
+use crate::mount::key_of_files;
 use crate::name::HostName;
 use crate::record::{ActorRecord, LinkRecord, LinkTarget, ProviderRecord, VERSION};
 use crate::trigger::{Trigger, differing};
@@ -46,6 +47,12 @@ pub(super) fn actors(
             revision: 0,
             component,
             config: actor.config.clone(),
+            env: actor.env.clone(),
+            args: actor.args.clone(),
+            files: digests
+                .get(&key_of_files(short))
+                .or(actor.stored_files())
+                .cloned(),
             limits: actor.limits.clone(),
             idempotent: actor
                 .idempotent
@@ -145,6 +152,9 @@ impl Record for ActorRecord {
         differing([
             ("component", self.component != before.component),
             ("config", self.config != before.config),
+            ("env", self.env != before.env),
+            ("args", self.args != before.args),
+            ("files", self.files != before.files),
             ("limits", self.limits != before.limits),
             ("idempotent", self.idempotent != before.idempotent),
             ("secrets", self.secrets != before.secrets),

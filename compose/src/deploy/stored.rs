@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::CurrentApp;
 use crate::key;
 use crate::manifest::{Actor, ComponentRef, HostSelector, Link, Manifest, Provider};
+use crate::mount::Mount;
 use crate::secret::SecretSource;
 use crate::trigger::{DeclaredTrigger, Trigger};
 
@@ -19,6 +20,13 @@ impl CurrentApp {
             let component = ComponentRef::Digest(actor.component.clone());
             let declared = Actor {
                 config: actor.config.clone(),
+                env: actor.env.clone(),
+                args: actor.args.clone(),
+                files: actor
+                    .files
+                    .iter()
+                    .map(|digest| Mount::Stored(digest.clone()).into())
+                    .collect(),
                 limits: actor.limits.clone(),
                 idempotent: actor.idempotent.iter().cloned().map(Into::into).collect(),
                 secrets: actor

@@ -207,6 +207,23 @@ pub(crate) static ACTOR: Object = Object {
             Shape::Config,
         ),
         optional(
+            "env",
+            "Environment variables of the actor. Values can refer to secrets, as in `${secret:NAME}`.",
+            Shape::Config,
+        ),
+        optional(
+            "args",
+            "Command-line arguments of the actor, after its name.",
+            Shape::List(&Shape::Text {
+                len_max: ARGUMENT_LEN_MAX,
+            }),
+        ),
+        optional(
+            "files",
+            "Files that the actor can read, as `SOURCE` or `SOURCE:/PATH`. A source is a file, folder or pattern relative to the manifest, or an artifact that `weft push FOLDER` made. `!PATTERN` leaves files out.",
+            Shape::List(&PATH),
+        ),
+        optional(
             "limits",
             "Resource limits of the actor on each host, and of each invocation.",
             Shape::Limits,
@@ -310,6 +327,11 @@ pub(crate) static LIMITS: Object = Object {
             Shape::Duration(range::REUSE_IDLE),
         ),
         optional(
+            "instanceConcurrency",
+            "Maximum number of requests that one instance of a WASI 0.3 handler serves at the same time. They share its memory, and a trap ends them all. At most `reuse`.",
+            Shape::Count(range::INSTANCE_CONCURRENCY),
+        ),
+        optional(
             "ignoreClientAbort",
             "Continue an invocation when its client disconnects before the response.",
             Shape::Bool,
@@ -359,7 +381,7 @@ const TO_ACTOR: Key = required(
 );
 const TO_HTTP: Key = required(
     "allow",
-    "Allowed destinations of HTTP requests, as `SCHEME://HOST[:PORT]`. `*.NAME` matches all names below a domain. Private addresses are denied unless their address or range is listed.",
+    "Allowed destinations, as `SCHEME://HOST[:PORT]`, with the scheme `http`, `https`, `*` (both), `tcp`, `udp`, `redis`, `rediss` or `postgres`. `*.NAME` matches all names below a domain. Private addresses are denied unless their address or range is listed.",
     Shape::List(&Shape::Allow),
 );
 

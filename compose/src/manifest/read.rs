@@ -4,6 +4,7 @@
 //! fault is left out of the model, but its name is remembered, so that one mistake is reported once.
 
 mod check;
+mod environment;
 mod value;
 
 use std::collections::btree_map as map;
@@ -173,6 +174,9 @@ impl Reader {
             .filter_map(|node| self.source(node))
             .collect();
         let config = self.config(fields.get("config"));
+        let env = self.actor_env(fields.get("env"));
+        let args = self.args(fields.get("args"));
+        let files = self.files(fields.get("files"));
         let limits = self.limits(fields.get("limits"));
         let mut idempotent = Vec::new();
         for node in self.items(fields.get("idempotent")) {
@@ -211,6 +215,9 @@ impl Reader {
             build,
             sources,
             config,
+            env,
+            args,
+            files,
             limits,
             idempotent,
             links,
@@ -339,8 +346,19 @@ impl Reader {
                 "reuse" => set(&mut limits.reuse, self.count(entry, &range::REUSE).map(narrow)),
                 "reuseIdle" => set(&mut limits.reuse_idle, self.duration(entry, &range::REUSE_IDLE)),
                 "ignoreClientAbort" => set(&mut limits.ignore_client_abort, self.boolean(entry)),
+                "instanceConcurrency" => set(
+                    &mut limits.instance_concurrency,
+                    self.count(entry, &range::INSTANCE_CONCURRENCY).map(narrow),
+                ),
                 _ => {}
             }
+        }
+        if let Some(entry) = fields
+            .get("instanceConcurrency")
+            .filter(|_| limits.instance_concurrency > limits.reuse)
+        {
+            let text = "an instance serves no more than `reuse` requests in all: raise that".to_owned();
+            self.checked::<()>(&entry.key, &entry.node, Err(text));
         }
         limits
     }

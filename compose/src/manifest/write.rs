@@ -87,6 +87,9 @@ fn of_actor(app: &AppName, actor: &Actor) -> Yaml {
         build,
         sources,
         config,
+        env,
+        args,
+        files,
         limits,
         idempotent,
         links,
@@ -102,6 +105,9 @@ fn of_actor(app: &AppName, actor: &Actor) -> Yaml {
     }
     keys.list("sources", sources.iter().cloned().map(Text));
     keys.map("config", texts(config));
+    keys.map("env", texts(env));
+    keys.list("args", args.iter().cloned().map(Text));
+    keys.list("files", files.iter().map(|mount| Text(mount.value.to_string())));
     keys.map("limits", of_limits(limits));
     keys.list(
         "idempotent",

@@ -1,6 +1,6 @@
 //! Routes: actors are called for HTTP requests.
 //!
-//! Of several routes that match a request, the one with the more specific host wins, then the longer path, then the one
+//! Of several routes that match a request, the one with the more specific host wins, then the more specific path, then the one
 //! that names the method, then the one with more headers; the runtime's `routes.rs` implements this. A route is stored
 //! once for each of its claims. As a claim is a key of the control store, two routes can't have the same one, not even
 //! in different apps.
@@ -24,6 +24,9 @@ use crate::manifest::write::{Keys, Yaml, texts};
 use crate::name::{ActorName, AppName, ProviderName};
 use crate::record::{VERSION, known_version};
 
+/// Ends the path of a claim of an exact route. No path has a space.
+pub const EXACT: &str = " exactly";
+
 /// A route of an app, stored once for each of its claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteRecord {
@@ -37,8 +40,12 @@ pub struct RouteRecord {
     /// A lower-case host name or `*.suffix`; `None` for any host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// A path without a slash at its end. It matches itself and all paths below it, in whole segments.
+    /// A path without a slash at its end. It matches itself and all paths below it, in whole segments. A segment
+    /// `:NAME` matches any.
     pub path: String,
+    /// Whether paths below `path` don't match.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exact: bool,
     /// Upper-case methods, sorted and without duplicates. Empty for all methods that no other route claims.
     #[serde(default)]
     pub methods: Vec<String>,
@@ -48,6 +55,9 @@ pub struct RouteRecord {
     /// Whether the route's path is removed before the actor sees the request, and sent as `X-Forwarded-Prefix`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strip_prefix: bool,
+    /// Whether requests get the `spin-*` headers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spin_headers: bool,
 }
 
 /// The requests that a route claims, for one of its methods. Two routes of a lattice never have the same claim.
@@ -58,7 +68,7 @@ pub struct RouteRecord {
 pub struct Claim {
     /// A host name or `*.suffix`; `None` for any host.
     pub host: Option<String>,
-    /// The path of the route.
+    /// The path of the route without the names of its parameters, followed by [`EXACT`] if the route is.
     pub path: String,
     /// `None` for any method.
     pub method: Option<String>,
@@ -78,6 +88,8 @@ impl RouteRecord {
             methods: Vec::new(),
             headers: BTreeMap::new(),
             strip_prefix: false,
+            exact: false,
+            spin_headers: false,
         }
     }
 
@@ -85,9 +97,14 @@ impl RouteRecord {
     pub fn claims(&self) -> impl Iterator<Item = Claim> + '_ {
         let any = self.methods.is_empty().then_some(None);
         let methods = self.methods.iter().map(Some).chain(any);
-        methods.map(|method| Claim {
+        let segments = self
+            .path
+            .split('/')
+            .map(|segment| if segment.starts_with(':') { ":" } else { segment });
+        let path = segments.collect::<Vec<_>>().join("/") + if self.exact { EXACT } else { "" };
+        methods.map(move |method| Claim {
             host: self.host.clone(),
-            path: self.path.clone(),
+            path: path.clone(),
             method: method.cloned(),
             headers: self.headers.clone(),
         })
@@ -172,8 +189,13 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "path",
-            "Path to match, together with all paths below it. Default: `/`.",
+            "Path to match, together with all paths below it. A segment `:NAME` matches any segment. Default: `/`.",
             Shape::Path,
+        ),
+        optional(
+            "exact",
+            "Match no paths below `path`. Default: false.",
+            Shape::Bool,
         ),
         optional(
             "methods",
@@ -188,6 +210,11 @@ pub(crate) static KEYS: Object = Object {
         optional(
             "stripPrefix",
             "Remove the route's path from the path that the actor sees, and pass it in the header `X-Forwarded-Prefix`. Default: false.",
+            Shape::Bool,
+        ),
+        optional(
+            "spinHeaders",
+            "Add the `spin-*` headers, by which components of Spin learn their route and its parameters. Default: false.",
             Shape::Bool,
         ),
     ],
@@ -226,7 +253,12 @@ impl TriggerRecord for RouteRecord {
         let methods = reader.items(fields.get("methods"));
         let methods: BTreeSet<_> = methods.iter().filter_map(|node| method(reader, node)).collect();
         let headers = headers(reader, fields.get("headers"));
-        let strip_prefix = fields.get("stripPrefix").and_then(|e| reader.boolean(e));
+        let [exact, strip_prefix, spin_headers] = ["exact", "stripPrefix", "spinHeaders"].map(|key| {
+            fields
+                .get(key)
+                .and_then(|e| reader.boolean(e))
+                .unwrap_or_default()
+        });
         // Without its faulty part, a route could be taken for a duplicate of another one.
         if reader.faults.count() > found {
             return None;
@@ -237,7 +269,9 @@ impl TriggerRecord for RouteRecord {
             path: path.unwrap_or_else(|| "/".to_owned()),
             methods: methods.into_iter().collect(),
             headers,
-            strip_prefix: strip_prefix.unwrap_or_default(),
+            exact,
+            strip_prefix,
+            spin_headers,
             ..Self::new(actor.value)
         };
         let len = record.keys().iter().map(String::len).max()?;
@@ -264,9 +298,11 @@ impl TriggerRecord for RouteRecord {
         if self.path != "/" {
             keys.text("path", &self.path);
         }
+        keys.flag("exact", self.exact);
         keys.list("methods", self.methods.iter().cloned().map(Yaml::Text));
         keys.map("headers", texts(&self.headers));
         keys.flag("stripPrefix", self.strip_prefix);
+        keys.flag("spinHeaders", self.spin_headers);
         keys
     }
 
@@ -302,6 +338,8 @@ impl TriggerRecord for RouteRecord {
         differing([
             ("actor", self.actor != before.actor),
             ("methods", self.methods != before.methods),
+            ("path", self.path != before.path),
+            ("spinHeaders", self.spin_headers != before.spin_headers),
             ("stripPrefix", self.strip_prefix != before.strip_prefix),
         ])
     }

@@ -102,6 +102,9 @@ fn stored_form_of_an_actor_is_unchanged() {
         &ActorRecord {
             placement: None,
             probe: None,
+            env: BTreeMap::new(),
+            args: Vec::new(),
+            files: None,
             v: VERSION,
             name: "default/shop/catalog".parse().unwrap(),
             revision: 2,
@@ -344,6 +347,8 @@ fn stored_form_of_a_route_is_unchanged() {
             methods: vec!["GET".into(), "POST".into()],
             headers: BTreeMap::from([("x-tenant".into(), "blue".into())]),
             strip_prefix: false,
+            exact: false,
+            spin_headers: false,
         },
     );
 }

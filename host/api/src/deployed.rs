@@ -51,8 +51,11 @@ pub struct Route {
     pub actor: String,
     /// Host name that a request must have; null for any.
     pub host: Option<String>,
-    /// Path that a request must have; it also covers all paths below.
+    /// Path that a request must have; it also covers all paths below, unless `exact`.
     pub path: String,
+    /// Whether paths below `path` are not covered.
+    #[serde(default)]
+    pub exact: bool,
     /// Methods that the route accepts; empty for all.
     pub methods: Vec<String>,
     /// Headers that a request must have.

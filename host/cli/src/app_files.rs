@@ -6,19 +6,19 @@ use std::path::{Path, PathBuf};
 
 use weft_compose::fault::Collector;
 use weft_compose::manifest::{ComponentRef, Manifest, decode_text, parse};
+use weft_compose::mount::{Mount, key_of_files};
 use weft_compose::name::DEFAULT_NAMESPACE;
 use weft_compose::{AllowPattern, AppName, FaultKind, Limits};
 use weft_host::config::Deployment;
 use weft_host::deploy::check::{self, OtherActor};
 use weft_host::deploy::{BY_COMPONENT, BY_MANIFEST};
-use weft_runtime::component::ComponentBytes;
 use weft_runtime::component::description::Description;
 
 use super::overrides::Overrides;
 use super::registry::{self, RegistryArgs, is_reference, suggested_reference};
 use super::{Exit, Failure};
 use crate::oci::Registries;
-use crate::{generate, schema_files};
+use crate::{generate, packing, preview1, schema_files};
 
 /// Reads all files. A single component is served at `/`, several each at `/NAME`. If one of them imports what another
 /// exports, all components become one app.
@@ -183,7 +183,8 @@ pub(super) fn check(deployment: &Deployment, text: &str) -> Result<(), Failure> 
     checked.map_err(|faults| Failure::text(Exit::Input, faults.render(text)))
 }
 
-fn component(
+/// The deployment of a component without a manifest.
+pub(super) fn component(
     file: &Path,
     only: bool,
     limits: &Limits,
@@ -206,10 +207,20 @@ fn component(
 /// The references to registries in a manifest.
 pub(super) fn references(manifest: &Manifest) -> impl Iterator<Item = &str> {
     let components = manifest.actors.values().map(|actor| &actor.component.value);
-    components.filter_map(|component| match component {
-        ComponentRef::Oci(reference) => Some(reference.as_str()),
-        ComponentRef::Path(_) | ComponentRef::Digest(_) => None,
-    })
+    let files = manifest
+        .actors
+        .values()
+        .flat_map(|actor| &actor.files)
+        .filter_map(|mount| match &mount.value {
+            Mount::Source { source, .. } if is_reference(source) => Some(source.as_str()),
+            _ => None,
+        });
+    components
+        .filter_map(|component| match component {
+            ComponentRef::Oci(reference) => Some(reference.as_str()),
+            ComponentRef::Path(_) | ComponentRef::Digest(_) => None,
+        })
+        .chain(files)
 }
 
 /// Reads the components that the manifest in `file` names by path or in a registry, and its migrations. Reports all faults
@@ -224,13 +235,21 @@ pub(super) fn with_components(
     let mut files = BTreeMap::new();
     let mut faults = Vec::new();
     for (name, actor) in &manifest.actors {
+        if !actor.files.is_empty() && actor.stored_files().is_none() {
+            match packing::pack(folder, &actor.files, registries) {
+                Ok(packed) => drop(files.insert(key_of_files(name), packed)),
+                Err((span, reason)) => {
+                    faults.push(manifest.fault(span, FaultKind::Found(reason)).render(text))
+                }
+            }
+        }
         let read = match &actor.component.value {
             ComponentRef::Digest(_) => continue,
             ComponentRef::Path(path) if actor.build.is_some() && !folder.join(path).exists() => {
                 Err(format!("{path} is not built yet: run `weft build`"))
             }
             ComponentRef::Path(path) => {
-                let read = ComponentBytes::read(&folder.join(path));
+                let read = preview1::read(&folder.join(path));
                 read.map_err(|error| match suggested_reference(Path::new(path), &error) {
                     Some(suggested_reference) => format!(
                         "there is no file {path}; for one in a registry write `{suggested_reference}`"

@@ -10,7 +10,7 @@ use std::path::Path;
 use weft_compose::capability::LATTICE;
 use weft_compose::manifest::{Actor, ComponentRef, HostSelector, Link, Manifest, Provider};
 use weft_compose::name::{DEFAULT_NAMESPACE, label_from};
-use weft_compose::platform::{Need, need, only_backend};
+use weft_compose::platform::{Need, is_of_spin, need, only_backend};
 use weft_compose::record::LinkTarget;
 use weft_compose::{
     ActorName, AllowPattern, Capability, InterfacePattern, Limits, NameError, ProviderName, RouteRecord,
@@ -53,7 +53,13 @@ fn default_of(import: &str) -> Option<(InterfacePattern, Capability)> {
         return None;
     };
     let is_served = only_backend(&interface).is_none_or(|backend| backend == embedded(capability).1);
-    is_served.then_some((interface.package().parse().ok()?, capability))
+    // Spin's first package has several capabilities.
+    let package = interface
+        .package()
+        .parse()
+        .ok()
+        .filter(|package| need(package) == need(&interface));
+    is_served.then_some((package.unwrap_or(interface), capability))
 }
 
 /// The name of the app and actor for the component at `source`: a file, or a reference to a registry.
@@ -117,6 +123,7 @@ pub(crate) fn manifest(
         let route = RouteRecord {
             path: route.to_owned(),
             strip_prefix: route != "/",
+            spin_headers: imports.iter().any(|import| is_of_spin(&import.name)),
             ..RouteRecord::new(actor.name.value.clone())
         };
         manifest.triggers.push(Trigger::Route(route).into());

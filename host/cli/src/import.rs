@@ -3,24 +3,29 @@
 use std::path::PathBuf;
 
 use serde_json::json;
-use weft_compose::wadm;
+use weft_compose::{spin, wadm};
 
 use super::get::text;
 use super::{Exit, Failure, Output, app_files, print, print_json, print_stderr};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Example:\n  weft import wadm.yaml > app.yaml\n\nPrints the manifest; save it beside the original, as paths of components stay relative. What is\nleft to do, and what behaves differently, is listed on stderr and in comments."
+    after_help = "Examples:\n  weft import spin.toml > app.yaml\n  weft import wadm.yaml > app.yaml\n\nPrints the manifest; save it beside the original, as paths of components stay relative. What is\nleft to do, and what behaves differently, is listed on stderr and in comments."
 )]
 pub(super) struct Import {
-    /// Manifest of wadm.
+    /// Manifest of Spin (.toml) or of wadm.
     file: PathBuf,
 }
 
 pub(super) fn run(import: &Import, output: Output) -> Result<(), Failure> {
     let (file, source) = (import.file.to_string_lossy(), app_files::text(&import.file)?);
+    let is_toml = import
+        .file
+        .extension()
+        .is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
+    let convert = if is_toml { spin::convert } else { wadm::convert };
     let (manifest, notes) =
-        wadm::convert(&file, &source).map_err(|faults| Failure::text(Exit::Input, faults.render(&source)))?;
+        convert(&file, &source).map_err(|faults| Failure::text(Exit::Input, faults.render(&source)))?;
     if output == Output::Json {
         return print_json(&json!({ "manifest": manifest.to_yaml(), "notes": notes }));
     }

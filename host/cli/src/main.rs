@@ -30,7 +30,9 @@ mod logs;
 mod messages;
 mod oci;
 mod overrides;
+mod packing;
 mod plan;
+mod preview1;
 mod profile;
 mod project;
 mod provider;
@@ -39,6 +41,7 @@ mod quota;
 mod registry;
 mod revision;
 mod rollout;
+mod run;
 mod schedule;
 mod schema_files;
 mod secret;
@@ -194,10 +197,12 @@ pub enum Output {
 enum Command {
     #[command(flatten)]
     Project(project::Command),
-    /// Convert a manifest of wasmCloud 1.x.
+    /// Convert a manifest of Spin or of wasmCloud 1.x.
     Import(import::Import),
     /// Start a host and serve apps and components.
     Up(Box<up::Up>),
+    /// Run a command component to its end.
+    Run(run::Run),
     /// Start a host that joins a lattice.
     Host(Box<host::HostCommand>),
     /// Show the imports and exports of a component, without compiling or running it.
@@ -321,6 +326,10 @@ fn main() -> ExitCode {
         Command::ManPages { folder } => {
             clap_mangen::generate_to(Cli::command(), &folder).map_err(Failure::io("write to", &folder))
         }
+        Command::Run(command) => match run::run(command) {
+            Ok(code) => return code,
+            Err(failure) => Err(failure),
+        },
         Command::Up(up) => up::run(*up, output),
         Command::Host(host) => with_config_file(*host).and_then(|host| host::run(host, output)),
         Command::Actor(actor) => actor::run(&actor, output),

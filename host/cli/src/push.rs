@@ -3,19 +3,20 @@
 use std::path::Path;
 
 use serde_json::json;
+use weft_compose::mount::Mount;
 use weft_runtime::component::ComponentBytes;
 
 use super::admin_client::{AdminClient, HostArgs};
 use super::args::show_bytes;
 use super::registry::{self, RegistryArgs};
-use super::{Failure, Output, print, print_json, with_progress};
+use super::{Exit, Failure, Output, packing, print, print_json, with_progress};
 
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  weft push hello.wasm             prints its digest, for `component` in a manifest\n  weft push hello.wasm --to oci://ghcr.io/me/hello:1.0\n  weft push oci://ghcr.io/me/hello:1.0\n\nThe host checks and compiles the component before the command returns, so that everything it stores\ncan run. It deletes components that no app uses when they take too much space; see `weft artifacts`."
 )]
 pub(super) struct Push {
-    /// Component to push: a file, or oci://REGISTRY/REPOSITORY:TAG.
+    /// Component to push: a file, or oci://REGISTRY/REPOSITORY:TAG. A folder becomes an artifact for `files`.
     #[arg(value_name = "FILE")]
     source: String,
     /// Reference to push to, in a registry and not on a host. Prints the reference with its digest.
@@ -31,7 +32,18 @@ pub(super) fn run(push: &Push, output: Output) -> Result<(), Failure> {
     // Between two registries, the user is that of the one to push to.
     let user_at = push.to.as_deref().unwrap_or(&push.source);
     let registries = push.registries.registries([user_at])?;
-    let component = registry::component(Path::new(&push.source), &registries)?;
+    let source = Path::new(&push.source);
+    let component = match source.is_dir() {
+        true => {
+            let all = Mount::Source {
+                source: ".".to_owned(),
+                path: None,
+            };
+            packing::pack(source, &[all.into()], &registries)
+                .map_err(|(_, text)| Failure::text(Exit::Input, text))?
+        }
+        false => registry::component(source, &registries)?,
+    };
     if let Some(to) = &push.to {
         component.validate()?;
         let reference = registry::push(&component, to, &registries)?;

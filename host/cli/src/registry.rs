@@ -85,7 +85,7 @@ pub(super) fn component(source: &Path, registries: &Registries) -> Result<Compon
     if is_reference(&text) {
         return pull(&text, registries);
     }
-    ComponentBytes::read(source).map_err(|error| match suggested_reference(source, &error) {
+    crate::preview1::read(source).map_err(|error| match suggested_reference(source, &error) {
         Some(suggested_reference) => {
             let text =
                 format!("there is no file {text}; for a component in a registry write {suggested_reference}");

@@ -18,7 +18,7 @@ use weft_host::logs::LogBuffer;
 use weft_host::panics;
 use weft_host::shutdown::Signals;
 use weft_observability::{LogFormat, Telemetry, TelemetryConfig};
-use weft_runtime::component::inspect::INCOMING_HANDLER;
+use weft_runtime::component::inspect::{HANDLER, INCOMING_HANDLER};
 use weft_runtime::system::raise_open_files;
 use weft_runtime::{engine, memory};
 
@@ -35,7 +35,7 @@ const BLOCKING_THREADS_MAX: usize = 32;
     after_help = "Examples:\n  weft up hello.wasm\n  weft up app.yaml\n  weft up hello.wasm --print-manifest > app.yaml\n  weft up hello.wasm --http 0.0.0.0:80 --https 0.0.0.0:443 --tls cert.pem:key.pem\n  weft up a.wasm b.wasm --http 127.0.0.1:0 --output json\n\nA single component is served at /, several each at /NAME. The limits here apply to them; manifests\nhave their own. Key-value and SQL data of components is stored in the data folder. Once the host\nserves, it prints its addresses in one line to stdout. On SIGTERM or Ctrl-C running requests finish,\nand the host exits with 0; a second signal exits at once.\nEnvironment: WEFT_LOG filters the log; OTEL_EXPORTER_OTLP_ENDPOINT and the other standard variables\nexport traces and metrics."
 )]
 pub(super) struct Up {
-    /// Manifests (.yaml) and components (WASI 0.2) to serve; by default the apps that are already deployed.
+    /// Manifests (.yaml) and components (WASI 0.2 or 0.3) to serve; by default the apps that are already deployed.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Host that the components may send HTTP requests to, for example api.example.com or http://127.0.0.1:9000; may be
@@ -123,8 +123,8 @@ pub(super) fn run(up: Up, output: Output) -> Result<(), Failure> {
         }
         let files: Vec<_> = up.files.iter().map(|file| file.display().to_string()).collect();
         let text = format!(
-            "{} exports no {INCOMING_HANDLER}@0.2, so there is nothing to serve: `weft deploy` it beside an app that calls it, \
-             or name a component that does",
+            "{} exports no {INCOMING_HANDLER}@0.2 or {HANDLER}@0.3, so there is nothing to serve: `weft deploy` it beside an app that calls it, \
+             `weft run` it if it is a command, or name a component that does",
             files.join(", ")
         );
         return Err(Failure::text(Exit::Input, text));
@@ -149,16 +149,20 @@ pub(super) fn run_host(config: Config, output: Output, log_format: LogFormat) ->
     config
         .check()
         .map_err(|error| Failure::new(Exit::Usage, &error))?;
+    runtime()?.block_on(serve(config, output, log_format))
+}
+
+/// The runtime of a host.
+pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     raise_open_files();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
+    tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .max_blocking_threads(BLOCKING_THREADS_MAX)
         .thread_name("weft")
         .on_thread_start(engine::on_thread_start)
         .on_thread_park(memory::on_thread_park)
         .build()
-        .map_err(|error| Failure::new(Exit::Environment, &error))?;
-    runtime.block_on(serve(config, output, log_format))
+        .map_err(|error| Failure::new(Exit::Environment, &error))
 }
 
 async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<(), Failure> {
@@ -168,6 +172,7 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
     let lattice = lattice.map_or_else(|| "default".to_owned(), |settings| settings.lattice.clone());
     let logs = LogBuffer::default();
     let telemetry = Telemetry::init(TelemetryConfig {
+        log_filter: "",
         service_version: env!("CARGO_PKG_VERSION"),
         host_id: data.host_id().to_owned(),
         lattice,

@@ -12,8 +12,11 @@ use weft_observability::ActorMetrics;
 use weft_observability::trace::Name;
 
 use crate::admission::{Admission, PoolSlots};
+use crate::artifact::files::Files;
+use crate::bindings::spin::Servers;
 use crate::component::lazy::LazyComponent;
 use crate::instance::{IdleInstances, ReusableSlots};
+use crate::service::shared::SharedInstances;
 
 /// Failed invocations of one actor that are logged per second. All of them are counted.
 const FAILURES_LOGGED_PER_S: u64 = 10;
@@ -118,6 +121,12 @@ pub struct Actor {
     pub admission: Arc<Admission>,
     /// Its idle instances, if they may serve more than one invocation.
     pub idle: Option<IdleInstances>,
+    /// The files that it can read.
+    pub files: Option<Files>,
+    /// Its instances that take further requests while they serve some.
+    pub(crate) shared: SharedInstances,
+    /// Its connections to the servers that it names itself.
+    pub(crate) servers: Servers,
     /// The names of the spans of its calls, by import and function.
     call_names: OnceLock<Vec<Vec<Name>>>,
 }
@@ -138,6 +147,9 @@ impl Actor {
             revision,
             component,
             admission,
+            files: None,
+            shared: SharedInstances::default(),
+            servers: Servers::default(),
             call_names: OnceLock::new(),
         }
     }
@@ -161,7 +173,8 @@ impl Actor {
 
     /// Its instances: those that serve an invocation, and idle ones.
     pub fn instances(&self) -> u64 {
-        u64::from(self.admission.running()) + self.idle.as_ref().map_or(0, IdleInstances::count) as u64
+        u64::from(self.admission.running()).saturating_sub(self.shared.instances_saved())
+            + self.idle.as_ref().map_or(0, IdleInstances::count) as u64
     }
 }
 

@@ -5,12 +5,14 @@
 //! Actors with the same component share it. It must not know actors. See [`crate::component::lazy`] for what a call
 //! waits for.
 //!
-//! [`stored`] decides what stays on disk, [`exchange`] transfers components between hosts.
+//! [`stored`] decides what stays on disk, [`exchange`] transfers components between hosts, [`files`] unpacks the
+//! files of actors.
 //!
 //! Next to `<sha256>.wasm` there is `<sha256>.json`, its [`Description`], after a line with an authentication code that
 //! only this host can create: the types in it decide which links are made.
 
 mod exchange;
+pub mod files;
 mod stored;
 
 use std::collections::HashMap;
@@ -171,6 +173,9 @@ pub enum ArtifactError {
     /// It is still being fetched.
     #[error("the component {0} is still being fetched from another host")]
     Fetching(Digest),
+    /// It is named as the files of an actor, and is none.
+    #[error("{0} is not an artifact with files: make one with `weft push FOLDER`")]
+    NoFiles(Digest),
     /// The component can't be run.
     #[error(transparent)]
     Component(#[from] ComponentError),
@@ -248,7 +253,7 @@ impl Components {
     pub(crate) fn release_outdated(&self) -> Vec<Arc<LoadedComponent>> {
         let engine = self.engine();
         let all = self.all_loaded().into_iter();
-        all.filter(|component| component.is_of_other_engine(engine.wasmtime()))
+        all.filter(|component| component.is_of_other_engine(&engine))
             .filter_map(|component| self.evict(&component, Eviction::Memory))
             .collect()
     }
@@ -285,7 +290,7 @@ impl Components {
         let slot = self.slot(digest);
         let mut slot = slot.lock().await;
         let found = match self.find(&slot, digest) {
-            Some(found) if self.loader.is_compiled(digest) => found,
+            Some(found) if self.loader.is_compiled(digest, found.description.abi) => found,
             found => self.make(&component, found).await?,
         };
         *slot = Arc::downgrade(&found);

@@ -5,6 +5,9 @@
 
 pub mod blob_store;
 pub mod config;
+pub mod context;
+mod descriptors;
+pub(crate) mod function;
 pub mod http_body;
 pub(crate) mod http_client;
 pub mod key_value;
@@ -12,18 +15,23 @@ pub mod lattice;
 pub mod logging;
 pub mod messaging;
 pub mod operation;
+pub(crate) mod otel;
 pub mod postgres;
 pub mod secrets;
+mod sockets;
+pub(crate) mod spin;
 pub mod sql;
 pub(crate) mod stdio;
 
-use wasmtime::component::{HasData, Linker, Resource, ResourceTable};
+use wasmtime::component::{HasData, Linker, Resource, ResourceTable, types};
 use wasmtime_wasi::p2::bindings::io;
 
+use crate::component::abi::Abi;
+use crate::component::inspect::{Provision, provision};
 use crate::engine::Engine;
 use crate::store::InstanceState;
 
-/// A linker with every interface of [`crate::component::inspect::provision`].
+/// A linker with the interfaces that many components of WASI 0.2 import. [`add_imported`] adds others.
 ///
 /// # Errors
 /// Only if two interfaces claim the same name.
@@ -38,11 +46,64 @@ pub fn linker(engine: &Engine) -> wasmtime::Result<Linker<InstanceState>> {
     key_value::add_to_linker(&mut linker)?;
     sql::add_to_linker(&mut linker)?;
     blob_store::add_to_linker(&mut linker)?;
-    secrets::add_to_linker(&mut linker)?;
     messaging::add_to_linker(&mut linker)?;
     lattice::add_to_linker(&mut linker)?;
     postgres::add_to_linker(&mut linker)?;
+    linker.allow_shadowing(true);
+    sockets::add_to_linker(&mut linker)?;
+    descriptors::add_to_linker(&mut linker)?;
+    linker.allow_shadowing(false);
     Ok(linker)
+}
+
+/// The same with WASI 0.3.
+pub(crate) fn async_linker(engine: &Engine) -> wasmtime::Result<Linker<InstanceState>> {
+    let mut linker = linker(engine)?;
+    wasmtime_wasi::p3::add_to_linker(&mut linker)?;
+    wasmtime_wasi_http::p3::add_to_linker(&mut linker)?;
+    linker.allow_shadowing(true);
+    http_client::add_to_async_linker(&mut linker)?;
+    sockets::add_to_async_linker(&mut linker)?;
+    descriptors::add_to_async_linker(&mut linker)?;
+    linker.allow_shadowing(false);
+    Ok(linker)
+}
+
+/// Adds the rarer interfaces that a component imports, in its versions. Other components load no slower for them.
+pub(crate) fn add_imported(
+    linker: &mut Linker<InstanceState>,
+    component: &types::Component,
+    abi: Abi,
+) -> wasmtime::Result<()> {
+    let engine = linker.engine().clone();
+    for (name, import) in component.imports(&engine) {
+        let types::ComponentItem::ComponentInstance(ty) = &import.ty else {
+            continue;
+        };
+        let (interface, version) = name.split_once('@').unwrap_or((name, ""));
+        let (package, interface) = interface.split_once('/').unwrap_or_default();
+        match package {
+            _ if import.implements == Some(secrets::LABELLED) => {
+                secrets::add_labelled(&mut linker.instance(name)?, name)?
+            }
+            _ if matches!(provision(name), Provision::Actor | Provision::Missing) => {}
+            "wasi:otel" => otel::add(&mut linker.instance(name)?, interface)?,
+            "wasmcloud:secrets" => secrets::add(&mut linker.instance(name)?, interface, version)?,
+            "wasmcloud:messaging" if version == "0.3.0" => {
+                messaging::add(&mut linker.instance(name)?, interface)?
+            }
+            _ if weft_compose::platform::is_of_spin(package) => match spin::is_refused(interface) {
+                true => spin::add_refused(
+                    &mut linker.instance(name)?,
+                    name,
+                    ty.exports(&engine).map(|(name, item)| (name, item.ty)),
+                )?,
+                false => spin::add(&mut linker.instance(name)?, interface, version, abi)?,
+            },
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// Replaces `wasi:io` by one that uses the resource table directly. The library's creates the whole WASI context for

@@ -5,6 +5,7 @@
 //! if they are bytes and strings ([`typed`]), by reflection otherwise. It must not know where a link comes from; see
 //! [`crate::link`].
 
+pub mod command;
 mod observed;
 pub mod remote;
 mod typed;
@@ -21,7 +22,10 @@ use wasmtime::component::{ComponentExportIndex, Instance, Linker, Val, types};
 use weft_observability::metrics::CallPath;
 
 use self::observed::Observed;
+use crate::bindings::function::begin_async;
+use crate::bindings::spin;
 use crate::component::imports::ActorImport;
+use crate::component::inspect::is_replaceable;
 use crate::component::lazy::ComponentGuard;
 use crate::instance::LiveInstance;
 use crate::invocation::record::{Record, classify};
@@ -30,7 +34,7 @@ use crate::link::{Import, Linked};
 use crate::rollout::CanaryCall;
 use crate::spy::{Capture, json_of_val, json_of_value};
 use crate::state::Callee;
-use crate::store::InstanceState;
+use crate::store::{InstanceState, current_call};
 use crate::value::wire::{LazySignature, Signature, WireError};
 use crate::value::{ValueError, val_of, value_of};
 use weft_lattice::codec::{Type, Value};
@@ -237,16 +241,63 @@ pub(crate) fn add_to_linker(
         if typed::add(&mut instance, function, at, &signature, types)? {
             continue;
         }
-        instance.func_new_async(&function.name, move |store, _, params, results| {
-            let (caller, signature) = (store.data().call().clone(), signature.clone());
-            Box::new(async move {
-                call(caller, at, &signature, Reflected { params, results })
-                    .await
-                    .map(drop)
-            })
-        })?;
+        let fallback =
+            is_replaceable(&import.interface).then(|| spin::Fallback::of(&import.interface, &function.ty));
+        let imported = Arc::new(ReflectedImport {
+            at,
+            signature,
+            fallback,
+        });
+        if function.ty.async_() {
+            instance.func_new_concurrent(&function.name, move |accessor, _, params, results| {
+                let (imported, params, mut own) = (imported.clone(), params.to_vec(), results.to_vec());
+                Box::pin(async move {
+                    let (caller, _held) = begin_async(accessor, &params)?;
+                    let inner = caller.clone();
+                    let called = async move { imported.call(inner, &params, &mut own).await.map(|()| own) };
+                    results.swap_with_slice(&mut caller.outside(Box::pin(called)).await?);
+                    Ok(())
+                })
+            })?;
+        } else {
+            instance.func_new_async(&function.name, move |mut store, _, params, results| {
+                let (caller, imported) = (current_call(&mut store), imported.clone());
+                Box::new(async move { imported.call(caller, params, results).await })
+            })?;
+        }
     }
     Ok(())
+}
+
+/// An imported function whose values are passed by reflection.
+struct ReflectedImport {
+    at: ImportedFunction,
+    signature: Arc<LazySignature>,
+    /// What answers without a link.
+    fallback: Option<spin::Fallback>,
+}
+
+impl ReflectedImport {
+    async fn call(&self, caller: Arc<Call>, params: &[Val], results: &mut [Val]) -> wasmtime::Result<()> {
+        let Self {
+            at,
+            signature,
+            fallback,
+        } = self;
+        match fallback {
+            Some(fallback)
+                if caller
+                    .links(Import::actor(at.import))
+                    .function(at.import, at.function)
+                    .is_none() =>
+            {
+                fallback.answer(&caller, params, results)
+            }
+            _ => call(caller, *at, signature, Reflected { params, results })
+                .await
+                .map(drop),
+        }
+    }
 }
 
 /// One call as the calling guest sees it. A failure traps the guest, since the imported interface can't return it.
@@ -375,9 +426,9 @@ fn choose_revision(
 async fn without_cpu_charge<T>(caller: &Call, called: impl Future<Output = T>) -> T {
     let mut called = pin!(called);
     poll_fn(|cx| {
-        caller.cpu.end_poll();
+        caller.runner().cpu.end_poll();
         let polled = called.as_mut().poll(cx);
-        caller.cpu.start_poll();
+        caller.runner().cpu.start_poll();
         polled
     })
     .await
@@ -394,9 +445,9 @@ async fn within_deadline<S: Step>(
     let mut timer = None;
     let ended = poll_fn(|cx| {
         // The callee's time is charged to its own account.
-        caller.cpu.end_poll();
+        caller.runner().cpu.end_poll();
         let polled = guest.as_mut().poll(cx);
-        caller.cpu.start_poll();
+        caller.runner().cpu.start_poll();
         if let Poll::Ready(ended) = polled {
             return Poll::Ready(Some(ended));
         }

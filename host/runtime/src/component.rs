@@ -5,6 +5,7 @@
 //! [`description`] for what is known of a component that is not loaded, [`lazy`] for when it is loaded, [`inspect`] for
 //! what `weft inspect` shows.
 
+pub mod abi;
 pub mod aot;
 pub mod compile;
 pub mod description;
@@ -17,18 +18,20 @@ mod wit;
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
 use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker};
 use wasmtime_wasi_http::p2::bindings::ProxyIndices;
 use weft_observability::HostMetrics;
 
-use crate::call;
+use crate::admission::PoolSlots;
 use crate::digest::Digest;
-use crate::engine::Engine;
+use crate::engine::{Engine, EngineError};
 use crate::store::InstanceState;
 use crate::value::wire::LazySignature;
+use crate::{bindings, call};
+use abi::Abi;
 use aot::{AotCache, AotError};
 use compile::CompileError;
 use description::Description;
@@ -82,12 +85,6 @@ pub enum ComponentError {
         /// The position in the file.
         offset: usize,
     },
-    /// It needs a version of WASI that is not supported.
-    #[error("{} is a component of WASI 0.3, which is not served yet; build it for WASI 0.2, in Rust for the target wasm32-wasip2", path.display())]
-    Wasi03 {
-        /// The file.
-        path: PathBuf,
-    },
     /// It uses a feature of WebAssembly that is disabled.
     #[error("{} uses a feature of WebAssembly that is disabled here: {reason}; build it without", path.display())]
     Feature {
@@ -122,6 +119,9 @@ pub enum ComponentError {
         #[source]
         source: wasmtime::Error,
     },
+    /// The engine that it needs can't be created.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
     /// Its stored description does not match it.
     #[error("the component {digest} does not match its stored description; remove {}.json from the folder of components and restart the host", .digest.to_hex())]
     Misdescribed {
@@ -134,7 +134,7 @@ impl ComponentError {
     /// Whether the machine is at fault and not the component: it did not grant what is needed to compile it.
     pub fn is_the_machines(&self) -> bool {
         let Self::Aot { source, .. } = self else {
-            return false;
+            return matches!(self, Self::Engine(_));
         };
         match source {
             AotError::Compile(error) => {
@@ -206,7 +206,7 @@ impl ComponentBytes {
     /// Validates all bytes, which takes some milliseconds per megabyte.
     ///
     /// # Errors
-    /// [`ComponentError::Wasi03`], [`Feature`](ComponentError::Feature), or [`Invalid`](ComponentError::Invalid) with
+    /// [`ComponentError::Feature`], or [`Invalid`](ComponentError::Invalid) with
     /// the position of the first fault.
     pub fn validate(&self) -> Result<(), ComponentError> {
         let check = |features| {
@@ -217,9 +217,7 @@ impl ComponentBytes {
             return Ok(());
         };
         let (path, reason) = (self.path.clone(), error.message().to_owned());
-        Err(if check(inspect::FEATURES.union(inspect::ASYNC)).is_ok() {
-            ComponentError::Wasi03 { path }
-        } else if check(wasmparser::WasmFeatures::all()).is_ok() {
+        Err(if check(wasmparser::WasmFeatures::all()).is_ok() {
             ComponentError::Feature { path, reason }
         } else {
             ComponentError::Invalid {
@@ -277,6 +275,10 @@ pub struct LoadedComponent {
     pub pre: InstancePre<InstanceState>,
     /// Its `wasi:http/incoming-handler`, the export looked up once, if it has one.
     pub http: Option<ProxyIndices>,
+    /// The function of its `wasi:http/handler`, which is preferred.
+    pub service: Option<ComponentExportIndex>,
+    /// Which engine runs it.
+    pub abi: Abi,
     /// The functions of all the interfaces that it exports, in the order of its description.
     pub functions: Vec<ComponentExportIndex>,
     /// Their types, in the same order.
@@ -288,7 +290,17 @@ pub struct LoadedComponent {
 impl LoadedComponent {
     /// Describes its imports and exports; `len` is the size of its wasm in bytes.
     pub fn describe(&self, len: usize) -> Description {
-        Description::of(self.pre.component(), &self.imports, self.http.is_some(), len)
+        Description::of(
+            self.pre.component(),
+            &self.imports,
+            self.serves_http(),
+            self.abi,
+            len,
+        )
+    }
+
+    fn serves_http(&self) -> bool {
+        self.http.is_some() || self.service.is_some()
     }
 
     /// The types of an exported function, by its position in [`functions`](Self::functions).
@@ -310,7 +322,7 @@ impl LoadedComponent {
         imports
             && self.imports.len() == description.actor_imports.len()
             && self.functions.len() == functions.sum::<usize>()
-            && self.http.is_some() == description.http
+            && self.serves_http() == description.http
     }
 }
 
@@ -319,12 +331,24 @@ pub struct Loader {
     target: ArcSwap<Target>,
     cache: AotCache,
     metrics: HostMetrics,
+    slots: Option<PoolSlots>,
 }
 
 /// What components are loaded into.
 struct Target {
     engine: Arc<Engine>,
     linker: Linker<InstanceState>,
+    for_async: Mutex<Option<Arc<Target>>>,
+}
+
+impl Target {
+    fn new(engine: Arc<Engine>, linker: Linker<InstanceState>) -> Arc<Self> {
+        Arc::new(Self {
+            engine,
+            linker,
+            for_async: Mutex::default(),
+        })
+    }
 }
 
 impl Loader {
@@ -336,10 +360,42 @@ impl Loader {
         metrics: HostMetrics,
     ) -> Self {
         Self {
-            target: ArcSwap::from_pointee(Target { engine, linker }),
+            target: ArcSwap::new(Target::new(engine, linker)),
+            slots: None,
             cache,
             metrics,
         }
+    }
+
+    /// Has `slots` reduced if the second engine takes mappings that they need.
+    pub fn with_slots(self, slots: PoolSlots) -> Self {
+        Self {
+            slots: Some(slots),
+            ..self
+        }
+    }
+
+    /// What components of `abi` are loaded into. Creating the second engine takes some milliseconds.
+    fn target(&self, abi: Abi) -> Result<Arc<Target>, ComponentError> {
+        let first = self.target.load_full();
+        if abi == Abi::Sync {
+            return Ok(first);
+        }
+        let mut second = first.for_async.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(second) = &*second {
+            return Ok(second.clone());
+        }
+        let engine = first.engine.for_async()?;
+        let linker = bindings::async_linker(engine).map_err(EngineError::from)?;
+        if let Some(slots) = &self.slots {
+            slots.shrink_to(first.engine.slots());
+        }
+        tracing::info!(
+            slots = engine.slots(),
+            slots_in_all = first.engine.slots(),
+            "created the engine for WASI 0.3"
+        );
+        Ok(second.insert(Target::new(engine.clone(), linker)).clone())
     }
 
     /// The engine that components are loaded into.
@@ -350,12 +406,13 @@ impl Loader {
     /// Loads components into `engine` from now on, with imports that `linker` resolves. It needs the same settings as
     /// the previous engine, since it runs the same machine code.
     pub fn replace(&self, engine: Arc<Engine>, linker: Linker<InstanceState>) {
-        self.target.store(Arc::new(Target { engine, linker }));
+        self.target.store(Target::new(engine, linker));
     }
 
     /// Whether there is machine code of the component for this engine. It is checked when it is loaded.
-    pub(crate) fn is_compiled(&self, digest: Digest) -> bool {
-        self.cache.has(&self.target.load().engine, digest)
+    pub(crate) fn is_compiled(&self, digest: Digest, abi: Abi) -> bool {
+        self.target(abi)
+            .is_ok_and(|target| self.cache.has(&target.engine, digest))
     }
 
     /// Loads a component: compiles it in a child process unless the cache has it, maps its machine code, resolves its
@@ -365,7 +422,12 @@ impl Loader {
     /// Any [`ComponentError`]. Nothing that runs is affected.
     pub async fn load(&self, component: &ComponentBytes) -> Result<LoadedComponent, ComponentError> {
         let started = std::time::Instant::now();
-        let target = self.target.load_full();
+        let abi = Abi::of(&component.bytes);
+        if abi == Abi::Async {
+            // An invalid component must not cost the host a second engine.
+            component.validate()?;
+        }
+        let target = self.target(abi)?;
         let loaded = match self.cache.get(&target.engine, component).await {
             Ok(loaded) => loaded,
             Err(source) => {
@@ -377,7 +439,7 @@ impl Loader {
                 });
             }
         };
-        let loaded = self.link(&target, component.digest, &component.path, loaded)?;
+        let loaded = self.link(&target, abi, component.digest, &component.path, loaded)?;
         self.metrics.component_loaded(started.elapsed());
         Ok(loaded)
     }
@@ -393,11 +455,17 @@ impl Loader {
         description: &Description,
     ) -> Result<Option<LoadedComponent>, ComponentError> {
         let started = std::time::Instant::now();
-        let target = self.target.load_full();
+        let target = self.target(description.abi)?;
         let Some(loaded) = self.cache.cached(&target.engine, digest) else {
             return Ok(None);
         };
-        let loaded = self.link(&target, digest, Path::new(&digest.to_string()), loaded)?;
+        let loaded = self.link(
+            &target,
+            description.abi,
+            digest,
+            Path::new(&digest.to_string()),
+            loaded,
+        )?;
         if !loaded.fits(description) {
             return Err(ComponentError::Misdescribed { digest });
         }
@@ -408,6 +476,7 @@ impl Loader {
     fn link(
         &self,
         target: &Target,
+        abi: Abi,
         digest: Digest,
         path: &Path,
         component: Component,
@@ -426,6 +495,7 @@ impl Loader {
         };
         let mut linker = target.linker.clone();
         let types = component.component_type();
+        bindings::add_imported(&mut linker, &types, abi).map_err(refused)?;
         for (number, import) in imports.iter().enumerate() {
             call::add_to_linker(&mut linker, number, import, &types).map_err(refused)?;
         }
@@ -435,7 +505,18 @@ impl Loader {
             .flat_map(|interface| exported_functions(&component, interface))
             .map(|(_, export)| (export.index, Arc::new(LazySignature::new(export.ty))))
             .unzip();
+        let service = exported_interfaces(&component)
+            .iter()
+            .filter(|name| inspect::handler_abi(name) == Some(Abi::Async))
+            .find_map(|name| {
+                let (_, export) = exported_functions(&component, name)
+                    .into_iter()
+                    .find(|(name, _)| name == "handle")?;
+                (abi == Abi::Async).then_some(export.index)
+            });
         Ok(LoadedComponent {
+            service,
+            abi,
             digest,
             http: ProxyIndices::new(&pre).ok(),
             pre,

@@ -1,16 +1,19 @@
 //! The wasmtime engine: its profile, its pool of instance slots and its epoch ticker.
 //!
+//! Components of WASI 0.3 get a second engine, since its event loop makes each invocation about 1.3 times as expensive.
+//!
 //! Owns every setting of [`wasmtime::Config`]. It must not know actors, HTTP or where artifacts are stored: see
 //! [`crate::component`] for loading and [`crate::store`] for what an instance holds.
 
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use wasmtime::{
     Config, Enabled, InstanceAllocationStrategy, OptLevel, PoolingAllocationConfig, WasmBacktraceDetails,
 };
 
+use crate::component::abi::Abi;
 use crate::profiler;
 use crate::system::SystemFacts;
 
@@ -21,8 +24,15 @@ pub const EPOCH_TICK: Duration = Duration::from_millis(1);
 
 /// Mappings that the rest of the process may need: code images (4 each), threads, files, the allocator's arenas.
 const MAPS_RESERVED: u64 = 5_500;
-/// Mappings of one slot with a live instance: 2 when the pool is made, 4 when it is used (measured).
-const MAPS_PER_SLOT: u64 = 6;
+/// Mappings of a stack, from when the pool is made (measured).
+const MAPS_PER_STACK: u64 = 2;
+/// Mappings of a live instance (measured).
+const MAPS_PER_INSTANCE: u64 = 4;
+const MAPS_PER_SLOT: u64 = MAPS_PER_STACK + MAPS_PER_INSTANCE;
+/// The second pool has at most the profile's slots divided by this, so that both fit into the address space.
+const ASYNC_SLOTS_DIVISOR: u32 = 4;
+/// Its stacks beyond one for each slot: an instance needs another one while a task blocks and a second one runs.
+const SPARE_STACKS_MAX: u32 = 512;
 /// Bytes of memory that a small actor's live instance takes (measured: docs/performance.md).
 const BYTES_PER_INSTANCE: u64 = 40 << 10;
 /// Open files of a host that serves as many connections as it takes by default, with its components and stores.
@@ -115,6 +125,20 @@ pub struct Engine {
     wasmtime: wasmtime::Engine,
     report: PoolReport,
     fingerprint: String,
+    /// `vm.max_map_count`, which both pools share.
+    maps_max: Option<u64>,
+    for_async: OnceLock<Arc<Engine>>,
+}
+
+/// What the pools hold.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PoolUsage {
+    /// Live instances.
+    pub live: u64,
+    /// Memories that stay resident for the next instance.
+    pub warm_memories: u64,
+    /// Their bytes.
+    pub warm_bytes: u64,
 }
 
 impl Engine {
@@ -125,6 +149,32 @@ impl Engine {
     /// # Errors
     /// Only if wasmtime refuses the configuration itself.
     pub fn new(
+        profile: Profile,
+        slots_wanted: Option<u32>,
+        facts: &SystemFacts,
+    ) -> Result<Arc<Self>, EngineError> {
+        Self::with_abi(Abi::Sync, profile, slots_wanted, facts)
+    }
+
+    /// The engine for components with the asynchronous ABI, which the first call creates.
+    pub(crate) fn for_async(&self) -> Result<&Arc<Self>, EngineError> {
+        if let Some(engine) = self.for_async.get() {
+            return Ok(engine);
+        }
+        let profile = self.report.profile;
+        let slots = self
+            .report
+            .slots
+            .map(|slots| slots.min(profile.slots_max() / ASYNC_SLOTS_DIVISOR));
+        let mut facts = SystemFacts::read();
+        // Only this engine is watched for swap that is turned on.
+        facts.pagemap_scan &= self.report.pagemap_scan;
+        let engine = Self::with_abi(Abi::Async, profile, slots, &facts)?;
+        Ok(self.for_async.get_or_init(|| engine))
+    }
+
+    fn with_abi(
+        abi: Abi,
         profile: Profile,
         slots_wanted: Option<u32>,
         facts: &SystemFacts,
@@ -149,7 +199,7 @@ impl Engine {
             report.advice.push(pagemap_advice(facts));
         }
         let wasmtime = loop {
-            let mut config = base_config(profile);
+            let mut config = base_config(profile, abi);
             if slots < SLOTS_MIN && slots_wanted.is_none() {
                 tracing::warn!(
                     "no instance pool could be reserved; each start allocates memory, which is some ten times slower"
@@ -159,6 +209,7 @@ impl Engine {
             }
             config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool_config(
                 profile,
+                abi,
                 slots,
                 report.pagemap_scan,
             )));
@@ -178,12 +229,14 @@ impl Engine {
                 Err(error) => return Err(error.into()),
             }
         };
-        spawn_epoch_ticker(&wasmtime)?;
+        spawn_epoch_ticker(&wasmtime, abi)?;
         let fingerprint = fingerprint(&wasmtime);
         Ok(Arc::new(Self {
             wasmtime,
             report,
             fingerprint,
+            maps_max: facts.max_map_count,
+            for_async: OnceLock::new(),
         }))
     }
 
@@ -202,9 +255,31 @@ impl Engine {
         &self.fingerprint
     }
 
-    /// Instances that can be live at once.
+    /// Instances that can be live at once, in both pools together.
     pub fn slots(&self) -> u32 {
-        self.report.slots.unwrap_or(SLOTS_FALLBACK)
+        let own = self.report.slots.unwrap_or(SLOTS_FALLBACK);
+        match self
+            .maps_max
+            .zip(self.for_async.get().and_then(|engine| engine.report.slots))
+        {
+            Some((maps, others)) => shared_slots(maps, own, others),
+            None => own,
+        }
+    }
+
+    /// wasmtime's engines: one, or two.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &wasmtime::Engine> {
+        std::iter::once(&self.wasmtime).chain(self.for_async.get().map(|engine| &engine.wasmtime))
+    }
+
+    /// What its pools hold.
+    pub fn usage(&self) -> PoolUsage {
+        let pools = self.all().filter_map(wasmtime::Engine::pooling_allocator_metrics);
+        pools.fold(PoolUsage::default(), |sum, pool| PoolUsage {
+            live: sum.live + pool.component_instances(),
+            warm_memories: sum.warm_memories + u64::from(pool.unused_warm_memories()),
+            warm_bytes: sum.warm_bytes + pool.unused_memory_bytes_resident() as u64,
+        })
     }
 }
 
@@ -214,9 +289,10 @@ impl Engine {
 /// Only if wasmtime refuses the configuration itself.
 pub(crate) fn compile_engine(
     profile: Profile,
+    abi: Abi,
     functions: Option<Arc<dyn wasmtime::CacheStore>>,
 ) -> Result<wasmtime::Engine, EngineError> {
-    let mut config = base_config(profile);
+    let mut config = base_config(profile, abi);
     if let Some(functions) = functions {
         config.enable_incremental_compilation(functions)?;
     }
@@ -224,9 +300,11 @@ pub(crate) fn compile_engine(
 }
 
 /// Settings that affect machine code, so they must be the same in the compile process and in the host.
-fn base_config(profile: Profile) -> Config {
+fn base_config(profile: Profile, abi: Abi) -> Config {
     let mut config = Config::new();
     config
+        .concurrency_support(abi == Abi::Async)
+        .wasm_component_model_implements(abi == Abi::Async)
         .cranelift_opt_level(OptLevel::Speed)
         .epoch_interruption(true)
         .memory_reservation(profile.memory_reservation())
@@ -249,13 +327,30 @@ fn base_config(profile: Profile) -> Config {
     config
 }
 
-fn pool_config(profile: Profile, slots: u32, pagemap_scan: bool) -> PoolingAllocationConfig {
+fn stacks(abi: Abi, slots: u32) -> u32 {
+    match abi {
+        Abi::Sync => slots,
+        Abi::Async => slots + slots.min(SPARE_STACKS_MAX),
+    }
+}
+
+/// The live instances that `maps` suffice for, beside the stacks of pools with these slots.
+fn shared_slots(maps: u64, sync_slots: u32, async_slots: u32) -> u32 {
+    let stacks = u64::from(sync_slots + stacks(Abi::Async, async_slots));
+    let live = maps.saturating_sub(MAPS_RESERVED + stacks * MAPS_PER_STACK) / MAPS_PER_INSTANCE;
+    u32::try_from(live)
+        .unwrap_or(u32::MAX)
+        .max(SLOTS_MIN)
+        .min(sync_slots)
+}
+
+fn pool_config(profile: Profile, abi: Abi, slots: u32, pagemap_scan: bool) -> PoolingAllocationConfig {
     let mut pool = PoolingAllocationConfig::new();
     pool.total_component_instances(slots)
         .total_core_instances(slots.saturating_mul(CORE_INSTANCES_PER_SLOT))
         .total_memories(slots)
         .total_tables(slots.saturating_mul(TABLES_PER_SLOT))
-        .total_stacks(slots)
+        .total_stacks(stacks(abi, slots))
         .max_memory_size(usize::try_from(profile.memory_reservation()).unwrap_or(usize::MAX))
         .table_elements(TABLE_ELEMENTS_MAX)
         .max_memories_per_module(4)
@@ -332,13 +427,15 @@ fn pagemap_advice(facts: &SystemFacts) -> String {
 /// Starts the ticker on a thread of its own: a tokio task would be delayed by the very guests that it must interrupt.
 ///
 /// The thread ends when the engine is dropped.
-fn spawn_epoch_ticker(engine: &wasmtime::Engine) -> Result<(), EngineError> {
+fn spawn_epoch_ticker(engine: &wasmtime::Engine, abi: Abi) -> Result<(), EngineError> {
     let engine = engine.weak();
     std::thread::Builder::new()
         .name("weft-epoch".to_owned())
         .spawn(move || {
             while let Some(engine) = engine.upgrade() {
-                profiler::tick();
+                if abi == Abi::Sync {
+                    profiler::tick();
+                }
                 engine.increment_epoch();
                 drop(engine);
                 std::thread::sleep(EPOCH_TICK);
@@ -373,6 +470,13 @@ mod tests {
             max_map_count,
             ..SystemFacts::read()
         }
+    }
+
+    #[test]
+    fn both_pools_stay_within_the_limit_on_mappings() {
+        assert_eq!(shared_slots(65_530, 10_005, 5_000), 7_249);
+        assert_eq!(shared_slots(65_530, 100, 100), 100);
+        assert_eq!(shared_slots(1 << 20, 20_000, 5_000), 20_000);
     }
 
     #[test]
@@ -417,12 +521,12 @@ mod tests {
 
     #[test]
     fn machine_code_differs_between_engine_profiles() {
-        let fast = compile_engine(Profile::Fast, None).unwrap();
-        let dense = compile_engine(Profile::Dense, None).unwrap();
+        let fast = compile_engine(Profile::Fast, Abi::Sync, None).unwrap();
+        let dense = compile_engine(Profile::Dense, Abi::Sync, None).unwrap();
         assert_ne!(fingerprint(&fast), fingerprint(&dense));
         assert_eq!(
             fingerprint(&fast),
-            fingerprint(&compile_engine(Profile::Fast, None).unwrap())
+            fingerprint(&compile_engine(Profile::Fast, Abi::Sync, None).unwrap())
         );
     }
 }

@@ -8,11 +8,13 @@
 //! authors.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use futures::FutureExt as _;
 use tokio_util::sync::CancellationToken;
 use wasmtime::Store;
 use wasmtime::component::Instance;
@@ -20,6 +22,7 @@ use wasmtime_wasi_http::p2::bindings::Proxy;
 use weft_compose::Limits;
 
 use crate::component::LoadedComponent;
+use crate::component::abi::Abi;
 use crate::component::lazy::ComponentGuard;
 use crate::invocation::Call;
 use crate::memory::guests;
@@ -39,7 +42,8 @@ pub struct LiveInstance {
     pub store: Store<InstanceState>,
     instance: Option<Instance>,
     http: Option<Proxy>,
-    served: u32,
+    /// The invocations that it served before the current one.
+    pub(crate) served: u32,
     // Taken when the instance becomes idle for the first time.
     slot: Option<ReusableSlot>,
 }
@@ -101,6 +105,14 @@ impl LiveInstance {
         Ok((http, store))
     }
 
+    /// Whether the guest still works on something after it has returned.
+    fn has_tasks(&mut self) -> bool {
+        let asked = self.store.run_concurrent(async |accessor| {
+            poll_fn(|cx| accessor.poll_no_interesting_tasks(cx)).now_or_never()
+        });
+        !matches!(asked.now_or_never(), Some(Ok(Some(()))))
+    }
+
     /// Makes the instance idle if its actor allows reuse and it may serve another invocation; otherwise drops it. To be
     /// called only if the invocation ended without error.
     pub fn keep(mut self) {
@@ -115,8 +127,10 @@ impl LiveInstance {
         if self.slot.is_none() {
             self.slot = idle.slots.take();
         }
+        let has_tasks = call.target().actor.component.description.abi == Abi::Async && self.has_tasks();
         let state = self.store.data_mut();
-        let may_serve = self.served < idle.served_max
+        let may_serve = !has_tasks
+            && self.served < idle.served_max
             && self.slot.is_some()
             && state.memory.used() <= IDLE_MEMORY_MAX
             && !guests::are_full()
@@ -247,7 +261,7 @@ impl IdleInstances {
     }
 }
 
-/// Drops idle instances of all actors when their idle time is over, until `stop`.
+/// Drops idle instances and connections of all actors when their idle time is over, until `stop`.
 pub async fn sweep(state: Arc<ArcSwap<State>>, stop: CancellationToken) {
     let mut every = tokio::time::interval(SWEEP_EVERY);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -255,12 +269,11 @@ pub async fn sweep(state: Arc<ArcSwap<State>>, stop: CancellationToken) {
         let state = state.load_full();
         let now = Instant::now();
         let are_full = guests::are_full();
-        for idle in state
-            .actors()
-            .iter()
-            .filter_map(|state| state.actor.idle.as_ref())
-        {
-            idle.sweep(now, state.id(), are_full);
+        for actor in state.actors().iter().map(|state| &state.actor) {
+            actor.servers.sweep(now);
+            if let Some(idle) = &actor.idle {
+                idle.sweep(now, state.id(), are_full);
+            }
         }
     }
 }

@@ -4,22 +4,25 @@
 //! HTTP: a host turns requests into calls, and failures into responses. See [`record`] for what is recorded of a call,
 //! [`crate::call`] for calls from one actor to another.
 
+mod nested;
 pub mod record;
 
 use std::cell::Cell;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use weft_compose::Limits;
-use weft_observability::metrics::{Outcome, ShedReason, Timing};
+use weft_observability::metrics::{Outcome, ShedReason, Timing, nanos};
 pub use weft_observability::trace::InvocationId;
-use weft_observability::trace::{Kind, Name, Span};
+use weft_observability::trace::{Kind, Name, Span, Tracer};
 
+use self::nested::{NestedCalls, NewCalls};
 use crate::actor::ActorInfo;
+use crate::bindings::otel::GuestSpans;
 use crate::engine::EPOCH_TICK;
 use crate::link::{Import, Links, SelectedLinks};
 use crate::state::{ActorIndex, ActorState, State};
@@ -86,6 +89,11 @@ pub struct Call {
     pub selected: SelectedLinks,
     /// Bytes that its guest has written to bodies and nobody has read yet.
     pub unread_bytes: AtomicUsize,
+    /// The spans that its guest records itself.
+    pub(crate) guest_spans: OnceLock<Box<GuestSpans>>,
+    /// If it shares its instance with other requests: the call that runs the instance.
+    instance: OnceLock<Arc<Call>>,
+    new_calls: NewCalls,
     expired: AtomicBool,
     failed: AtomicBool,
     log_bytes: AtomicU64,
@@ -105,6 +113,47 @@ impl Call {
             caller: Some(Caller::Remote(from.caller.into())),
             ..Self::new(state, at, Some(from.deadline), from.span)
         })
+    }
+
+    /// The call that runs an instance which this request shares with others, until `deadline`. It is not recorded.
+    pub(crate) fn for_instance(&self, deadline: Instant) -> Arc<Self> {
+        let span = Tracer::default().start(
+            None.into(),
+            Kind::Internal,
+            &self.actor.caller,
+            Name::Event("instance".into()),
+            Instant::now(),
+        );
+        Arc::new(Self {
+            deadline,
+            ..Self::new(self.state.clone(), self.at, None, span)
+        })
+    }
+
+    /// Starts this request in a shared instance that runs `others`. From here on, the instance may compute as long as all of
+    /// them together, and log as much as one.
+    pub(crate) fn enter(&self, instance: &Arc<Self>, others: u32) {
+        let cpu = &self.instance.get_or_init(|| instance.clone()).cpu;
+        cpu.credit_ns.store(
+            nanos(cpu.used_at(Instant::now()) + cpu.budget * others),
+            Ordering::Relaxed,
+        );
+        instance.log_bytes.store(0, Ordering::Relaxed);
+        instance.log_was_truncated.store(false, Ordering::Relaxed);
+    }
+
+    /// The call whose [`Metered`] future runs its guest: usually itself.
+    pub(crate) fn runner(&self) -> &Self {
+        self.instance.get().map_or(self, |instance| instance)
+    }
+
+    /// Starts the span of something that its guest requests, within the guest's own span if it has one.
+    pub(crate) fn child_span(&self, kind: Kind, name: &Name) -> Span {
+        let span = self.span.child(kind, &self.actor.caller, name, Instant::now());
+        if let Some(parent) = self.guest_spans.get().and_then(|spans| spans.innermost()) {
+            span.set_parent(parent);
+        }
+        span
     }
 
     /// The hop count of a call that this one makes.
@@ -160,6 +209,9 @@ impl Call {
             arrived,
             deadline: due.map_or(own_deadline, |due| due.min(own_deadline)),
             span,
+            guest_spans: OnceLock::new(),
+            instance: OnceLock::new(),
+            new_calls: NewCalls::default(),
             expired: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             log_bytes: AtomicU64::new(0),
@@ -262,6 +314,8 @@ pub enum CpuCheck {
 /// Read and written on the thread that polls; the atomics only make it shareable.
 pub struct CpuAccount {
     budget: Duration,
+    /// What a shared instance may use beyond the budget.
+    credit_ns: AtomicU64,
     used_ns: AtomicU64,
     poll_started_ns: AtomicU64,
     /// The time of this poll's last tick, and the thread's processor time at that tick.
@@ -276,6 +330,7 @@ impl CpuAccount {
     fn new(budget: Duration) -> Self {
         Self {
             budget,
+            credit_ns: AtomicU64::new(0),
             used_ns: AtomicU64::new(0),
             poll_started_ns: AtomicU64::new(NOT_POLLED),
             ticked_ns: AtomicU64::new(NOT_TICKED),
@@ -310,7 +365,7 @@ impl CpuAccount {
         let now = Instant::now();
         let compared = self.note_wait(now);
         let used = self.used_at(now);
-        if used > self.budget {
+        if used > self.budget + Duration::from_nanos(self.credit_ns.load(Ordering::Relaxed)) {
             self.exhausted.store(true, Ordering::Relaxed);
             CpuCheck::Stop
         } else if !compared || used < EPOCH_TICK {
@@ -339,6 +394,11 @@ impl CpuAccount {
             .saturating_sub(cpu.saturating_sub(cpu_then));
         self.waited_ns.fetch_add(waited, Ordering::Relaxed);
         true
+    }
+
+    /// Adds time that was measured by another account.
+    pub(crate) fn add(&self, time: Duration) {
+        self.used_ns.fetch_add(nanos(time), Ordering::Relaxed);
     }
 
     /// Starts to charge this account.
@@ -373,12 +433,17 @@ fn since_start_ns(now: Instant) -> u64 {
 pub struct Metered<F> {
     call: Arc<Call>,
     future: F,
+    nested: NestedCalls,
 }
 
 impl<F> Metered<F> {
     /// Charges `future` to `call`.
     pub fn new(call: Arc<Call>, future: F) -> Self {
-        Self { call, future }
+        Self {
+            call,
+            future,
+            nested: NestedCalls::default(),
+        }
     }
 }
 
@@ -386,15 +451,16 @@ impl<F: Future> Future for Metered<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        // SAFETY: `future` is pinned whenever `self` is: it is never moved out, and neither field is handed out by
+        // SAFETY: `future` is pinned whenever `self` is: it is never moved out, and not handed out by
         // mutable reference otherwise.
-        let (call, future) = unsafe {
+        let (call, future, nested) = unsafe {
             let this = self.get_unchecked_mut();
-            (&this.call, Pin::new_unchecked(&mut this.future))
+            (&this.call, Pin::new_unchecked(&mut this.future), &mut this.nested)
         };
         let _entered = call.span.enter();
         call.cpu.start_poll();
         let polled = future.poll(cx);
+        nested.poll(&call.new_calls, polled.is_ready(), cx);
         call.cpu.end_poll();
         polled
     }

@@ -9,6 +9,7 @@
 //! - [`state`], [`link`], [`routes`], [`group`]: the snapshot: what imports resolve to, and where actors are.
 //! - [`actor`], [`admission`], [`invocation`], [`instance`]: the called actor, its slots, and one call from start to
 //!   end.
+//! - [`service`]: requests to handlers of WASI 0.3.
 //! - [`call`], [`value`]: calls between actors, and their values as the lattice carries them.
 //! - [`provider`]: open backends of capabilities. [`quota`]: how much of them each namespace may use.
 //! - [`memory`]: limits the memory of guests, and returns unused memory to the kernel.
@@ -34,6 +35,7 @@ pub mod provider;
 pub mod quota;
 pub mod rollout;
 pub mod routes;
+pub mod service;
 pub mod spy;
 pub mod state;
 pub mod store;

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use weft_capabilities::{BlobStore, KeyValue, Messaging, Scope, Sql};
-use weft_compose::platform::{Need, need};
+use weft_compose::platform::{Need, is_of_spin, need};
 use weft_compose::record::{LinkRecord, LinkTarget};
 use weft_compose::{
     ActorName, Capability, DEFAULT_LINK, InterfacePattern, ProviderName, check_link_conflict,
@@ -40,8 +40,14 @@ pub struct LinkTable {
     default: Links,
     /// Through links with other names.
     named: Vec<Named>,
+    /// Whether key-value stores are opened as in Spin: by the names of links.
+    pub(crate) has_labels: bool,
     /// Secrets by the actor's own names, or the reason why one is missing.
     pub secrets: BTreeMap<String, Result<Secret, String>>,
+    /// Environment variables, which may contain secrets.
+    pub env: Vec<(String, Secret)>,
+    /// Arguments, from the actor's name on.
+    pub args: Vec<String>,
     /// Configuration, sorted by key: the actor's own, and one entry for each link with its target.
     pub config: Arc<[(String, String)]>,
 }
@@ -59,7 +65,7 @@ pub struct Links {
     pub blob_store: Option<BlobStoreLink>,
     /// `wasmcloud:messaging`.
     pub messaging: Option<MessagingLink>,
-    /// Outgoing HTTP, which is denied without a link.
+    /// Outgoing requests and connections, which are denied without a link.
     pub http: Option<HttpLink>,
     /// Links to another app that does not allow calls from this one.
     denied: Vec<InterfacePattern>,
@@ -184,6 +190,11 @@ impl LinkTable {
         named.map(|named| &named.links)
     }
 
+    /// Whether a link that can be selected leads to a key-value store.
+    pub(crate) fn has_named_store(&self) -> bool {
+        self.named.iter().any(|named| named.links.key_value.is_some())
+    }
+
     /// Records links to apps that don't allow calls from this one. They can be selected, but calls through them are
     /// denied.
     pub fn deny(&mut self, denied: &[&LinkRecord]) {
@@ -284,11 +295,16 @@ impl LinkTable {
             }
         }
         config.sort();
+        let is_label = |link: &LinkRecord| {
+            is_of_spin(&link.interface.interface.package())
+                && need(&link.interface.interface) == Need::Provider(Capability::KeyValue)
+        };
         let table = Self {
+            has_labels: links.iter().any(is_label),
             default,
             named,
-            secrets: BTreeMap::new(),
             config: config.into(),
+            ..Self::default()
         };
         (table, faults)
     }
@@ -355,6 +371,7 @@ impl Links {
         }
         // Conflicting links are refused in a manifest, but may exist for a while if links are changed one by one.
         let mut before: Vec<&LinkRecord> = Vec::new();
+        let (mut of_handler, mut of_others) = (&[][..], Vec::new());
         for link in of_name(links, name) {
             let differing = before.iter().find_map(|other| {
                 check_link_conflict((&link.interface, &link.target), (&other.interface, &other.target)).err()
@@ -373,14 +390,21 @@ impl Links {
                     )),
                 },
                 LinkTarget::Http { allow } => {
-                    resolved.http = Some(HttpLink {
-                        client: targets.http.clone(),
-                        allow: allow.clone().into(),
-                    });
+                    let interface = &link.interface.interface;
+                    // Of links that match `outgoing-handler`, the last one counts. All others add to it.
+                    match interface.package() == "wasi:http" && interface.interface() != Some("client") {
+                        true => of_handler = allow,
+                        false => of_others.extend_from_slice(allow),
+                    }
                 }
                 LinkTarget::Actor { .. } | LinkTarget::Removed => {}
             }
         }
+        let allow = [of_handler, &of_others].concat();
+        resolved.http = (!allow.is_empty()).then(|| HttpLink {
+            client: targets.http.clone(),
+            allow: allow.into(),
+        });
         resolved
     }
 

@@ -80,15 +80,14 @@ impl MemoryReclaimer {
             if was_replaced {
                 released.extend(self.components.release_outdated());
             }
-            let pool = self.components.engine().wasmtime().pooling_allocator_metrics();
-            let live = pool.as_ref().map_or(0, |pool| pool.component_instances());
-            if !recent.round_is_over(live) {
+            let pool = self.components.engine().usage();
+            if !recent.round_is_over(pool.live) {
                 continue;
             }
-            let unused = pool.map_or_else(Unused::default, |pool| Unused {
-                slots: u64::from(pool.unused_warm_memories()),
-                bytes: pool.unused_memory_bytes_resident() as u64,
-            });
+            let unused = Unused {
+                slots: pool.warm_memories,
+                bytes: pool.warm_bytes,
+            };
             if recent.are_too_many(unused) {
                 released.extend(self.components.release());
                 tracing::debug!(

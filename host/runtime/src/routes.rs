@@ -1,9 +1,11 @@
 //! Finds the actor that answers a request.
 //!
 //! Owns the routing table of one snapshot and its order: the more specific host first, then the longer path, then a
-//! named method before any, then more headers. It is an index: ten thousand routes take no longer to search than one.
+//! fixed segment before a parameter, an exact route before another, a named method before any, then more headers.
+//! It is an index: ten thousand routes take no longer to search than one.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use http::header::HOST;
@@ -24,8 +26,12 @@ const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-pref
 pub struct Route {
     /// A host name, `*.` and the end of one, or `None` for any; in lower case, without a port.
     pub host: Option<String>,
-    /// `/`, or a path without a trailing slash. Matches itself and everything below it.
+    /// `/`, or a path without a trailing slash. Matches itself and everything below it; `:NAME` matches any segment.
     pub path: String,
+    /// Whether nothing below its path matches, except for a trailing slash.
+    pub exact: bool,
+    /// Whether requests get the `spin-*` headers.
+    pub spin_headers: bool,
     /// Empty for any method.
     pub methods: Vec<Method>,
     /// Headers that a request must have, with these values.
@@ -37,13 +43,9 @@ pub struct Route {
 }
 
 impl Route {
-    /// Whether it matches `request`, whose normalized path is `path`.
-    fn matches(&self, path: &str, request: &Request<impl Sized>) -> bool {
-        let below = self.path == "/"
-            || path
-                .strip_prefix(self.path.as_str())
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-        below
+    /// Whether it matches `request`, whose path has `rest` after its own.
+    fn matches(&self, rest: &str, request: &Request<impl Sized>) -> bool {
+        (!self.exact || matches!(rest, "" | "/"))
             && (self.methods.is_empty() || self.methods.contains(request.method()))
             && self
                 .headers
@@ -87,54 +89,64 @@ fn strip_prefix(prefix: &str, uri: &mut Uri, headers: &mut HeaderMap) {
 /// route.
 #[derive(Default)]
 pub struct Routes {
-    exact: HashMap<String, HostRoutes>,
+    exact: HashMap<String, PathTree>,
     /// By the part after the `*`, which starts with a dot.
-    wildcard: HashMap<String, HostRoutes>,
-    any: HostRoutes,
+    wildcard: HashMap<String, PathTree>,
+    any: PathTree,
 }
 
-/// The routes of one host by path, those of the same path in the order in which they are tried.
+/// The routes of one host at a path and below it. As deep as a route has segments.
 #[derive(Default)]
-struct HostRoutes {
-    by_path: HashMap<String, Vec<Route>>,
-    /// Bytes of the longest path: a longer one in a request is not looked up.
-    path_len_max: usize,
+struct PathTree {
+    /// In the order in which they are tried.
+    routes: Vec<Route>,
+    fixed: HashMap<String, PathTree>,
+    parameter: Option<Box<PathTree>>,
 }
 
-impl HostRoutes {
+impl PathTree {
     fn add(&mut self, mut route: Route) {
         // Paths in older records may not be normalized.
         if let Cow::Owned(path) = normal_path(&route.path) {
             route.path = path;
         }
-        self.path_len_max = self.path_len_max.max(route.path.len());
-        self.by_path.entry(route.path.clone()).or_default().push(route);
-    }
-
-    fn sort(&mut self) {
-        for same_path in self.by_path.values_mut() {
-            same_path
-                .sort_by_key(|route| std::cmp::Reverse((!route.methods.is_empty(), route.headers.len())));
+        let mut node = self;
+        for segment in route.path.split_terminator('/').skip(1) {
+            node = match segment.starts_with(':') {
+                true => node.parameter.get_or_insert_default(),
+                false => node.fixed.entry(segment.to_owned()).or_default(),
+            };
         }
+        node.routes.push(route);
     }
 
     fn find(&self, path: &str, request: &Request<impl Sized>) -> Option<&Route> {
-        // The whole path first, then each parent path, and at last the root.
-        let before_slashes = path.rmatch_indices('/').map(|(at, _)| at);
-        std::iter::once(path.len())
-            .chain(before_slashes)
-            .filter(|len| (1..=self.path_len_max).contains(len))
-            .map(|len| &path[..len])
-            .chain(["/"])
-            .filter_map(|part| self.by_path.get(part))
-            .flatten()
-            .find(|route| route.matches(path, request))
+        self.longest(path, request).map(|(route, _)| route)
+    }
+
+    /// The route that leaves the least of `path`, and how many bytes that is.
+    fn longest(&self, path: &str, request: &Request<impl Sized>) -> Option<(&Route, usize)> {
+        let below = path.strip_prefix('/').and_then(|path| {
+            let (segment, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
+            let parameter = self.parameter.as_deref().filter(|_| !segment.is_empty());
+            let nodes = self.fixed.get(segment).into_iter().chain(parameter);
+            nodes
+                .filter_map(|node| node.longest(rest, request))
+                .min_by_key(|(_, left)| *left)
+        });
+        below.or_else(|| {
+            Some((
+                self.routes.iter().find(|route| route.matches(path, request))?,
+                path.len(),
+            ))
+        })
     }
 }
 
 impl Routes {
     /// Creates a table of `routes`. Of those with the same conditions, the first one is used.
-    pub fn new(routes: Vec<Route>) -> Self {
+    pub fn new(mut routes: Vec<Route>) -> Self {
+        routes.sort_by_key(|route| Reverse((route.exact, !route.methods.is_empty(), route.headers.len())));
         let mut table = Self::default();
         for route in routes {
             let group = match route.host.as_deref().map(|host| (host, host.strip_prefix('*'))) {
@@ -144,8 +156,6 @@ impl Routes {
             };
             group.add(route);
         }
-        let groups = table.exact.values_mut().chain(table.wildcard.values_mut());
-        groups.chain([&mut table.any]).for_each(HostRoutes::sort);
         table
     }
 
@@ -171,9 +181,13 @@ impl Routes {
     /// All routes.
     pub fn all(&self) -> impl Iterator<Item = &Route> {
         let groups = self.exact.values().chain(self.wildcard.values());
-        groups
-            .chain([&self.any])
-            .flat_map(|group| group.by_path.values().flatten())
+        let mut open: Vec<_> = groups.chain([&self.any]).collect();
+        std::iter::from_fn(move || {
+            let node = open.pop()?;
+            open.extend(node.fixed.values().chain(node.parameter.as_deref()));
+            Some(&node.routes)
+        })
+        .flatten()
     }
 }
 
@@ -223,6 +237,8 @@ mod tests {
                 .into_iter()
                 .collect(),
             strip_prefix: false,
+            exact: false,
+            spin_headers: false,
             target: Callee::Local(target),
         }
     }
@@ -233,6 +249,40 @@ mod tests {
             request = request.header("x-tenant", tenant);
         }
         request.body(()).unwrap()
+    }
+
+    #[test]
+    fn longer_path_wins_then_a_fixed_segment_then_an_exact_route() {
+        let declared = [
+            ("/", false),
+            ("/a", false),
+            ("/a", true),
+            ("/a/:id", true),
+            ("/a/new", true),
+            ("/:kind/1/x", false),
+        ];
+        let routes = Routes::new(
+            declared
+                .map(|(path, exact)| Route {
+                    exact,
+                    ..route(0, None, path, None, None)
+                })
+                .into(),
+        );
+        for (path, at) in [
+            ("/ab", 0),
+            ("/a/1/y", 1),
+            ("/a//", 1),
+            ("/a", 2),
+            ("/a/", 2),
+            ("/a/1?q", 3),
+            ("/a/%6eew", 4),
+            ("/a/1/x/y", 5),
+            ("//1/x", 0),
+        ] {
+            let found = routes.find(&request(Method::GET, "h", path, None)).unwrap();
+            assert_eq!((found.path.as_str(), found.exact), declared[at], "{path}");
+        }
     }
 
     #[test]

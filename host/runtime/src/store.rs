@@ -6,17 +6,20 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use wasmtime::component::ResourceTable;
-use wasmtime::{ResourceLimiter, Store, UpdateDeadline};
-use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, DynPollable};
-use wasmtime_wasi::{WasiCtx, WasiCtxBuilder, WasiCtxView, WasiView};
+use wasmtime::component::{GuestTaskId, ResourceTable};
+use wasmtime::{ResourceLimiter, Store, StoreContextMut, UpdateDeadline};
+use wasmtime_wasi::filesystem::Descriptor;
+use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, DynPollable, Network};
+use wasmtime_wasi::{WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
+use crate::bindings::context::Wasi;
+use crate::bindings::function::HostBytes;
 use crate::bindings::http_body::OutgoingBody;
 use crate::bindings::http_client::HttpHooks;
 use crate::bindings::key_value::OpenBucket;
 use crate::bindings::lattice::CallTarget;
-use crate::bindings::stdio::Stdio;
+use crate::bindings::otel::Exported;
 use crate::engine::TABLE_ELEMENTS_MAX;
 use crate::invocation::{Call, CpuCheck};
 use crate::memory::guests::Share;
@@ -35,20 +38,28 @@ const KEPT_HANDLES_MAX: usize = 64;
 const BLOB_BODIES_MAX: usize = 16;
 /// Bytes of one set of headers or trailers: as many as the host accepts in a request's head.
 const FIELDS_LEN_MAX: usize = 64 << 10;
-/// Random bytes that one call may request.
-const RANDOM_LEN_MAX: u64 = 64 << 10;
+/// Entries that an event loop has for tasks, streams and futures: a few for each handle.
+const EVENT_LOOP_ENTRIES_MAX: usize = 4 * HANDLES_MAX;
 
 /// The data of a store.
 pub struct InstanceState {
-    hooks: HttpHooks,
+    pub(crate) hooks: HttpHooks,
     // Created on first use: most guests need no clock, no environment variable and no random byte.
-    wasi: Option<Wasi>,
+    wasi: Option<Box<Wasi>>,
     table: ResourceTable,
     http: WasiHttpCtx,
     /// Counts the bodies of objects that are being read or written.
     blob_bodies: Option<BlobBody>,
     /// Memory and tables of all instances in the store.
     pub memory: MemoryAccount,
+    /// What the host holds for asynchronous operations and messages.
+    pub(crate) host_bytes: HostBytes,
+    /// The requests that share the instance, by their tasks.
+    pub(crate) requests: Vec<(GuestTaskId, Arc<Call>)>,
+    /// The totals of the guest's own metrics at their last export.
+    pub(crate) exported: Option<Box<Exported>>,
+    /// Whether it must serve no other invocation.
+    pub(crate) is_spent: bool,
 }
 
 /// A body of an object that is being read or written; it counts until it is dropped.
@@ -61,11 +72,6 @@ impl BlobBody {
     }
 }
 
-struct Wasi {
-    context: Box<WasiCtx>,
-    stdio: Arc<Stdio>,
-}
-
 impl InstanceState {
     /// The invocation that this instance serves.
     pub fn call(&self) -> &Arc<Call> {
@@ -75,8 +81,8 @@ impl InstanceState {
     /// Starts the next invocation of an idle instance.
     pub fn begin(&mut self, call: Arc<Call>) {
         self.memory.begin();
-        if let Some(Wasi { stdio, .. }) = &self.wasi {
-            stdio.begin(call.clone());
+        if let Some(wasi) = &self.wasi {
+            wasi.begin(call.clone());
         }
         self.hooks = HttpHooks::new(call);
     }
@@ -95,9 +101,11 @@ impl InstanceState {
                     .downcast_ref::<OpenBucket>()
                     .is_some_and(OpenBucket::is_reusable)
                 || handle.is::<CallTarget>()
+                || handle.is::<Network>()
+                || matches!(handle.downcast_ref(), Some(Descriptor::Dir(_)))
         });
-        if let Some(Wasi { stdio, .. }) = &self.wasi {
-            stdio.end();
+        if let Some(wasi) = &self.wasi {
+            wasi.stdio.end();
         }
         self.hooks.end();
         // The stream of an object can't be distinguished from others, and keeps the blob store open.
@@ -105,7 +113,12 @@ impl InstanceState {
             .blob_bodies
             .as_ref()
             .is_none_or(|bodies| bodies.others() == 0);
-        is_reusable && reads_no_blob && handles <= KEPT_HANDLES_MAX && !self.memory.refused
+        is_reusable
+            && reads_no_blob
+            && handles <= KEPT_HANDLES_MAX
+            && !self.memory.refused
+            && !self.is_spent
+            && self.host_bytes.is_empty()
     }
 
     /// Whether the guest has started a response and not finished it.
@@ -122,10 +135,27 @@ impl InstanceState {
         (bodies.others() < BLOB_BODIES_MAX).then(|| bodies.clone())
     }
 
+    /// Its WASI context.
+    pub(crate) fn wasi(&mut self) -> &mut Wasi {
+        self.wasi.get_or_insert_with(|| Wasi::new(self.hooks.call()))
+    }
+
     /// The resources that the instance holds handles of.
     pub fn table(&mut self) -> &mut ResourceTable {
         &mut self.table
     }
+}
+
+/// The invocation for which the guest calls a host function.
+#[inline]
+pub(crate) fn current_call(context: &mut StoreContextMut<'_, InstanceState>) -> Arc<Call> {
+    if !context.data().requests.is_empty()
+        && let Some(task) = context.async_call_stack().ok().and_then(Iterator::last)
+        && let Some((_, call)) = context.data().requests.iter().find(|(own, _)| *own == task)
+    {
+        return call.clone();
+    }
+    context.data().call().clone()
 }
 
 /// A store for one invocation, with all limits set.
@@ -144,11 +174,18 @@ pub(crate) fn new_store(engine: &wasmtime::Engine, call: Arc<Call>) -> Store<Ins
         table,
         http,
         blob_bodies: None,
+        host_bytes: HostBytes::default(),
+        requests: Vec::new(),
+        exported: None,
+        is_spent: false,
     };
     let mut store = Store::new(engine, state);
     store.limiter(|state| &mut state.memory);
     store.set_hostcall_fuel(host_call_bytes);
     store.set_max_component_handles(HANDLES_MAX);
+    if let Some(entries) = store.concurrent_resource_table() {
+        entries.set_max_capacity(EVENT_LOOP_ENTRIES_MAX);
+    }
     store.set_epoch_deadline(1);
     store.epoch_deadline_callback(|store| {
         profiler::sample(&store);
@@ -163,20 +200,7 @@ pub(crate) fn new_store(engine: &wasmtime::Engine, call: Arc<Call>) -> Store<Ins
 
 impl WasiView for InstanceState {
     fn ctx(&mut self) -> WasiCtxView<'_> {
-        let wasi = self.wasi.get_or_insert_with(|| {
-            let stdio = Stdio::new(self.hooks.call().clone());
-            let mut builder = WasiCtxBuilder::new();
-            builder
-                .stdout(stdio.stdout())
-                .stderr(stdio.stderr())
-                .max_random_size(RANDOM_LEN_MAX)
-                .allow_tcp(false)
-                .allow_udp(false);
-            Wasi {
-                context: Box::new(builder.build()),
-                stdio,
-            }
-        });
+        let wasi = self.wasi.get_or_insert_with(|| Wasi::new(self.hooks.call()));
         WasiCtxView {
             ctx: &mut wasi.context,
             table: &mut self.table,

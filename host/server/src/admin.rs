@@ -63,10 +63,12 @@ use axum::{Router, middleware};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+use weft_compose::ActorName;
 use weft_observability::init::{Scraper, TextFormat};
 use weft_observability::trace::Tracer;
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::engine::Engine;
+use weft_runtime::invocation::CallError;
 
 use self::access::{Guard, authorize};
 pub use self::other_hosts::with_query;
@@ -158,9 +160,17 @@ impl HostStatus {
         }
     }
 
+    /// Runs an actor of this host as a command, and returns its exit code.
+    ///
+    /// # Errors
+    /// [`CallError`]; it has been logged.
+    pub async fn run_command(&self, actor: &ActorName) -> Result<i32, CallError> {
+        self.deployer.invoker.run_command(actor).await
+    }
+
     /// The host's identity, addresses, engine and load.
     pub fn describe(&self) -> weft_api::Host {
-        let pool = self.engine().wasmtime().pooling_allocator_metrics();
+        let engine = self.engine();
         let state = match self.leaving.is_cancelled() {
             true => "draining",
             false => "ready",
@@ -177,7 +187,7 @@ impl HostStatus {
             admin: Some(format!("unix:{}", self.admin_socket.display())),
             admin_tcp: self.admin_tcp.map(|address| format!("http://{address}")),
             engine: serde_json::to_value(self.engine().report()).ok(),
-            live_instances: pool.map(|pool| pool.component_instances()),
+            live_instances: engine.report().slots.map(|_| engine.usage().live),
             connections: Some(self.ingress.connections()),
             lattice: self.mesh.as_ref().map(|mesh| weft_api::Lattice {
                 name: mesh.settings.lattice.to_string(),

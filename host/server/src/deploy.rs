@@ -29,6 +29,7 @@ use weft_compose::fault::Collector;
 use weft_compose::key::Key;
 use weft_compose::manifest::{Actor as ActorManifest, ComponentRef, HostSelector};
 use weft_compose::migration::{MigrationRecord, Step};
+use weft_compose::mount::key_of_files;
 use weft_compose::record::{AppRecord, LinkTarget, decode, encode};
 use weft_compose::rollout::Phase;
 use weft_compose::trigger::DeclaredTrigger;
@@ -71,7 +72,7 @@ pub struct Deployer {
     metrics: HostMetrics,
     progress: watch::Receiver<Progress>,
     mesh: Option<Arc<Mesh>>,
-    invoker: Invoker,
+    pub(crate) invoker: Invoker,
     databases: Databases,
 }
 
@@ -462,16 +463,42 @@ impl Deployer {
                 ComponentRef::Digest(text) => text.parse().ok(),
                 ComponentRef::Path(_) | ComponentRef::Oci(_) => digests.get(name).copied(),
             };
-            let component = match (files.remove(name), digest) {
-                (Some(file), _) => self.components.add(file).await?,
-                (None, Some(digest)) if self.components.has(digest) || self.components.fetches() => {
-                    self.components.get(digest).await?
-                }
-                (None, _) => return Err(no_component(manifest, actor)),
+            let component = self.artifact(files.remove(name), digest).await?;
+            loaded.insert(
+                name.clone(),
+                component.ok_or_else(|| no_component(manifest, actor))?,
+            );
+            let Some(first) = actor.files.first() else {
+                continue;
             };
-            loaded.insert(name.clone(), component);
+            let key = key_of_files(name);
+            let digest = actor
+                .stored_files()
+                .and_then(|text| text.parse().ok())
+                .or(digests.get(&key).copied());
+            let packed = self.artifact(files.remove(&key), digest).await?.ok_or_else(|| {
+                let text = format!("the files of `{name}` are not on this host: deploy with `weft deploy`, or name the digest that `weft push FOLDER` prints");
+                DeployError::Faults(manifest.fault(first.span, FaultKind::Found(text)).into())
+            })?;
+            self.components.files(packed.digest).await?;
+            loaded.insert(key, packed);
         }
         Ok(loaded)
+    }
+
+    /// An artifact from its bytes, or by its digest; `None` if it can't be had.
+    async fn artifact(
+        &self,
+        file: Option<ComponentBytes>,
+        digest: Option<Digest>,
+    ) -> Result<Option<Arc<LazyComponent>>, DeployError> {
+        Ok(match (file, digest) {
+            (Some(file), _) => Some(self.components.add(file).await?),
+            (None, Some(digest)) if self.components.has(digest) || self.components.fetches() => {
+                Some(self.components.get(digest).await?)
+            }
+            (None, _) => None,
+        })
     }
 
     /// Checks the manifest against its components ([`check::manifest`]) and against what is deployed.
@@ -667,7 +694,7 @@ fn pins(desired: &Desired) -> Pins {
         }
     }
     for (name, actor) in &desired.actors {
-        if let Ok(digest) = actor.component.parse() {
+        for digest in actor.artifacts().filter_map(|digest| digest.parse().ok()) {
             pins.entry(digest).or_default().push(name.to_string());
         }
     }

@@ -193,7 +193,8 @@ impl Host {
 
         let facts = SystemFacts::read();
         let engine = Engine::new(config.profile, config.instances, &facts)?;
-        let loader = loader(&engine, &data, config.purpose, metrics)?;
+        let places = PoolSlots::of_pool(engine.slots());
+        let loader = loader(&engine, &data, config.purpose, metrics)?.with_slots(places.clone());
         let mut residency = Residency::of(&facts, config.unload_after);
         if let Some(wanted) = config.components_loaded {
             residency.loaded_max = wanted.min(residency.loaded_max);
@@ -244,7 +245,6 @@ impl Host {
         let vault = Arc::new(Vault::open(root_key, files, &data, mesh.is_none())?);
         let state = Arc::new(ArcSwap::<State>::default());
         let kept = ReusableSlots::of_pool(engine.slots());
-        let places = PoolSlots::of_pool(engine.slots());
         let busy = BusyThreads::start(cores(), shutdown.end.clone()).map_err(HostError::Threads)?;
         let tasks = GuestTasks {
             tracker: shutdown.tasks.clone(),

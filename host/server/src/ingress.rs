@@ -16,6 +16,7 @@ pub(crate) mod invoker;
 pub mod io;
 pub(crate) mod listener;
 mod revision;
+mod spin_headers;
 pub mod streams;
 pub mod tls;
 pub(crate) mod triggers;

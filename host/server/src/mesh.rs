@@ -42,7 +42,7 @@ use self::continuation::Continuations;
 pub use self::control_store::{OwnRecords, TakeOverError};
 pub(crate) use self::controllers::silence;
 pub use self::details::Details;
-pub(crate) use self::details::LEVEL;
+pub(crate) use self::details::{KNOWS_WASI_0_3, LEVEL};
 pub use self::join::{JoinContext, JoinError};
 use self::join::{Joined, Participant};
 use self::providers::Providers;
@@ -214,7 +214,12 @@ impl Mesh {
     /// # Errors
     /// If not; the text says that a host does not know `feature`.
     pub(crate) fn check_level(&self, feature: &str) -> Result<(), String> {
-        match self.older_host(details::KNOWS_ROLLOUTS) {
+        self.check_level_from(details::KNOWS_ROLLOUTS, feature)
+    }
+
+    /// The same for a feature of another `level`.
+    pub(crate) fn check_level_from(&self, level: u32, feature: &str) -> Result<(), String> {
+        match self.older_host(level) {
             Some(old) => Err(format!(
                 "{old} runs a version that knows no {feature}: update it first"
             )),

@@ -667,13 +667,23 @@ impl Reconciler {
             .map_err(|error| error_chain(&error))?;
         let metrics = self.metrics.actor(record.name.as_str());
         let info = ActorInfo::new(record.name.clone(), record.limits.clone(), metrics);
-        Ok(Actor::new(
+        let mut actor = Actor::new(
             info,
             record.revision,
             component,
             self.pool_slots.clone(),
             self.reusable_slots.clone(),
-        ))
+        );
+        if let Some(files) = &record.files {
+            let digest = files.parse().map_err(|error| error_chain(&error))?;
+            actor.files = Some(
+                self.components
+                    .files(digest)
+                    .await
+                    .map_err(|error| error_chain(&error))?,
+            );
+        }
+        Ok(actor)
     }
 
     /// The conditions of this round. One that existed before keeps its start time.

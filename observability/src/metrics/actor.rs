@@ -9,6 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use super::buckets::*;
 use super::catalog::*;
+use super::guest::GuestMetrics;
+use super::guest::export::GuestSeries;
 use super::http_series::HttpSeries;
 use super::instrument::{Counter, Histogram, Timing};
 use super::latency::Latencies;
@@ -49,6 +51,9 @@ pub struct ActorMetrics {
     shed: [Counter; ShedReason::ALL.len()],
     calls: [[Counter; Outcome::ALL.len()]; CallPath::ALL.len()],
     log_lines: [Counter; 2],
+    guest_spans: [Counter; 2],
+    guest_points: [Counter; 2],
+    guest: GuestMetrics,
     reused: Counter,
     object_bytes: [Counter; ObjectBytes::ALL.len()],
     messages: [Counter; MessageOutcome::ALL.len()],
@@ -94,6 +99,9 @@ impl ActorMetrics {
             shed: Default::default(),
             calls: Default::default(),
             log_lines: Default::default(),
+            guest_spans: Default::default(),
+            guest_points: Default::default(),
+            guest: GuestMetrics::default(),
             reused: Default::default(),
             object_bytes: Default::default(),
             messages: Default::default(),
@@ -241,6 +249,30 @@ impl ActorMetrics {
     /// Counts lines that the actor's guests logged; `dropped` if the rate limit dropped them.
     pub fn log_lines(&self, lines: u64, dropped: bool) {
         self.log_lines[usize::from(dropped)].add(lines);
+    }
+
+    /// Counts a span that the guest recorded.
+    pub fn guest_span(&self, dropped: bool) {
+        self.guest_spans[usize::from(dropped)].add(1);
+    }
+
+    /// Counts a measurement that the guest exported.
+    pub fn guest_point(&self, dropped: bool) {
+        self.guest_points[usize::from(dropped)].add(1);
+    }
+
+    /// The guest's own metrics.
+    pub fn guest(&self) -> &GuestMetrics {
+        &self.guest
+    }
+
+    pub(super) fn guest_series(&self) -> Option<GuestSeries> {
+        let series = Some(self.guest.all()).filter(|series| !series.is_empty())?;
+        Some(GuestSeries {
+            actor: self.name.clone()?,
+            since: self.since,
+            series,
+        })
     }
 
     fn point(&self, mut attributes: Attributes, value: PointValue) -> Point {
@@ -418,7 +450,7 @@ impl Default for Measures {
             cpu_time: Histogram::new(SHORT_NANOS),
             start_duration: Histogram::new(SHORT_NANOS),
             memory_peak: Histogram::new(MEMORY_BYTES),
-            operation_duration: Default::default(),
+            operation_duration: std::array::from_fn(|_| OnceLock::new()),
         }
     }
 }
@@ -475,6 +507,20 @@ pub(super) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> {
                 actor.point(attributes, PointValue::Number(bytes.value()))
             };
             moved.map(point).collect()
+        }),
+        family(&GUEST_SPANS, &|actor| {
+            actor.counted(
+                WEFT_OUTCOME,
+                ["ok", "dropped"].map(Value::Static),
+                &actor.guest_spans,
+            )
+        }),
+        family(&GUEST_POINTS, &|actor| {
+            actor.counted(
+                WEFT_OUTCOME,
+                ["ok", "dropped"].map(Value::Static),
+                &actor.guest_points,
+            )
         }),
         family(&GUEST_LOG_LINES, &|actor| {
             actor.counted(WEFT_LOG_DROPPED, [false, true].map(Value::Bool), &actor.log_lines)

@@ -75,6 +75,10 @@ catalog! {
             "Key changes of the actor's watches: `handled`; `returned` to a backend that stores changes, for redelivery; `lost` because the handler failed or got no slot and there is no redelivery; `dropped` because the watch's queue was full.";
         GUEST_LOG_LINES: Counter, count("{line}"), "weft.guest.log.lines", [WEFT_ACTOR, WEFT_LOG_DROPPED],
             "Lines that guests logged. Dropped lines exceeded the rate limit.";
+        GUEST_SPANS: Counter, count("{span}"), "weft.guest.spans", [WEFT_ACTOR, WEFT_OUTCOME],
+            "Spans that guests ended through `wasi:otel`: `ok`, or `dropped` because it was invalid or its invocation had too many.";
+        GUEST_POINTS: Counter, count("{point}"), "weft.guest.points", [WEFT_ACTOR, WEFT_OUTCOME],
+            "Data points that guests exported through `wasi:otel`: `ok`, or `dropped` because it was invalid or its actor had too many series.";
     }
     "Rollouts, placements and schedules" {
         ROLLOUT_STEP: Gauge, count("{step}"), "weft.rollout.step", [WEFT_APP],

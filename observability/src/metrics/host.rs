@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use super::actor::{self, ActorMetrics, SharedMeasures};
 use super::buckets::*;
 use super::catalog::*;
+use super::guest::export::GuestSeries;
 use super::instrument::{Counter, Histogram};
 use super::lifecycle::LifecycleReport;
 use super::mesh::MeshReport;
@@ -572,6 +573,12 @@ impl HostMetrics {
         lock(&host.readers).iter().for_each(|read| read(&mut readings));
         families.extend(readings.into_families());
         families
+    }
+
+    /// What guests have recorded themselves.
+    pub(crate) fn of_guests(&self) -> Vec<GuestSeries> {
+        let actors: Vec<_> = lock(&self.0.actors).values().filter_map(Weak::upgrade).collect();
+        actors.iter().filter_map(|actor| actor.guest_series()).collect()
     }
 
     fn actor_families(&self) -> Vec<Family> {

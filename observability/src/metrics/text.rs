@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::{self, Write};
 
+use super::guest::export::{self, GuestSeries};
 use super::snapshot::{Description, Family, Kind, Point, PointValue, Unit};
 use crate::otlp::unix_nanos;
 
@@ -32,16 +33,21 @@ impl TextFormat {
     }
 
     /// `resource` becomes the labels of `target_info`.
-    pub(crate) fn render(self, families: &[Family], resource: &[(String, String)]) -> String {
+    pub(crate) fn render(
+        self,
+        families: &[Family],
+        guests: &[GuestSeries],
+        resource: &[(String, String)],
+    ) -> String {
         let mut out = String::new();
-        write_text(&mut out, self, families, resource).expect("writing to a string does not fail");
+        write_text(&mut out, self, families, guests, resource).expect("writing to a string does not fail");
         out
     }
 }
 
 #[cfg(test)]
 pub(super) fn prometheus_text(families: &[Family], resource: &[(String, String)]) -> String {
-    TextFormat::Prometheus.render(families, resource)
+    TextFormat::Prometheus.render(families, &[], resource)
 }
 
 impl Unit {
@@ -69,7 +75,7 @@ pub(crate) fn prometheus_name(description: &Description) -> String {
 }
 
 /// Label and metric names have no dots.
-fn prometheus_word(name: &str) -> String {
+pub(super) fn prometheus_word(name: &str) -> String {
     name.replace(|c: char| !c.is_ascii_alphanumeric(), "_")
 }
 
@@ -77,6 +83,7 @@ fn write_text(
     out: &mut String,
     format: TextFormat,
     families: &[Family],
+    guests: &[GuestSeries],
     resource: &[(String, String)],
 ) -> fmt::Result {
     out.push_str("# HELP target_info Target metadata\n# TYPE target_info gauge\ntarget_info{");
@@ -105,6 +112,7 @@ fn write_text(
             write_point(out, format, &name, family.description.unit, point)?;
         }
     }
+    export::write_text(out, format, guests)?;
     if format == TextFormat::OpenMetrics {
         out.push_str("# EOF\n");
     }
@@ -158,7 +166,7 @@ fn write_point(out: &mut String, format: TextFormat, name: &str, unit: Unit, poi
 }
 
 /// A label value: backslash, quote and line feed are escaped.
-struct Escaped<'a>(&'a str);
+pub(super) struct Escaped<'a>(pub(super) &'a str);
 
 impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Instant, SystemTime};
 
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+use opentelemetry_proto::tonic::trace::v1::span::{Event, Link, SpanKind};
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 
@@ -68,6 +68,32 @@ fn span(record: &SpanRecord, now: (Instant, SystemTime)) -> Span {
         start_time_unix_nano: unix_nanos(start),
         end_time_unix_nano: unix_nanos(start + record.duration),
         attributes: attributes(record.attributes()),
+        events: record
+            .guest()
+            .iter()
+            .flat_map(|guest| &guest.events)
+            .map(|event| Event {
+                time_unix_nano: unix_nanos(start + event.at.saturating_duration_since(record.start)),
+                name: event.name.clone(),
+                attributes: attributes(
+                    event
+                        .attributes
+                        .iter()
+                        .map(|(key, value)| (key.as_str(), value.clone())),
+                ),
+                ..Default::default()
+            })
+            .collect(),
+        links: record
+            .guest()
+            .iter()
+            .flat_map(|guest| &guest.links)
+            .map(|(trace, span)| Link {
+                trace_id: trace.to_be_bytes().into(),
+                span_id: span.to_be_bytes().into(),
+                ..Default::default()
+            })
+            .collect(),
         status: record.is_error().then(|| Status {
             code: StatusCode::Error.into(),
             message: record.cause().unwrap_or_default().to_owned(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::Position;
+use super::guest::GuestDetails;
 use crate::metrics::{Operation, Outcome, Value, method_name};
 
 /// The role of a span, as in OpenTelemetry.
@@ -45,6 +46,8 @@ pub enum Name {
     Operation(Operation),
     /// An event of a trigger.
     Event(Arc<str>),
+    /// Whatever a guest calls a span of its own.
+    Guest(Arc<str>),
 }
 
 impl Name {
@@ -61,7 +64,7 @@ impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Request(method) => f.write_str(method),
-            Self::Function(name) | Self::Event(name) => f.write_str(name),
+            Self::Function(name) | Self::Event(name) | Self::Guest(name) => f.write_str(name),
             Self::Operation(operation) => write!(f, "{} {}", operation.capability(), operation.as_str()),
         }
     }
@@ -97,6 +100,7 @@ pub(crate) struct Details {
     pub(crate) cause: String,
     /// W3C's `tracestate`.
     pub(crate) state: String,
+    pub(crate) guest: Option<Box<GuestDetails>>,
 }
 
 impl SpanRecord {
@@ -106,7 +110,7 @@ impl SpanRecord {
 
     /// Whether it is the span of an invocation.
     pub fn is_invocation(&self) -> bool {
-        !matches!(self.kind, Kind::Client | Kind::Producer)
+        !matches!(self.kind, Kind::Client | Kind::Producer) && !matches!(self.name, Name::Guest(_))
     }
 
     /// Why it failed, if that is known.
@@ -121,7 +125,7 @@ impl SpanRecord {
     }
 
     /// All attributes, by OpenTelemetry's conventions.
-    pub fn attributes(&self) -> Vec<(&'static str, Value)> {
+    pub fn attributes(&self) -> Vec<(&str, Value)> {
         let mut all = vec![("weft.actor", Value::Shared(self.actor.clone()))];
         if self.is_invocation() {
             all.push((
@@ -146,7 +150,7 @@ impl SpanRecord {
                 ("weft.capability", Value::Static(operation.capability())),
                 ("weft.operation", Value::Static(operation.as_str())),
             ]),
-            Name::Event(_) => {}
+            Name::Event(_) | Name::Guest(_) => {}
         }
         if self.status != 0 {
             all.push(("http.response.status_code", Value::Int(self.status.into())));
@@ -158,14 +162,24 @@ impl SpanRecord {
                 .iter()
                 .flat_map(|details| details.attributes.iter().cloned()),
         );
+        all.extend(
+            self.guest()
+                .iter()
+                .flat_map(|guest| &guest.attributes)
+                .map(|(key, value)| (key.as_str(), value.clone())),
+        );
         all
+    }
+
+    pub(crate) fn guest(&self) -> Option<&GuestDetails> {
+        self.details.as_ref()?.guest.as_deref()
     }
 
     /// How it failed, in one word.
     pub fn error_type(&self) -> Option<String> {
         self.is_error().then(|| match self.name {
             _ if self.status >= 500 => self.status.to_string(),
-            Name::Operation(_) => "error".to_owned(),
+            Name::Operation(_) | Name::Guest(_) => "error".to_owned(),
             _ => self.outcome.as_str().to_owned(),
         })
     }

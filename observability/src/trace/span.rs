@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::guest::{GuestDetails, GuestSpan, NAME_LEN_MAX};
 use super::{Kind, Name, Position, Recorder, SpanRecord};
 use crate::metrics::{Outcome, Timing, Value};
 use crate::{TraceContext, lock, truncated};
@@ -102,6 +103,50 @@ impl Span {
         span
     }
 
+    /// Puts it below a span of a guest.
+    pub fn set_parent(&self, id: u64) {
+        if let Some((_, record)) = &self.recording {
+            lock(record).parent_id = id;
+        }
+    }
+
+    /// Records a span of the guest of this invocation.
+    pub fn record_guest(&self, actor: &Arc<str>, guest: GuestSpan) {
+        let name = Name::Guest(
+            truncated(&guest.name, NAME_LEN_MAX)
+                .replace(char::is_control, " ")
+                .into(),
+        );
+        let span = self.child(guest.kind, actor, &name, guest.time.start);
+        let Some((recorder, record)) = &span.recording else {
+            return;
+        };
+        if let Some(error) = &guest.error {
+            span.set_cause(error);
+        }
+        span.end(
+            if guest.error.is_some() {
+                Outcome::RefusedByGuest
+            } else {
+                Outcome::Ok
+            },
+            guest.time.end,
+        );
+        let mut record = lock(record);
+        (record.at.span_id, record.parent_id) = (guest.id, guest.parent.unwrap_or(self.at.span_id));
+        if span.is_described(recorder, &record) {
+            record.details.get_or_insert_default().guest = Some(Box::new(GuestDetails::of(&guest)));
+        }
+    }
+
+    #[inline]
+    fn is_described(&self, recorder: &Recorder, record: &SpanRecord) -> bool {
+        self.is_sampled
+            || record.retains.is_some()
+            || record.is_error()
+            || recorder.describes_all.load(Relaxed)
+    }
+
     fn record(&self, parent_id: u64, kind: Kind, actor: &Arc<str>, name: Name) -> SpanRecord {
         SpanRecord {
             at: self.at,
@@ -158,11 +203,7 @@ impl Span {
             return;
         };
         let mut record = lock(record);
-        if self.is_sampled
-            || record.retains.is_some()
-            || record.is_error()
-            || recorder.describes_all.load(Relaxed)
-        {
+        if self.is_described(recorder, &record) {
             let bounded = attributes().map(|(key, value)| match value {
                 Value::Shared(text) if text.len() > TEXT_LEN_MAX => {
                     (key, truncated(&text, TEXT_LEN_MAX).as_str().into())

@@ -179,6 +179,10 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
     actor.shed(ShedReason::PoolFull);
     actor.call(CallPath::Local, Outcome::Ok);
     actor.instance_reused();
+    for dropped in [false, true] {
+        actor.guest_span(dropped);
+        actor.guest_point(dropped);
+    }
     actor.record_route(["", "/"], 200, time.into());
     actor.record_call("default/hello/other", false, time.into());
     metrics.synced(time);

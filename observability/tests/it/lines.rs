@@ -95,6 +95,7 @@ fn extra_layer_gets_only_the_logged_events() {
     let (lines, ours) = (Lines::default(), Lines::default());
     let extra = ours.clone();
     let config = TelemetryConfig {
+        log_filter: "",
         service_version: "1.2.3",
         host_id: "host-1".to_owned(),
         lattice: "test".to_owned(),

@@ -20,6 +20,7 @@ fn start(
 ) -> Result<(Telemetry, Dispatch, Lines), InitError> {
     let lines = Lines::default();
     let config = TelemetryConfig {
+        log_filter: "",
         service_version: "1.2.3",
         host_id: "host-1".to_owned(),
         lattice: "test".to_owned(),

@@ -57,6 +57,7 @@ impl Weft {
     pub(crate) fn new(weft: PathBuf, guests: PathBuf, data: &Path) -> Result<Self> {
         let data = DataDir::open(data)?;
         let telemetry = Telemetry::init(TelemetryConfig {
+            log_filter: "",
             service_version: "bench",
             host_id: "bench".to_owned(),
             lattice: "bench".to_owned(),

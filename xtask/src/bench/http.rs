@@ -11,12 +11,13 @@ use super::process::{Kind, Server};
 use super::{Row, Subjects, median};
 use crate::sh;
 
-const KINDS: [Kind; 5] = [
+const KINDS: [Kind; 6] = [
     Kind::Native,
     Kind::WasmtimeStock,
     Kind::WasmtimeTuned,
     Kind::Weft,
     Kind::WeftReuse,
+    Kind::WeftBefore,
 ];
 const CONNECTIONS: [u32; 3] = [1, 32, 128];
 const SECONDS: u32 = 4;
@@ -38,19 +39,23 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         let mut by_kind: Vec<Vec<Load>> = KINDS.iter().map(|_| Vec::new()).collect();
         for _ in 0..rounds {
             for (kind, loads) in std::iter::zip(KINDS, &mut by_kind) {
-                let server = Server::start(kind, subjects)?;
-                loads.push(load(subjects, &server, connections)?);
+                if kind != Kind::WeftBefore || subjects.before.is_some() {
+                    loads.push(load(subjects, &Server::start(kind, subjects)?, connections)?);
+                }
             }
         }
-        let [native, stock, tuned, weft, reuse] = &by_kind[..] else {
+        let [native, stock, tuned, weft, reuse, before] = &by_kind[..] else {
             anyhow::bail!("there is a result for each kind");
         };
         for (yardstick, loads) in [
             (Kind::Native, native),
             (Kind::WasmtimeStock, stock),
             (Kind::WasmtimeTuned, tuned),
+            (Kind::WeftBefore, before),
         ] {
-            rows.push(row(connections, yardstick, loads, Kind::Weft, weft));
+            if !loads.is_empty() {
+                rows.push(row(connections, yardstick, loads, Kind::Weft, weft));
+            }
         }
         rows.push(row(connections, Kind::Native, native, Kind::WeftReuse, reuse));
         results.push(by_kind);
@@ -114,15 +119,24 @@ fn wrk(
     Ok((requests * 1e6 / duration_us, p50, p99, requests))
 }
 
-fn row(connections: u32, kind: Kind, yardstick: &[Load], ours: Kind, weft: &[Load]) -> Row {
-    let middle = |loads: &[Load], of: fn(&Load) -> f64| median(loads.iter().map(of).collect());
-    let figure = |loads: &[Load]| {
-        let rate = middle(loads, |load| load.requests_per_s);
-        let cpu = middle(loads, |load| load.cpu_us_per_request);
-        format!("{:.1}k/s, {cpu:.1} us cpu", rate / 1e3)
-    };
+/// Requests per second, and the server's processor time for each.
+pub(super) fn figure(loads: &[Load]) -> String {
+    let middle = |of: fn(&Load) -> f64| median(loads.iter().map(of).collect());
+    let (rate, cpu) = (
+        middle(|load| load.requests_per_s),
+        middle(|load| load.cpu_us_per_request),
+    );
+    format!("{:.1}k/s, {cpu:.1} us cpu", rate / 1e3)
+}
+
+/// The median of the ratios of neighbouring rounds.
+pub(super) fn ratio(weft: &[Load], yardstick: &[Load]) -> f64 {
     let ratios = std::iter::zip(weft, yardstick).map(|(weft, it)| weft.requests_per_s / it.requests_per_s);
-    let ratio = median(ratios.collect());
+    median(ratios.collect())
+}
+
+fn row(connections: u32, kind: Kind, yardstick: &[Load], ours: Kind, weft: &[Load]) -> Row {
+    let ratio = ratio(weft, yardstick);
     let (reach, least) = match (connections, kind, ours) {
         (32, Kind::WasmtimeTuned, _) => ("at least 2 times", Some(2.0)),
         (32, Kind::Native, Kind::WeftReuse) => ("at least 0.4 times", Some(0.4)),
@@ -142,18 +156,20 @@ fn row(connections: u32, kind: Kind, yardstick: &[Load], ours: Kind, weft: &[Loa
     }
 }
 
+/// All figures of each round.
+pub(super) fn rounds(loads: &[Load]) -> Value {
+    let each = loads.iter().map(|load| {
+        json!({
+            "requests_per_s": load.requests_per_s,
+            "p50_us": load.p50_us,
+            "p99_us": load.p99_us,
+            "cpu_us_per_request": load.cpu_us_per_request,
+        })
+    });
+    Value::Array(each.collect())
+}
+
 fn to_json(results: &[Vec<Vec<Load>>]) -> Value {
-    let rounds = |loads: &Vec<Load>| {
-        let each = loads.iter().map(|load| {
-            json!({
-                "requests_per_s": load.requests_per_s,
-                "p50_us": load.p50_us,
-                "p99_us": load.p99_us,
-                "cpu_us_per_request": load.cpu_us_per_request,
-            })
-        });
-        Value::Array(each.collect())
-    };
     let mut all = serde_json::Map::new();
     for (connections, by_kind) in std::iter::zip(CONNECTIONS, results) {
         let kinds =

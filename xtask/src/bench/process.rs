@@ -15,6 +15,11 @@ use crate::hosts::free_address;
 const START_LIMIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_micros(500);
 const STARTS: usize = 15;
+/// The settings of wasmtime that weft uses by itself where they are safe.
+pub(super) const TUNED: [&str; 2] = [
+    "-O",
+    "pooling-memory-keep-resident=131072,pooling-table-keep-resident=16384,pooling-pagemap-scan=y",
+];
 
 /// The servers that are measured.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,6 +29,8 @@ pub(super) enum Kind {
     WasmtimeTuned,
     Weft,
     WeftReuse,
+    /// The build that `--before` names.
+    WeftBefore,
     Shop,
     Arena,
 }
@@ -36,6 +43,7 @@ impl Kind {
             Self::WasmtimeTuned => "wasmtime serve tuned",
             Self::Weft => "weft",
             Self::WeftReuse => "weft with reuse",
+            Self::WeftBefore => "weft before",
             Self::Shop => "weft with the shop",
             Self::Arena => "weft with an attacker",
         }
@@ -59,22 +67,22 @@ impl Kind {
                 command
             }
             Self::WasmtimeStock | Self::WasmtimeTuned => {
-                let program = subjects.wasmtime.as_ref();
-                let mut command = Command::new(program.context("wasmtime was not set up")?);
-                command.args(["serve", "-S", "cli=y", "--addr", &address]);
+                let mut command = wasmtime_serve(subjects, &address)?;
                 if self == Self::WasmtimeTuned {
-                    command.args(["-O", "pooling-memory-keep-resident=131072,pooling-table-keep-resident=16384,pooling-pagemap-scan=y"]);
+                    command.args(TUNED);
                 }
                 command.arg(subjects.guest("hello"));
                 command
             }
-            Self::Weft | Self::WeftReuse | Self::Shop | Self::Arena => {
+            Self::Weft | Self::WeftReuse | Self::WeftBefore | Self::Shop | Self::Arena => {
                 let (file, data) = match self {
                     Self::Shop => (subjects.shop.join("app.yaml"), "shop-data"),
                     Self::Arena => (subjects.arena(), "arena-data"),
+                    Self::WeftBefore => (subjects.guest("hello"), "before-data"),
                     _ => (subjects.guest("hello"), "data"),
                 };
-                let mut command = Command::new(&subjects.weft);
+                let before = subjects.before.as_ref().filter(|_| self == Self::WeftBefore);
+                let mut command = Command::new(before.unwrap_or(&subjects.weft));
                 command.arg("up").arg(file).args(["--http", &address, "--data"]);
                 command.arg(subjects.scratch.join(data));
                 if self == Self::WeftReuse {
@@ -85,6 +93,13 @@ impl Kind {
         };
         Ok(command)
     }
+}
+
+/// `wasmtime serve`, without its component.
+pub(super) fn wasmtime_serve(subjects: &Subjects, address: &str) -> anyhow::Result<Command> {
+    let mut command = Command::new(subjects.wasmtime.as_ref().context("wasmtime was not set up")?);
+    command.args(["serve", "-S", "cli=y", "--addr", address]);
+    Ok(command)
 }
 
 /// A running server that has responded once. Killed on drop.

@@ -52,6 +52,33 @@ pub(super) fn write_timestamp(micros: i64, zone: &str, out: &mut String) -> Opti
     Some(())
 }
 
+/// In the style `postgres`, where a part has a plus if the one before it is negative.
+pub(super) fn write_interval(months: i32, days: i32, micros: i64, out: &mut String) -> Option<()> {
+    match (months, days, micros) {
+        (i32::MAX, i32::MAX, i64::MAX) => return out.write_str("infinity").ok(),
+        (i32::MIN, i32::MIN, i64::MIN) => return out.write_str("-infinity").ok(),
+        _ => {}
+    }
+    let (mut parts, mut plus) = (Vec::new(), "");
+    for (count, unit) in [(months / 12, "year"), (months % 12, "mon"), (days, "day")]
+        .into_iter()
+        .filter(|(count, _)| *count != 0)
+    {
+        parts.push(format!(
+            "{}{count} {unit}{}",
+            if count > 0 { plus } else { "" },
+            if count == 1 { "" } else { "s" }
+        ));
+        plus = if count < 0 { "+" } else { "" };
+    }
+    if micros != 0 || parts.is_empty() {
+        let mut time = (if micros < 0 { "-" } else { plus }).to_owned();
+        write_time(micros.checked_abs()?, &mut time)?;
+        parts.push(time);
+    }
+    out.write_str(&parts.join(" ")).ok()
+}
+
 fn push_era(is_before_christ: bool, out: &mut String) {
     if is_before_christ {
         out.push_str(" BC");

@@ -47,9 +47,11 @@ fn is_rest(segment: &str) -> bool {
     matches!(segment, "*" | "**" | "...") || segment.starts_with("{*") && segment.ends_with('}')
 }
 
-/// Whether other routers read a segment as a pattern. Weft has no patterns.
+/// Whether other routers read a segment as a pattern, and Weft does not.
 fn is_pattern(segment: &str) -> bool {
-    let is_named = segment.starts_with(':') || segment.starts_with('{') && segment.ends_with('}');
+    let is_name = |name: &str| header_name(name).is_some();
+    let is_named = segment.strip_prefix(':').is_some_and(|name| !is_name(name))
+        || segment.starts_with('{') && segment.ends_with('}');
     is_named || is_rest(segment) || segment.contains('*')
 }
 
@@ -125,7 +127,7 @@ mod tests {
         assert_eq!(path("/*").as_deref(), Some("/"));
         for (text, before) in [
             ("/a/*/b", "/a"),
-            ("/a/:id", "/a"),
+            ("/a/:id.json", "/a"),
             ("/files*", "/"),
             ("/a/{id}/b", "/a"),
         ] {

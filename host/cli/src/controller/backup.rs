@@ -73,7 +73,9 @@ impl Needs {
             match key::parse(key) {
                 Some(Key::Actor(name)) => {
                     if let Ok(actor) = decode::<ActorRecord>(key, value) {
-                        needs.component(actor.component, name.to_string());
+                        for artifact in actor.artifacts() {
+                            needs.component(artifact.clone(), name.to_string());
+                        }
                     }
                 }
                 Some(Key::App(app)) => {

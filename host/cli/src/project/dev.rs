@@ -166,6 +166,9 @@ impl Watcher<'_> {
                 .values()
                 .flat_map(|actor| self.scanner.inputs(actor)),
         );
+        let mounts = manifest.actors.values().flat_map(|actor| &actor.files);
+        self.roots
+            .extend(mounts.filter_map(|mount| crate::packing::root(&project.path("."), &mount.value)));
         let migrations = manifest
             .providers
             .values()

@@ -210,7 +210,8 @@ fn secrets_of(manifest: &Manifest) -> BTreeSet<String> {
     let options = manifest
         .providers
         .values()
-        .flat_map(|provider| provider.config.values());
+        .flat_map(|provider| provider.config.values())
+        .chain(manifest.actors.values().flat_map(|actor| actor.env.values()));
     let templates: Vec<Template> = options.filter_map(|text| text.parse().ok()).collect();
     let of_actors = manifest.actors.values().flat_map(|actor| actor.secrets.values());
     let sealed = templates

@@ -297,9 +297,15 @@ mod tests {
                 assert!(served.versions.contain(package.version), "{}", served.name);
             }
         }
+        // Components of other hosts bring their own WIT, and standard libraries that of sockets.
+        let is_for_others = |interface: &platform::Interface| {
+            platform::is_of_spin(interface.name)
+                || interface.service == Service::Network
+                || interface.versions.contain("0.3.0") && !interface.versions.contain("0.2.0")
+        };
         for interface in platform::INTERFACES
             .iter()
-            .filter(|interface| interface.is_linked())
+            .filter(|interface| interface.is_linked() && !is_for_others(interface))
         {
             find(interface.name).unwrap();
         }

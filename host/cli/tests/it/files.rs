@@ -117,7 +117,7 @@ fn refuses_a_component_with_an_import_that_nothing_provides() {
         &path,
         &[
             "wasi:http/outgoing-handler@0.3.0",
-            "build for WASI 0.2",
+            "known here in the versions 0.2.x",
             "weft inspect",
         ],
     );
@@ -128,11 +128,8 @@ fn names_the_unsupported_kind_of_a_component() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str, text: &str| file(dir.path(), name, wat::parse_str(text).unwrap());
     refused(
-        &path(
-            "p3.wasm",
-            "(component (type (stream u8)) (type (func async (result u32))))",
-        ),
-        &["WASI 0.3", "wasm32-wasip2"],
+        &path("error-context.wasm", "(component (type error-context))"),
+        &["a feature of WebAssembly that is disabled here"],
     );
     refused(
         &path("gc.wasm", "(component (core module (type (struct (field i32)))))"),

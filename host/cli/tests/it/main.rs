@@ -9,6 +9,7 @@ mod admin;
 mod answers;
 mod apps;
 mod artifacts;
+mod compatibility;
 mod console;
 mod density;
 mod faults;

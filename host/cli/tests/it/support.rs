@@ -32,7 +32,9 @@ pub(crate) mod guests {
     pub(crate) const BLOB: &str = "blob";
     pub(crate) const CALLEE: &str = "callee";
     pub(crate) const CALLER: &str = "caller";
+    pub(crate) const CANDIDATE: &str = "candidate";
     pub(crate) const CHOOSER: &str = "chooser";
+    pub(crate) const COMMAND: &str = "command";
     pub(crate) const CONFIG: &str = "config";
     pub(crate) const ECHO: &str = "echo";
     pub(crate) const FAULT: &str = "fault";
@@ -43,15 +45,21 @@ pub(crate) mod guests {
     pub(crate) const HELLO_JS: &str = "hello-js";
     pub(crate) const HELLO_PYTHON: &str = "hello-python";
     pub(crate) const HOSTILE: &str = "hostile";
-    pub(crate) const KV: &str = "kv";
     pub(crate) const KV2: &str = "kv2";
+    pub(crate) const KV: &str = "kv";
     pub(crate) const LOGGER: &str = "logger";
     pub(crate) const MEMO: &str = "memo";
     pub(crate) const MESSENGER: &str = "messenger";
+    pub(crate) const MESSENGER_RESOURCES: &str = "messenger-resources";
+    pub(crate) const MESSENGER_STREAMS: &str = "messenger-streams";
     pub(crate) const POSTGRES: &str = "postgres";
     pub(crate) const REPLY: &str = "reply";
     pub(crate) const SECRET: &str = "secret";
+    pub(crate) const SERVICE: &str = "service";
+    pub(crate) const SPIN_ASYNC: &str = "spin-async";
+    pub(crate) const SPIN_SYNC: &str = "spin-sync";
     pub(crate) const SQL: &str = "sql";
+    pub(crate) const TRACED: &str = "traced";
     pub(crate) const WATCHER: &str = "watcher";
 }
 
@@ -519,7 +527,7 @@ impl Reply {
     }
 }
 
-type Body = http_body_util::combinators::UnsyncBoxBody<Bytes, std::io::Error>;
+pub(crate) type Body = http_body_util::combinators::UnsyncBoxBody<Bytes, std::io::Error>;
 
 pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into())

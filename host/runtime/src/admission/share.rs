@@ -21,7 +21,7 @@ impl CommonSlots {
         taken.is_ok()
     }
 
-    fn give(&self, slots: i64) {
+    pub(super) fn give(&self, slots: i64) {
         if slots != 0 {
             self.0.fetch_add(slots, SeqCst);
         }

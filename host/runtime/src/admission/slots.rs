@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use weft_compose::AppName;
@@ -26,8 +26,10 @@ const DIVIDED_PERCENT: u64 = 50;
 pub struct PoolSlots(Arc<Pool>);
 
 struct Pool {
-    root_len: u32,
-    nested_len: u32,
+    root_len: AtomicU32,
+    nested_len: AtomicU32,
+    /// The reservations that were requested last.
+    asked: Mutex<BTreeMap<AppName, Option<u32>>>,
     root: CommonSlots,
     nested: CommonSlots,
     apps: Mutex<BTreeMap<AppName, Arc<AppSlots>>>,
@@ -48,12 +50,11 @@ pub(super) struct AppSlots {
 impl PoolSlots {
     /// Divides a pool of `slots`.
     pub fn of_pool(slots: u32) -> Self {
-        let root = (u64::from(slots) * ROOT_SHARE_PERCENT / 100).max(1);
-        let root_len = u32::try_from(root).unwrap_or(u32::MAX);
-        let nested_len = slots.saturating_sub(root_len);
+        let (root_len, nested_len) = shares(slots);
         Self(Arc::new(Pool {
-            root_len,
-            nested_len,
+            root_len: root_len.into(),
+            nested_len: nested_len.into(),
+            asked: Mutex::default(),
             root: CommonSlots::new(root_len),
             nested: CommonSlots::new(nested_len),
             apps: Mutex::default(),
@@ -62,15 +63,35 @@ impl PoolSlots {
         }))
     }
 
+    /// Reduces the pool to `slots`, and the reservations with it. Calls that run are not affected.
+    pub(crate) fn shrink_to(&self, slots: u32) {
+        let asked = self.0.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        let (root, nested) = shares(slots);
+        for (len, common, wanted) in [
+            (&self.0.root_len, &self.0.root, root),
+            (&self.0.nested_len, &self.0.nested, nested),
+        ] {
+            common.give(-i64::from(len.fetch_min(wanted, Relaxed).saturating_sub(wanted)));
+        }
+        self.apply(&asked);
+    }
+
     /// Reserves slots for each app: as many as it requests, or else a fair part. `asked` must name all apps that are
     /// served; others lose their reservation.
     ///
     /// If an app gets fewer than it requests, this is logged, and [`Self::report`] shows it. A raised reservation
     /// applies at once: until calls that ran before have ended, more slots may be in use than the share has.
     pub fn reserve(&self, asked: &BTreeMap<AppName, Option<u32>>) {
+        let mut last = self.0.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        last.clone_from(asked);
+        self.apply(asked);
+    }
+
+    fn apply(&self, asked: &BTreeMap<AppName, Option<u32>>) {
+        let root_len = self.0.root_len.load(Relaxed);
         let (root, nested) = (
-            divide(self.0.root_len, self.0.root_len, asked),
-            divide(self.0.nested_len, self.0.root_len, asked),
+            divide(root_len, root_len, asked),
+            divide(self.0.nested_len.load(Relaxed), root_len, asked),
         );
         let mut apps = self.0.apps.lock().unwrap_or_else(PoisonError::into_inner);
         for name in asked.keys() {
@@ -88,7 +109,7 @@ impl PoolSlots {
                     app = name.as_str(),
                     asked,
                     granted = now,
-                    places = self.0.root_len,
+                    places = root_len,
                     "fewer slots are reserved than requested: all apps together request more root calls than this host runs"
                 );
             }
@@ -118,7 +139,7 @@ impl PoolSlots {
     pub fn utilization(&self) -> f64 {
         let apps = self.0.apps.lock().unwrap_or_else(PoisonError::into_inner);
         let used: f64 = apps.values().map(|app| f64::from(app.root.used())).sum();
-        used / f64::from(self.0.root_len)
+        used / f64::from(self.0.root_len.load(Relaxed))
     }
 
     /// Reserved and used slots of each app, for root calls and for nested calls.
@@ -166,6 +187,14 @@ impl PoolSlots {
     }
 }
 
+/// The slots for root calls and for nested calls.
+fn shares(slots: u32) -> (u32, u32) {
+    let root = (u64::from(slots) * ROOT_SHARE_PERCENT / 100).max(1);
+    let root_len = u32::try_from(root).unwrap_or(u32::MAX);
+    let nested_len = slots.saturating_sub(root_len);
+    (root_len, nested_len)
+}
+
 /// Divides a share of `len` slots. Requests refer to a share of `of` slots, and are scaled to `len`.
 fn divide(len: u32, of: u32, asked: &BTreeMap<AppName, Option<u32>>) -> BTreeMap<AppName, u32> {
     let (len, of) = (u64::from(len), u64::from(of));
@@ -199,6 +228,21 @@ mod tests {
 
     fn divided(len: u32, asked: &[Option<u32>]) -> Vec<u32> {
         divide(len, len, &apps(asked)).into_values().collect()
+    }
+
+    #[test]
+    fn smaller_pool_has_smaller_reservations_and_fewer_free_slots() {
+        let slots = PoolSlots::of_pool(200);
+        slots.reserve(&[("default/a".parse().unwrap(), None)].into());
+        slots.shrink_to(100);
+        assert_eq!(
+            (
+                slots.report()[0].root_reserved,
+                slots.root().free(),
+                slots.nested().free()
+            ),
+            (35, 35, 15)
+        );
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
+use super::files::UNPACKED;
 use super::{ArtifactError, Components};
 use crate::clock::unix_seconds;
 use crate::digest::Digest;
@@ -169,6 +170,8 @@ impl Components {
 
     /// Deletes an artifact and its description. Instances that run it are not affected.
     pub(super) fn remove(&self, digest: Digest) {
+        // Most artifacts have none, and the next start removes what is left.
+        let _ = fs::remove_dir_all(self.path(digest, UNPACKED));
         for extension in ["wasm", "json"] {
             let path = self.path(digest, extension);
             if let Err(error) = fs::remove_file(&path)
@@ -192,12 +195,14 @@ fn digest_of(path: &Path) -> Option<Digest> {
     format!("sha256:{name}").parse().ok()
 }
 
-/// Removes files that an earlier run did not finish. The data folder has one owner.
+/// Removes files that an earlier run did not finish, or unpacked without a sync. The data folder has one owner.
 pub(super) fn remove_parts(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let path: PathBuf = entry?.path();
         if path.extension().is_some_and(|extension| extension == "part") {
             fs::remove_file(path)?;
+        } else if path.extension().is_some_and(|extension| extension == UNPACKED) {
+            fs::remove_dir_all(path)?;
         }
     }
     Ok(())

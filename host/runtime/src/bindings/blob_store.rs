@@ -19,7 +19,7 @@ use super::operation::observed;
 use crate::clock::unix_seconds;
 use crate::invocation::Call;
 use crate::link::{Import, NameIndex};
-use crate::store::InstanceState;
+use crate::store::{InstanceState, current_call};
 
 const BLOB_STORE: Import = Import::of_platform("wasi:blobstore/blobstore");
 const CONTAINER: Import = Import::of_platform("wasi:blobstore/container");
@@ -164,7 +164,7 @@ fn opened(
     context: &mut Context<'_>,
     handle: &Resource<OpenContainer>,
 ) -> wasmtime::Result<(Arc<Call>, Result<ContainerRef, BlobError>)> {
-    let call = context.data().call().clone();
+    let call = current_call(context);
     let link = call.selected.of(CONTAINER);
     let container = context.data_mut().table().get(handle)?;
     let at = match container.link == link {
@@ -176,7 +176,7 @@ fn opened(
 
 fn create_container<'a>(mut context: Context<'a>, (name,): (String,)) -> Answer<'a, Resource<OpenContainer>> {
     Box::new(async move {
-        let call = context.data().call().clone();
+        let call = current_call(&mut context);
         let create = async {
             let opened = named(&call, &name)?;
             opened.store.create_container(&opened.container).await?;
@@ -193,7 +193,7 @@ fn create_container<'a>(mut context: Context<'a>, (name,): (String,)) -> Answer<
 
 fn get_container<'a>(mut context: Context<'a>, (name,): (String,)) -> Answer<'a, Resource<OpenContainer>> {
     Box::new(async move {
-        let call = context.data().call().clone();
+        let call = current_call(&mut context);
         let find = async {
             let opened = named(&call, &name)?;
             opened.store.container_info(&opened.container).await?;
@@ -209,8 +209,8 @@ fn get_container<'a>(mut context: Context<'a>, (name,): (String,)) -> Answer<'a,
 /// Defines a function of the store as one operation.
 macro_rules! of_store {
     ($name:ident, $operation:ident, ($($argument:ident: $type:ty),*) -> $output:ty, |$call:ident| $body:expr) => {
-        fn $name<'a>(context: Context<'a>, ($($argument,)*): ($($type,)*)) -> Answer<'a, $output> {
-            let $call = context.data().call().clone();
+        fn $name<'a>(mut context: Context<'a>, ($($argument,)*): ($($type,)*)) -> Answer<'a, $output> {
+            let $call = current_call(&mut context);
             Box::new(async move {
                 let result = observed(&$call, Operation::$operation, async { $body }).await;
                 Ok((result.map_err(error_text),))

@@ -27,7 +27,7 @@ use wasmtime_wasi_http::p2::types::{HostOutgoingRequest, HostOutgoingResponse};
 use wasmtime_wasi_http::{Error, FieldMap};
 
 use crate::invocation::Call;
-use crate::store::InstanceState;
+use crate::store::{InstanceState, current_call};
 
 /// The interface, in the version that the library links: the instance of that name is reopened.
 const TYPES: &str = "wasi:http/types@0.2.12";
@@ -488,7 +488,7 @@ fn request_body(
     mut context: Context<'_>,
     (request,): (Resource<HostOutgoingRequest>,),
 ) -> Made<OutgoingBody> {
-    let call = context.data().call().clone();
+    let call = current_call(&mut context);
     let table = context.data_mut().table();
     let request = table.get_mut(&request)?;
     let made = match request.body {
@@ -506,7 +506,7 @@ fn response_body(
     mut context: Context<'_>,
     (response,): (Resource<HostOutgoingResponse>,),
 ) -> Made<OutgoingBody> {
-    let call = context.data().call().clone();
+    let call = current_call(&mut context);
     let table = context.data_mut().table();
     let response = table.get_mut(&response)?;
     let made = match response.body {

@@ -1,24 +1,31 @@
-//! `wasi:http/outgoing-handler`: requests that a guest makes, as far as its link allows.
+//! `wasi:http/outgoing-handler` and `wasi:http/client`: requests that a guest makes, as far as its link allows.
 //!
 //! Owns the step from a guest's request to the platform's client, and the conversion of its errors for the guest.
 //! Without a link every request is denied.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use http::{HeaderName, Request, Uri};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
+use wasmtime::component::Linker;
+use wasmtime_wasi_http::p3::bindings::http::client::HostWithStore as _;
+use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttp, WasiHttpHooks, WasiHttpView};
 use weft_compose::AllowPattern;
 use weft_http::{HttpClient, HttpError, Options, Policy, Verdict};
 use weft_observability::metrics::Operation;
 
+use super::function::begin_async;
 use super::operation::Running;
 use crate::invocation::Call;
 use crate::link::Import;
+use crate::store::InstanceState;
 
 const HANDLER: Import = Import::of_platform("wasi:http/outgoing-handler");
+const CLIENT: Import = Import::of_platform("wasi:http/client");
+/// Bytes of a body of WASI 0.3 that are taken from its guest at once.
+const CHUNK_LEN_MAX: usize = 64 << 10;
 
 type Done = Box<dyn Future<Output = Result<(), Error>> + Send>;
 type Response = http::Response<WasiBody>;
@@ -31,6 +38,41 @@ pub struct HttpLink {
     pub client: HttpClient,
     /// The allowed destinations.
     pub allow: Arc<[AllowPattern]>,
+}
+
+impl HttpLink {
+    /// Whether a pattern matches a destination.
+    pub(super) fn lists(&self, scheme: &str, host: &str, port: u16) -> bool {
+        self.allow
+            .iter()
+            .any(|pattern| pattern.matches(scheme, host, port))
+    }
+
+    /// Whether an address of a listed host is public, or listed itself.
+    pub(super) fn may_reach(&self, scheme: &str, address: SocketAddr) -> bool {
+        weft_http::address::is_public(address.ip())
+            || self
+                .allow
+                .iter()
+                .any(|pattern| pattern.names_address(scheme, address.ip(), address.port()))
+    }
+}
+
+/// Replaces the library's `send` by one that tells the hooks whose request it is.
+pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
+    let mut client = linker.instance("wasi:http/client@0.3.0")?;
+    client.func_wrap_concurrent("send", |accessor, (request,)| {
+        Box::pin(async move {
+            let (call, _held) = begin_async(accessor, &())?;
+            accessor.with(|mut store| store.data_mut().hooks.sender = Some(call));
+            let sent = WasiHttp::send(&accessor.with_getter::<WasiHttp>(WasiHttpView::http), request).await;
+            accessor.with(|mut store| store.data_mut().hooks.sender = None);
+            Ok((match sent {
+                Ok(response) => Ok(response),
+                Err(error) => Err(error.downcast()?),
+            },))
+        })
+    })
 }
 
 impl Policy for HttpLink {
@@ -50,12 +92,10 @@ impl Policy for HttpLink {
     }
 
     fn allows_address(&self, address: IpAddr, port: u16, named: bool) -> bool {
-        let names = |pattern: &AllowPattern| {
-            ["http", "https"]
+        named
+            || ["http", "https"]
                 .iter()
-                .any(|scheme| pattern.names_address(scheme, address, port))
-        };
-        named || weft_http::address::is_public(address) || self.allow.iter().any(names)
+                .any(|scheme| self.may_reach(scheme, (address, port).into()))
     }
 }
 
@@ -63,12 +103,17 @@ impl Policy for HttpLink {
 pub(crate) struct HttpHooks {
     /// The invocation that the instance serves; `None` while it is idle.
     call: Option<Arc<Call>>,
+    /// The invocation whose `wasi:http/client.send` is about to reach these hooks.
+    sender: Option<Arc<Call>>,
 }
 
 impl HttpHooks {
     /// For the instance that serves `call`.
     pub(crate) fn new(call: Arc<Call>) -> Self {
-        Self { call: Some(call) }
+        Self {
+            call: Some(call),
+            sender: None,
+        }
     }
 
     /// The invocation that the instance serves.
@@ -92,13 +137,20 @@ impl WasiHttpHooks for HttpHooks {
         FORBIDDEN.contains(name)
     }
 
+    fn p3_outgoing_body_chunk_size(&mut self) -> usize {
+        CHUNK_LEN_MAX
+    }
+
     fn send_request(
         &mut self,
         mut request: Request<WasiBody>,
         options: Option<RequestOptions>,
         _done: Done,
     ) -> SendFuture {
-        let call = self.call().clone();
+        let (call, import) = self
+            .sender
+            .take()
+            .map_or_else(|| (self.call().clone(), HANDLER), |call| (call, CLIENT));
         // Marks the body as passed on: what its guest writes will be read, though not before there is a connection.
         let _ = request.body().is_end_stream();
         let to = request.uri().clone();
@@ -107,7 +159,7 @@ impl WasiHttpHooks for HttpHooks {
             if let Some(context) = running.span.context() {
                 context.inject(request.headers_mut());
             }
-            let response = running.run(send(&call, request, options)).await;
+            let response = running.run(send(&call, import, request, options)).await;
             if let Ok((response, _)) = &response {
                 running
                     .span
@@ -127,10 +179,11 @@ impl WasiHttpHooks for HttpHooks {
 
 async fn send(
     call: &Call,
+    import: Import,
     request: Request<WasiBody>,
     options: Option<RequestOptions>,
 ) -> Result<(Response, Done), HttpError> {
-    let Some(link) = call.links(HANDLER).http.clone() else {
+    let Some(link) = call.links(import).http.clone() else {
         return Err(HttpError::HttpRequestDenied);
     };
     let defaults = Options::default();

@@ -13,9 +13,10 @@ use weft_compose::{Capability, platform};
 use weft_observability::metrics::Operation;
 
 use super::operation::observed;
+use super::spin;
 use crate::invocation::Call;
-use crate::link::{Import, NameIndex};
-use crate::store::InstanceState;
+use crate::link::{Import, Links, NameIndex};
+use crate::store::{InstanceState, current_call};
 
 const STORE: Import = Import::of_platform("wasi:keyvalue/store");
 const ATOMICS: Import = Import::of_platform("wasi:keyvalue/atomics");
@@ -25,7 +26,7 @@ const DRAFT: &str = "0.2.0-draft";
 const DRAFT2: &str = "0.2.0-draft2";
 const VERSIONS: &[&str] = platform::versions("wasi:keyvalue/store");
 /// Keys in one page of a listing.
-const PAGE_LEN: usize = 1_000;
+pub(super) const PAGE_LEN: usize = 1_000;
 /// How many of the numbered pages of 0.2.0-draft can be read: to find one, all those before it are read.
 const PAGES_MAX: u64 = 1_000;
 
@@ -56,7 +57,8 @@ impl From<KeyValueError> for Error {
 
 /// The host's side of a guest's `bucket`.
 pub struct OpenBucket {
-    at: BucketRef,
+    /// `None` if it was opened before its link was selected.
+    at: Option<BucketRef>,
     /// The name that the guest opened: if it selects another link, this is the bucket of that name there.
     name: String,
     link: NameIndex,
@@ -68,7 +70,7 @@ impl OpenBucket {
     /// The bucket that a guest is notified with: that of the changed key, in the store that it watches.
     pub fn for_notification(store: Arc<dyn KeyValue>, bucket: Bucket, name: &str) -> Self {
         Self {
-            at: BucketRef { store, bucket },
+            at: Some(BucketRef { store, bucket }),
             name: name.to_owned(),
             link: NameIndex::DEFAULT,
             is_notification: true,
@@ -83,9 +85,9 @@ impl OpenBucket {
 
 /// A bucket of a store.
 #[derive(Clone)]
-struct BucketRef {
-    store: Arc<dyn KeyValue>,
-    bucket: Bucket,
+pub(super) struct BucketRef {
+    pub(super) store: Arc<dyn KeyValue>,
+    pub(super) bucket: Bucket,
 }
 
 /// The host's side of a guest's `cas`: a value as it was read.
@@ -176,10 +178,11 @@ fn open(
     mut context: Context<'_>,
     (name,): (String,),
 ) -> wasmtime::Result<(Result<Resource<OpenBucket>, Error>,)> {
-    let call = context.data().call().clone();
+    let call = current_call(&mut context);
     let link = call.selected.of(STORE);
     let at = match named(&call, link, &name) {
-        Ok(at) => at,
+        Ok(at) => Some(at),
+        Err(KeyValueError::NoSuchStore) if call.target().links.has_named_store() => None,
         Err(error) => return Ok((Err(error.into()),)),
     };
     let is_notification = false;
@@ -195,7 +198,21 @@ fn open(
 
 /// The bucket that a name refers to through a link.
 fn named(call: &Call, link: NameIndex, name: &str) -> Result<BucketRef, KeyValueError> {
-    let links = call.target().links.by(link);
+    match &call.target().links {
+        table if table.has_labels => by_label(call, name),
+        table => bucket_of(table.by(link), name),
+    }
+}
+
+/// The bucket that a component of Spin opens: that of the link with this name.
+pub(super) fn by_label(call: &Call, label: &str) -> Result<BucketRef, KeyValueError> {
+    let links = spin::labelled(call, "spin:key-value", label, |links| {
+        links.key_value.as_ref().map(|_| links)
+    });
+    bucket_of(links.ok_or(KeyValueError::AccessDenied)?, label)
+}
+
+fn bucket_of(links: &Links, name: &str) -> Result<BucketRef, KeyValueError> {
     let Some(link) = &links.key_value else {
         return Err(match links.denies(Capability::KeyValue) {
             true => KeyValueError::AccessDenied,
@@ -221,12 +238,12 @@ fn opened(
     handle: &Resource<OpenBucket>,
     import: Import,
 ) -> wasmtime::Result<(Arc<Call>, Result<BucketRef, KeyValueError>)> {
-    let call = context.data().call().clone();
+    let call = current_call(context);
     let link = call.selected.of(import);
     let bucket = context.data_mut().table().get(handle)?;
-    let at = match bucket.link == link {
-        true => Ok(bucket.at.clone()),
-        false => named(&call, link, &bucket.name),
+    let at = match &bucket.at {
+        Some(at) if bucket.link == link => Ok(at.clone()),
+        _ => named(&call, link, &bucket.name),
     };
     Ok((call, at))
 }
@@ -355,7 +372,7 @@ fn current<'a>(mut context: Context<'a>, (handle,): (Resource<CasValue>,)) -> An
 type SwapAnswer<'a> = Box<dyn Future<Output = wasmtime::Result<(Result<(), SwapError>,)>> + Send + 'a>;
 
 fn swap<'a>(mut context: Context<'a>, (handle, value): (Resource<CasValue>, Vec<u8>)) -> SwapAnswer<'a> {
-    let call = context.data().call().clone();
+    let call = current_call(&mut context);
     Box::new(async move {
         let CasValue {
             bucket,

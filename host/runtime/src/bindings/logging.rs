@@ -5,7 +5,7 @@ use wasmtime::component::{ComponentType, Lift, Linker};
 
 use weft_compose::platform;
 
-use crate::store::{InstanceState, LogLine};
+use crate::store::{InstanceState, LogLine, current_call};
 
 const INTERFACE: &str = "wasi:logging/logging";
 const VERSIONS: &[&str] = platform::versions(INTERFACE);
@@ -55,10 +55,10 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Res
 }
 
 fn log(
-    store: StoreContextMut<'_, InstanceState>,
+    mut store: StoreContextMut<'_, InstanceState>,
     (level, context, message): (Level, String, String),
 ) -> wasmtime::Result<()> {
-    store.data().call().log(LogLine {
+    current_call(&mut store).log(LogLine {
         level: level.to_tracing(),
         source: "wasi:logging",
         context: Some(&context),

@@ -1,29 +1,33 @@
-//! `wasmcloud:messaging@0.2.0`, over the provider that the actor is linked to.
+//! `wasmcloud:messaging`, over the provider that the actor is linked to.
 //!
-//! Owns the interface that components of wasmCloud 1.x were built against: a subject, bytes, and the subject for a
-//! reply. It has no headers, so the host adds the trace to a message. Incoming messages are the host's.
+//! Owns version 0.2.0, and what all versions share: the link, the quota, and the trace that the host adds to a message.
+//! Version 0.3.0 is one package in wasmCloud 1.x ([`resources`]) and another in 2 ([`streams`]). [`handler`] delivers messages.
 
-use std::sync::Arc;
+pub mod handler;
+mod resources;
+mod streams;
+
 use std::time::{Duration, Instant};
 
-use wasmtime::StoreContextMut;
 use wasmtime::component::{ComponentType, Lift, Linker, Lower};
 use weft_capabilities::messaging::{Message, MessagingError};
-use weft_compose::{Capability, platform};
+use weft_compose::Capability;
 use weft_observability::metrics::Operation;
 use weft_observability::trace::{Parent, Position, Span};
 
+use super::function::Interface;
 use super::operation::Running;
 use crate::call::remote::{context_of, wire_trace};
 use crate::invocation::Call;
-use crate::link::{Import, MessagingLink};
-use crate::store::InstanceState;
+use crate::link::{Import, Links, MessagingLink};
+use crate::store::{InstanceState, current_call};
 
 const CONSUMED: Import = Import::of_platform("wasmcloud:messaging/consumer");
 
 /// The interface that an actor imports to send messages.
 const CONSUMER: &str = "wasmcloud:messaging/consumer";
-const VERSIONS: &[&str] = platform::versions(CONSUMER);
+/// How long a request without a timeout waits, as in wasmCloud.
+const REPLY_WAIT: Duration = Duration::from_secs(10);
 
 /// The header of the W3C's trace context.
 const TRACEPARENT: &str = "traceparent";
@@ -55,82 +59,132 @@ impl From<Message> for BrokerMessage {
     }
 }
 
-type Answer<'a, T> = Box<dyn Future<Output = wasmtime::Result<(Result<T, String>,)>> + Send + 'a>;
-
 pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
-    for version in VERSIONS {
-        let mut consumer = linker.instance(&format!("{CONSUMER}@{version}"))?;
-        consumer.func_wrap_async("publish", publish)?;
-        consumer.func_wrap_async("request", request)?;
-    }
-    Ok(())
-}
-
-fn publish<'a>(context: StoreContextMut<'a, InstanceState>, (message,): (BrokerMessage,)) -> Answer<'a, ()> {
-    let call = context.data().call().clone();
-    Box::new(async move {
-        let running = Running::start(&call, Operation::MessagingPublish);
-        let said = running.run(async {
-            let link = linked(&call)?;
-            if let Some(quota) = &link.quota {
-                quota.try_message()?;
-            }
-            let message = Message {
-                reply_to: message.reply_to,
-                headers: trace_headers(&running.span),
-                ..Message::new(message.subject, message.body)
-            };
-            link.broker
-                .publish(&link.scope, message)
+    let mut consumer = linker.instance(&format!("{CONSUMER}@0.2.0"))?;
+    consumer.func_wrap_async("publish", |mut context, (message,): (BrokerMessage,)| {
+        let call = current_call(&mut context);
+        let message = Message {
+            reply_to: message.reply_to,
+            ..Message::new(message.subject, message.body)
+        };
+        Box::new(async move {
+            Ok((publish(&call, call.links(CONSUMED), message)
                 .await
-                .map_err(error_text)
-        });
-        Ok((said.await,))
-    })
-}
-
-fn request<'a>(
-    context: StoreContextMut<'a, InstanceState>,
-    (subject, body, timeout_ms): (String, Vec<u8>, u32),
-) -> Answer<'a, BrokerMessage> {
-    let call = context.data().call().clone();
-    Box::new(async move {
-        let running = Running::start(&call, Operation::MessagingRequest);
-        let asked = running.run(async {
-            let link = linked(&call)?;
-            if let Some(quota) = &link.quota {
-                quota.try_message()?;
-            }
-            let message = Message {
-                headers: trace_headers(&running.span),
-                ..Message::new(subject, body)
-            };
-            // A reply after the end of the invocation has no receiver.
-            let left = call.deadline.saturating_duration_since(Instant::now());
-            let timeout = Duration::from_millis(timeout_ms.into()).min(left);
-            let answer = link.broker.request(&link.scope, message, timeout).await;
-            answer.map(BrokerMessage::from).map_err(error_text)
-        });
-        Ok((asked.await,))
-    })
-}
-
-fn linked(call: &Arc<Call>) -> Result<&MessagingLink, String> {
-    let links = call.links(CONSUMED);
-    links
-        .messaging
-        .as_ref()
-        .ok_or_else(|| match links.denies(Capability::Messaging) {
-            true => format!(
-                "denied: {CONSUMER} is linked to a provider of another app, which does not allow this one"
-            ),
-            false => format!("nothing is linked to {CONSUMER}"),
+                .map_err(|error| error.to_string()),))
         })
+    })?;
+    consumer.func_wrap_async(
+        "request",
+        |mut context, (subject, body, timeout_ms): (String, Vec<u8>, u32)| {
+            let call = current_call(&mut context);
+            Box::new(async move {
+                let reply = request(
+                    &call,
+                    call.links(CONSUMED),
+                    Message::new(subject, body),
+                    Some(timeout_ms),
+                )
+                .await;
+                Ok((reply.map(BrokerMessage::from).map_err(|error| error.to_string()),))
+            })
+        },
+    )
 }
 
-/// An error's text for the guest, which learns that the backend failed. The backend's own message is the operator's.
-fn error_text(error: MessagingError) -> String {
-    error.to_string()
+/// Adds an interface of version 0.3.0. The two packages of that name share only `types`, where one of them has no function.
+pub(super) fn add(interface: &mut Interface<'_>, name: &str) -> wasmtime::Result<()> {
+    match name {
+        "consumer" => streams::add(interface),
+        _ => resources::add(interface, name),
+    }
+}
+
+/// Why a message was not sent. The guest learns that a backend failed; the backend's own message is the operator's.
+#[derive(Debug, thiserror::Error)]
+enum SendError {
+    #[error("nothing is linked to {CONSUMER}")]
+    Unlinked,
+    #[error("denied: {CONSUMER} is linked to a provider of another app, which does not allow this one")]
+    Denied,
+    #[error("{0}")]
+    Quota(String),
+    #[error(transparent)]
+    Backend(#[from] MessagingError),
+}
+
+async fn publish(call: &Call, links: &Links, message: Message) -> Result<(), SendError> {
+    send(
+        call,
+        Operation::MessagingPublish,
+        links,
+        message,
+        |link, message| link.broker.publish(&link.scope, message),
+    )
+    .await
+}
+
+async fn request(
+    call: &Call,
+    links: &Links,
+    message: Message,
+    timeout_ms: Option<u32>,
+) -> Result<Message, SendError> {
+    send(
+        call,
+        Operation::MessagingRequest,
+        links,
+        message,
+        |link, message| {
+            link.broker
+                .request(&link.scope, message, timeout(call, timeout_ms))
+        },
+    )
+    .await
+}
+
+/// A reply after the end of the invocation has no receiver.
+fn timeout(call: &Call, timeout_ms: Option<u32>) -> Duration {
+    let wanted = timeout_ms.map_or(REPLY_WAIT, |ms| Duration::from_millis(ms.into()));
+    wanted.min(call.deadline.saturating_duration_since(Instant::now()))
+}
+
+/// Sends a message `by` some function of the linked backend, within the quota and with the trace.
+async fn send<'a, T, F>(
+    call: &Call,
+    operation: Operation,
+    links: &'a Links,
+    mut message: Message,
+    by: impl FnOnce(&'a MessagingLink, Message) -> F,
+) -> Result<T, SendError>
+where
+    F: Future<Output = Result<T, MessagingError>>,
+{
+    let running = Running::start(call, operation);
+    running
+        .run(async {
+            let link = links.messaging.as_ref().ok_or_else(|| {
+                if links.denies(Capability::Messaging) {
+                    SendError::Denied
+                } else {
+                    SendError::Unlinked
+                }
+            })?;
+            if let Some(quota) = &link.quota {
+                quota.try_message().map_err(SendError::Quota)?;
+            }
+            message.headers.extend(trace_headers(&running.span));
+            Ok(by(link, message).await?)
+        })
+        .await
+}
+
+/// Whether a header is the host's or the broker's, so that guests neither see nor set it.
+fn is_reserved(header: &str) -> bool {
+    let header = header.to_ascii_lowercase();
+    [TRACEPARENT, TRACESTATE].contains(&header.as_str())
+        || ["x-weft-", "weft-", "nats-"]
+            .iter()
+            .any(|start| header.starts_with(start))
 }
 
 /// The headers of a message that is sent within `span`.

@@ -36,12 +36,7 @@ impl<'a> Running<'a> {
         } else {
             Kind::Client
         };
-        let span = call.span.child(
-            kind,
-            &call.actor.caller,
-            &Name::Operation(operation),
-            Instant::now(),
-        );
+        let span = call.child_span(kind, &Name::Operation(operation));
         Self {
             call,
             operation,

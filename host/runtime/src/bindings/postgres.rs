@@ -19,6 +19,7 @@ use self::wit::wasmcloud::postgres::prepared::{
 use self::wit::wasmcloud::postgres::query::Host as Query;
 use self::wit::wasmcloud::postgres::types::{PgValue, QueryError, ResultRowEntry};
 use super::operation::observed;
+use super::sql::control::Control;
 use super::sql::database;
 use crate::invocation::Call;
 use crate::link::Import;
@@ -152,7 +153,7 @@ impl Prepared for InstanceState {
     }
 }
 
-/// Runs all statements or none. A single one gets no explicit transaction, since some statements can't run in one.
+/// Runs all statements or none, up to each `COMMIT`. A single one gets no explicit transaction, since some statements can't run in one.
 async fn execute_all(database: &dyn Sql, call: &Call, statements: &[&str]) -> Result<(), Failure> {
     if let [statement] = statements {
         database
@@ -160,11 +161,27 @@ async fn execute_all(database: &dyn Sql, call: &Call, statements: &[&str]) -> Re
             .await?;
         return Ok(());
     }
-    let mut transaction = database.begin(Some(call.deadline)).await?;
-    for statement in statements {
-        transaction.execute(statement, Vec::new()).await?;
+    if statements
+        .iter()
+        .rev()
+        .find_map(|statement| Control::of(statement))
+        == Some(Control::Begin)
+    {
+        let what = "a transaction that does not end within its batch".to_owned();
+        return Err(SqlError::Denied { what }.into());
     }
-    Ok(transaction.commit().await?)
+    let ends = |statement: &&str| matches!(Control::of(statement), Some(Control::Commit | Control::Rollback));
+    for part in statements.split_inclusive(ends) {
+        let mut transaction = database.begin(Some(call.deadline)).await?;
+        for statement in part.iter().filter(|statement| Control::of(statement).is_none()) {
+            transaction.execute(statement, Vec::new()).await?;
+        }
+        match part.last().and_then(|last| Control::of(last)) {
+            Some(Control::Rollback) => transaction.rollback().await?,
+            _ => transaction.commit().await?,
+        }
+    }
+    Ok(())
 }
 
 fn values(params: Vec<PgValue>) -> Result<Vec<SqlValue>, Failure> {

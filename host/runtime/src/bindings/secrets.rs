@@ -5,17 +5,17 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use wasmtime::StoreContextMut;
-use wasmtime::component::{ComponentType, Lift, Linker, Lower, Resource, ResourceType};
+use wasmtime::component::{ComponentType, Lift, Lower};
 use weft_observability::metrics::Operation;
 use weft_secrets::Secret;
 
+use super::function::{Interface, begin_async, define, handle, method, plain, resource};
 use super::operation::observed;
-use weft_compose::platform;
+use crate::component::abi::Abi;
+use crate::invocation::Call;
 
-use crate::store::InstanceState;
-
-const VERSIONS: &[&str] = platform::versions("wasmcloud:secrets/store");
+/// The interface that is imported once for each secret, under its key.
+pub(crate) const LABELLED: &str = "wasmcloud:secrets/secret@2.1.0";
 
 #[derive(Debug, ComponentType, Lift, Lower)]
 #[component(variant)]
@@ -60,39 +60,50 @@ enum Value {
     Bytes(Vec<u8>),
 }
 
-type Context<'a> = StoreContextMut<'a, InstanceState>;
-type Answer<'a, T> = Box<dyn Future<Output = wasmtime::Result<(T,)>> + Send + 'a>;
-
-pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
-    for version in VERSIONS {
-        let mut store = linker.instance(&format!("wasmcloud:secrets/store@{version}"))?;
-        store.resource(
-            "secret",
-            ResourceType::host::<Secret>(),
-            |mut context: Context<'_>, rep| {
-                context
-                    .data_mut()
-                    .table()
-                    .delete(Resource::<Secret>::new_own(rep))?;
-                Ok(())
-            },
-        )?;
-        store.func_wrap_async("get", get)?;
-        let mut reveal = linker.instance(&format!("wasmcloud:secrets/reveal@{version}"))?;
-        reveal.func_wrap_async("reveal", self::reveal)?;
+/// Adds `store` or `reveal`. Their functions are asynchronous from version 2 on.
+pub(super) fn add(interface: &mut Interface<'_>, name: &str, version: &str) -> wasmtime::Result<()> {
+    let abi = if version.starts_with("2.") {
+        Abi::Async
+    } else {
+        Abi::Sync
+    };
+    if name == "reveal" {
+        return define(
+            interface,
+            abi,
+            "reveal",
+            plain,
+            method!(|call, secret: Secret| reveal(&call, secret).await),
+        );
     }
-    Ok(())
+    resource::<Secret>(interface, "secret")?;
+    define(interface, abi, "get", handle, |_, call, (key,)| {
+        Ok(Box::pin(
+            async move { get(&call, key).await.map_err(Error::from) },
+        ))
+    })
 }
 
-fn get<'a>(mut context: Context<'a>, (key,): (String,)) -> Answer<'a, Result<Resource<Secret>, Error>> {
-    let call = context.data().call().clone();
-    Box::new(async move {
-        let found = async { find(&call.target().links.secrets, key) };
-        Ok((match observed(&call, Operation::SecretsGet, found).await {
-            Ok(secret) => Ok(context.data_mut().table().push(secret)?),
-            Err(error) => Err(error.into()),
-        },))
+/// Adds [`LABELLED`] for the secret `key`. Its function has no error, and traps.
+pub(super) fn add_labelled(interface: &mut Interface<'_>, key: &str) -> wasmtime::Result<()> {
+    let key = key.to_owned();
+    interface.func_wrap_concurrent("get", move |accessor, ()| {
+        let key = key.clone();
+        Box::pin(async move {
+            let (call, _held) = begin_async(accessor, &())?;
+            let secret = get(&call, key.clone()).await.map_err(|_| {
+                wasmtime::format_err!("the secret `{key}` has no value: check the actor's `secrets`")
+            })?;
+            Ok((accessor.with(|mut store| store.data_mut().table().push(secret))?,))
+        })
     })
+}
+
+async fn get(call: &Call, key: String) -> Result<Secret, GetError> {
+    observed(call, Operation::SecretsGet, async {
+        find(&call.target().links.secrets, key)
+    })
+    .await
 }
 
 fn find(secrets: &BTreeMap<String, Result<Secret, String>>, key: String) -> Result<Secret, GetError> {
@@ -106,19 +117,15 @@ fn find(secrets: &BTreeMap<String, Result<Secret, String>>, key: String) -> Resu
     }
 }
 
-fn reveal<'a>(mut context: Context<'a>, (handle,): (Resource<Secret>,)) -> Answer<'a, Value> {
-    Box::new(async move {
-        let call = context.data().call().clone();
-        let secret = context.data_mut().table().get(&handle)?.clone();
-        let revealed = async {
-            Ok::<_, Infallible>(match secret.reveal_text() {
-                Some(text) => Value::String(text.to_owned()),
-                None => Value::Bytes(secret.reveal().to_vec()),
-            })
-        };
-        let Ok(value) = observed(&call, Operation::SecretsReveal, revealed).await;
-        Ok((value,))
-    })
+async fn reveal(call: &Call, secret: Secret) -> Value {
+    let revealed = async {
+        Ok::<_, Infallible>(match secret.reveal_text() {
+            Some(text) => Value::String(text.to_owned()),
+            None => Value::Bytes(secret.reveal().to_vec()),
+        })
+    };
+    let Ok(value) = observed(call, Operation::SecretsReveal, revealed).await;
+    value
 }
 
 #[cfg(test)]

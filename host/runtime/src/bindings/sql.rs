@@ -3,6 +3,8 @@
 //! Owns the mapping of values and errors. A transaction is a resource of the instance: it is rolled back when the
 //! guest drops it, and when the invocation ends.
 
+pub(super) mod control;
+
 use std::sync::Arc;
 
 use wasmtime::StoreContextMut;
@@ -14,7 +16,7 @@ use weft_observability::metrics::Operation;
 use super::operation::observed;
 use crate::invocation::Call;
 use crate::link::Import;
-use crate::store::InstanceState;
+use crate::store::{InstanceState, current_call};
 
 const DATABASE: Import = Import::of_platform("weft:sql/database");
 
@@ -122,8 +124,8 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Res
 }
 
 /// The database that the running actor is linked to.
-fn linked(context: &Context<'_>) -> (Arc<Call>, Result<Arc<dyn Sql>, SqlError>) {
-    let call = context.data().call().clone();
+fn linked(context: &mut Context<'_>) -> (Arc<Call>, Result<Arc<dyn Sql>, SqlError>) {
+    let call = current_call(context);
     let database = database(&call, DATABASE);
     (call, database)
 }
@@ -142,8 +144,8 @@ pub(super) fn database(call: &Call, import: Import) -> Result<Arc<dyn Sql>, SqlE
     })
 }
 
-fn query<'a>(context: Context<'a>, (statement, params): (String, Vec<Value>)) -> Answer<'a, ResultSet> {
-    let (call, database) = linked(&context);
+fn query<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value>)) -> Answer<'a, ResultSet> {
+    let (call, database) = linked(&mut context);
     Box::new(async move {
         let asked = async {
             database?
@@ -155,8 +157,8 @@ fn query<'a>(context: Context<'a>, (statement, params): (String, Vec<Value>)) ->
     })
 }
 
-fn execute<'a>(context: Context<'a>, (statement, params): (String, Vec<Value>)) -> Answer<'a, u64> {
-    let (call, database) = linked(&context);
+fn execute<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value>)) -> Answer<'a, u64> {
+    let (call, database) = linked(&mut context);
     Box::new(async move {
         let asked = async {
             database?
@@ -169,7 +171,7 @@ fn execute<'a>(context: Context<'a>, (statement, params): (String, Vec<Value>)) 
 }
 
 fn begin<'a>(mut context: Context<'a>, (): ()) -> Answer<'a, Resource<Transaction>> {
-    let (call, database) = linked(&context);
+    let (call, database) = linked(&mut context);
     Box::new(async move {
         let asked = async { database?.begin(Some(call.deadline)).await };
         Ok((match observed(&call, Operation::SqlBegin, asked).await {
@@ -196,7 +198,7 @@ fn query_within<'a>(
     (handle, statement, params): (Resource<Transaction>, String, Vec<Value>),
 ) -> Answer<'a, ResultSet> {
     Box::new(async move {
-        let call = context.data().call().clone();
+        let call = current_call(&mut context);
         let mut transaction = take(&mut context, &handle)?;
         let asked = transaction.query(&statement, values(params));
         let rows = observed(&call, Operation::SqlQuery, asked).await;
@@ -210,7 +212,7 @@ fn execute_within<'a>(
     (handle, statement, params): (Resource<Transaction>, String, Vec<Value>),
 ) -> Answer<'a, u64> {
     Box::new(async move {
-        let call = context.data().call().clone();
+        let call = current_call(&mut context);
         let mut transaction = take(&mut context, &handle)?;
         let asked = transaction.execute(&statement, values(params));
         let executed = observed(&call, Operation::SqlExecute, asked).await;
@@ -221,7 +223,7 @@ fn execute_within<'a>(
 
 fn commit<'a>(mut context: Context<'a>, (handle,): (Resource<Transaction>,)) -> Answer<'a, ()> {
     Box::new(async move {
-        let call = context.data().call().clone();
+        let call = current_call(&mut context);
         let transaction = take(&mut context, &handle)?;
         context.data_mut().table().delete(handle)?;
         let done = observed(&call, Operation::SqlCommit, transaction.commit()).await;
@@ -231,7 +233,7 @@ fn commit<'a>(mut context: Context<'a>, (handle,): (Resource<Transaction>,)) -> 
 
 fn rollback<'a>(mut context: Context<'a>, (handle,): (Resource<Transaction>,)) -> Answer<'a, ()> {
     Box::new(async move {
-        let call = context.data().call().clone();
+        let call = current_call(&mut context);
         let transaction = take(&mut context, &handle)?;
         context.data_mut().table().delete(handle)?;
         let done = observed(&call, Operation::SqlRollback, transaction.rollback()).await;

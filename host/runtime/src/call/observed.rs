@@ -23,9 +23,7 @@ pub(super) struct Observed<'a> {
 impl<'a> Observed<'a> {
     pub(super) fn start(caller: &'a Call, at: ImportedFunction) -> Self {
         let name = caller.target().actor.call_name(at.import, at.function);
-        let span = caller
-            .span
-            .child(Kind::Client, &caller.actor.caller, name, Instant::now());
+        let span = caller.child_span(Kind::Client, name);
         Self {
             caller,
             name,

@@ -16,9 +16,10 @@ use weft_lattice::codec::{Type, Value};
 mod conversion;
 
 use super::{ImportedFunction, SerializableStep, Step, call};
+use crate::bindings::function::{HeapLen, begin_async};
 use crate::component::imports::Function;
 use crate::spy::json_of_value;
-use crate::store::InstanceState;
+use crate::store::{InstanceState, current_call};
 use crate::value::ValueError;
 use crate::value::wire::{LazySignature, Signature, WireError};
 use conversion::CodecValues;
@@ -78,21 +79,30 @@ fn add_as<P, R>(
     types: &types::Component,
 ) -> wasmtime::Result<bool>
 where
-    P: ComponentNamedList + Lift + Lower + CodecValues + Send + Sync + 'static,
+    P: ComponentNamedList + Lift + Lower + HeapLen + CodecValues + Send + Sync + 'static,
     R: ComponentNamedList + Lift + Lower + CodecValues + Send + Sync + 'static,
 {
     if function.ty.typecheck::<P, R>(&types.instance_type()).is_err() {
         return Ok(false);
     }
     let signature = signature.clone();
-    instance.func_wrap_async(&function.name, move |store, params: P| {
-        let (caller, signature) = (store.data().call().clone(), signature.clone());
-        let step = Typed::<P, R> {
-            params,
-            results: std::marker::PhantomData,
-        };
-        Box::new(async move { call(caller, at, &signature, step).await })
-    })?;
+    let start = move |caller, params| {
+        let (signature, results) = (signature.clone(), std::marker::PhantomData);
+        async move { call(caller, at, &signature, Typed::<P, R> { params, results }).await }
+    };
+    if function.ty.async_() {
+        instance.func_wrap_concurrent(&function.name, move |accessor, params: P| {
+            let start = start.clone();
+            Box::pin(async move {
+                let (caller, _held) = begin_async(accessor, &params)?;
+                caller.outside(start(caller.clone(), params).boxed()).await
+            })
+        })?;
+    } else {
+        instance.func_wrap_async(&function.name, move |mut store, params: P| {
+            Box::new(start(current_call(&mut store), params))
+        })?;
+    }
     Ok(true)
 }
 

@@ -17,6 +17,7 @@ use weft_observability::HostMetrics;
 use weft_observability::metrics::CompileOutcome;
 
 use super::ComponentBytes;
+use super::abi::{Abi, rename_candidates};
 use super::shared::SharedCode;
 use crate::engine::{Profile, compile_engine};
 
@@ -195,10 +196,12 @@ pub fn run_child(
     bound_this_process();
     let mut component = Vec::new();
     std::io::stdin().lock().read_to_end(&mut component)?;
+    let abi = Abi::of(&component);
+    rename_candidates(&mut component);
     let shared = is_incremental.then(SharedCode::of_user).flatten();
     let functions = shared.map(|shared| Arc::new(shared.functions()));
-    let compiled =
-        compile_engine(profile, functions.clone().map(|cache| cache as _))?.precompile_component(&component);
+    let compiled = compile_engine(profile, abi, functions.clone().map(|cache| cache as _))?
+        .precompile_component(&component);
     if let Some(functions) = functions {
         functions.trim();
     }

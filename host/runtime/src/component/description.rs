@@ -12,6 +12,7 @@ use wasmtime::component::Component;
 use wit_parser::decoding::{DecodedWasm, decode};
 use wit_parser::{Resolve, WorldItem, WorldKey};
 
+use super::abi::{Abi, original_name};
 use super::imports::{ActorImport, exported_functions, exported_interfaces};
 use super::inspect::{FEATURES, Provision, provision, provision_of, serves_http};
 use super::{ComponentBytes, wit};
@@ -29,6 +30,9 @@ pub struct Description {
     pub len: usize,
     /// Whether it can answer HTTP requests.
     pub http: bool,
+    /// Which engine runs it.
+    #[serde(default)]
+    pub abi: Abi,
     /// All of its imports, and how they were provided when this was written.
     imports: Vec<Import>,
     /// Its imports from other actors, in the component's order.
@@ -104,11 +108,11 @@ fn has_function(types: TypesRef<'_>, instance: Option<&ComponentItem>, function:
 
 impl Description {
     /// Describes a component of `len` bytes; `http` is whether it exports an HTTP handler of the right types.
-    pub fn of(component: &Component, imports: &[ActorImport], http: bool, len: usize) -> Self {
+    pub fn of(component: &Component, imports: &[ActorImport], http: bool, abi: Abi, len: usize) -> Self {
         let ty = component.component_type();
         let all = ty.imports(component.engine()).map(|(name, _)| Import {
-            name: name.to_owned(),
-            provision: provision(name),
+            name: original_name(name),
+            provision: provision(&original_name(name)),
         });
         let actor_imports = imports.iter().map(|import| {
             let functions = import.functions.iter();
@@ -133,6 +137,7 @@ impl Description {
             v: VERSION,
             len,
             http,
+            abi,
             imports: all.collect(),
             actor_imports: actor_imports.collect(),
             exports: exports.collect(),
@@ -172,6 +177,7 @@ impl Description {
         Some(Self {
             v: VERSION,
             len: component.bytes.len(),
+            abi: Abi::of(&component.bytes),
             http: exports.iter().any(|export| serves_http(&export.interface)),
             imports: imports.collect(),
             actor_imports: actor_imports
@@ -196,6 +202,13 @@ impl Description {
             .iter()
             .filter(|import| import.provision == Provision::Link && !import.name.contains("/types@"))
             .map(|import| import.name.as_str())
+    }
+
+    /// Whether it imports an interface of Spin.
+    pub fn is_of_spin(&self) -> bool {
+        self.imports
+            .iter()
+            .any(|import| weft_compose::platform::is_of_spin(&import.name))
     }
 
     /// Whether it can select links by name.

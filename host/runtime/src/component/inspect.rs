@@ -13,12 +13,14 @@ use wit_parser::decoding::{DecodedWasm, decode};
 use wit_parser::{InterfaceId, Resolve, Type, TypeDefKind, WorldItem, WorldKey};
 
 use super::ComponentBytes;
+use super::abi::{Abi, original_name};
 use super::imports::ActorImport;
+use crate::bindings::{secrets, spin};
 use crate::digest::Digest;
 
 /// The WebAssembly proposals that the engine supports: all that wasmtime enables by default in this build, which is
 /// without its features for garbage collection and threads.
-pub(crate) const FEATURES: WasmFeatures = WasmFeatures::WASM3
+pub(crate) const SYNC_FEATURES: WasmFeatures = WasmFeatures::WASM3
     .difference(
         WasmFeatures::GC_TYPES
             .union(WasmFeatures::EXCEPTIONS)
@@ -26,14 +28,15 @@ pub(crate) const FEATURES: WasmFeatures = WasmFeatures::WASM3
     )
     .union(WasmFeatures::COMPONENT_MODEL);
 
-/// What components of WASI 0.3 use in addition.
-pub(crate) const ASYNC: WasmFeatures = WasmFeatures::CM_ASYNC
-    .union(WasmFeatures::CM_ASYNC_STACKFUL)
-    .union(WasmFeatures::CM_MORE_ASYNC_BUILTINS)
-    .union(WasmFeatures::CM_ERROR_CONTEXT);
+/// Those of the engine for WASI 0.3.
+pub(crate) const FEATURES: WasmFeatures = SYNC_FEATURES
+    .union(WasmFeatures::CM_ASYNC)
+    .union(WasmFeatures::CM_IMPLEMENTS);
 
 /// The interface that makes a component serve HTTP.
 pub const INCOMING_HANDLER: &str = "wasi:http/incoming-handler";
+/// The same in WASI 0.3.
+pub const HANDLER: &str = "wasi:http/handler";
 
 /// How this host provides an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -41,9 +44,9 @@ pub const INCOMING_HANDLER: &str = "wasi:http/incoming-handler";
 pub enum Provision {
     /// The platform serves it.
     Platform,
-    /// It links, and behaves as if there were nothing: no variables, no files, no addresses.
+    /// It links, and has only the variables and files that the manifest gives it.
     Empty,
-    /// It links, and every use is denied.
+    /// It links, and every use is denied that no link allows.
     Denied,
     /// A link serves it: to a provider, or for outgoing HTTP.
     Link,
@@ -58,8 +61,8 @@ impl Provision {
     pub fn note(self) -> &'static str {
         match self {
             Self::Platform => "served by the platform",
-            Self::Empty => "empty: an actor has no environment and no files",
-            Self::Denied => "denied: an actor has no network of its own",
+            Self::Empty => "empty, but for `env`, `args` and `files`",
+            Self::Denied => "denied, but for what `allow` lists",
             Self::Link => "by a link to a provider",
             Self::Actor => "by a link to an actor",
             Self::Missing => "not provided: it will not start here",
@@ -74,9 +77,11 @@ pub fn provision(name: &str) -> Provision {
         Some(served) if served.versions.contain(version) => match served.service {
             Service::BuiltIn | Service::Http => Provision::Platform,
             Service::Empty => Provision::Empty,
-            Service::Denied => Provision::Denied,
+            Service::Denied | Service::Network => Provision::Denied,
+            Service::Replaceable => Provision::Actor,
             Service::Provider(_) | Service::ProviderOn(..) => Provision::Link,
         },
+        Some(served) if served.service == Service::Replaceable => Provision::Actor,
         Some(_) => Provision::Missing,
         // If no link to an actor can be made for an interface, nothing serves it.
         None => match interface.parse().map(|interface| need(&interface)) {
@@ -90,6 +95,11 @@ pub fn provision(name: &str) -> Provision {
 /// plain values, but no resources.
 pub(crate) fn provision_of(resolve: &Resolve, name: &str, item: &WorldItem) -> Provision {
     match (provision(name), item) {
+        (Provision::Actor, WorldItem::Interface { id, .. })
+            if resolve.id_of(*id).as_deref() == Some(secrets::LABELLED) =>
+        {
+            Provision::Platform
+        }
         (Provision::Actor, WorldItem::Function(_)) => Provision::Missing,
         (Provision::Actor, WorldItem::Interface { id, .. }) if has_resource(resolve, *id) => {
             Provision::Missing
@@ -137,14 +147,12 @@ impl fmt::Display for Unlinked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}`", self.name)?;
         let interface = self.name.split('@').next().unwrap_or_default();
-        if self.name.starts_with("wasi:") && self.name.contains("@0.3.") {
-            f.write_str(" (WASI 0.3 is not served yet: build for WASI 0.2)")?;
-        } else if let Some(served) = platform::interface(interface) {
+        if let Some(served) = platform::interface(interface) {
             match served.versions {
                 Versions::Exact(versions) => {
                     write!(f, " (known here in the versions {})", versions.join(", "))?
                 }
-                Versions::Wasi0_2 => f.write_str(" (known here in the versions 0.2.x)")?,
+                Versions::Wasi(lines) => write!(f, " (known here in the versions {}.x)", lines.join(".x, "))?,
             }
         } else if provision(&self.name) == Provision::Actor {
             f.write_str(" (its resources can't be passed between actors)")?;
@@ -160,6 +168,8 @@ pub fn unlinked(component: &Component, actors: &[ActorImport]) -> Vec<Unlinked> 
     component
         .component_type()
         .imports(engine)
+        .filter(|(_, item)| item.implements != Some(secrets::LABELLED))
+        .map(|(name, item)| (original_name(name), item))
         .filter(|(name, item)| match &item.ty {
             ComponentItem::ComponentInstance(instance) => {
                 let only_types = instance
@@ -175,9 +185,7 @@ pub fn unlinked(component: &Component, actors: &[ActorImport]) -> Vec<Unlinked> 
             ComponentItem::Type(_) => false,
             _ => true,
         })
-        .map(|(name, _)| Unlinked {
-            name: name.to_owned(),
-        })
+        .map(|(name, _)| Unlinked { name })
         .collect()
 }
 
@@ -254,7 +262,12 @@ pub fn inspect(component: &ComponentBytes) -> Result<Inspection, String> {
         .map(|(key, item)| {
             let name = resolve_name(resolve, key);
             Import {
-                provision: provision_of(resolve, &name, item),
+                provision: match provision_of(resolve, &name, item) {
+                    Provision::Actor if is_replaceable(&name) && spin::is_variables(&name) => {
+                        Provision::Platform
+                    }
+                    provision => provision,
+                },
                 capability: capability(&name),
                 providers: None,
                 name,
@@ -280,7 +293,23 @@ pub fn inspect(component: &ComponentBytes) -> Result<Inspection, String> {
 
 /// Whether an export of this name answers HTTP requests here.
 pub fn serves_http(export: &str) -> bool {
-    matches!(export.split_once('@'), Some((INCOMING_HANDLER, version)) if version.starts_with("0.2.") && !version.contains('-'))
+    handler_abi(export).is_some()
+}
+
+/// How an export is called, if it is an HTTP handler.
+pub(crate) fn handler_abi(export: &str) -> Option<Abi> {
+    match export.split_once('@')? {
+        (INCOMING_HANDLER, version) if Versions::Wasi(&["0.2"]).contain(version) => Some(Abi::Sync),
+        (HANDLER, version) if Versions::Wasi(&["0.3"]).contain(version) => Some(Abi::Async),
+        _ => None,
+    }
+}
+
+/// Whether the platform answers calls of an import that is linked to no actor.
+pub fn is_replaceable(import: &str) -> bool {
+    let (interface, version) = import.split_once('@').unwrap_or((import, ""));
+    platform::interface(interface)
+        .is_some_and(|served| served.service == Service::Replaceable && served.versions.contain(version))
 }
 
 fn resolve_name(resolve: &Resolve, key: &WorldKey) -> String {

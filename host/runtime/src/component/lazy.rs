@@ -16,6 +16,7 @@ use super::LoadedComponent;
 use super::description::Description;
 use crate::artifact::Components;
 use crate::digest::Digest;
+use crate::engine::Engine;
 use crate::invocation::{CallError, ErrorKind};
 
 /// How long a failed load is not retried at first; this doubles up to [`RETRY_MAX`].
@@ -206,10 +207,10 @@ impl LazyComponent {
     }
 
     /// Whether it is loaded into another engine than `engine`.
-    pub(crate) fn is_of_other_engine(&self, engine: &wasmtime::Engine) -> bool {
+    pub(crate) fn is_of_other_engine(&self, engine: &Engine) -> bool {
         let loaded = self.loaded.load();
         let own = loaded.as_ref().map(|loaded| loaded.pre.engine());
-        own.is_some_and(|own| !wasmtime::Engine::same(own, engine))
+        own.is_some_and(|own| !engine.all().any(|engine| wasmtime::Engine::same(own, engine)))
     }
 
     /// Ticks since its last call.

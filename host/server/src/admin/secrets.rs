@@ -16,7 +16,7 @@ use super::changes::finish;
 use super::problem::{Checked, JsonBody, Problem};
 use super::scope::Scope;
 use crate::desired::Desired;
-use crate::secret::opened::{sources_of, sources_of_command};
+use crate::secret::opened::{sources_of, sources_of_actor, sources_of_command};
 
 type Answer = Result<Json<Changed>, Problem>;
 
@@ -76,8 +76,7 @@ fn users(desired: &Desired) -> BTreeMap<SecretName, Vec<&str>> {
         sources.for_each(|source| add(name.namespace(), name.app(), &source, name.as_str()));
     }
     for (name, record) in &desired.actors {
-        let sources = record.secrets.values().filter_map(|text| text.parse().ok());
-        sources.for_each(|source| add(name.namespace(), name.app(), &source, name.as_str()));
+        sources_of_actor(record).for_each(|source| add(name.namespace(), name.app(), &source, name.as_str()));
     }
     users.values_mut().for_each(Vec::dedup);
     users

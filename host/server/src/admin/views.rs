@@ -464,6 +464,7 @@ fn shown(all: &[&RouteRecord]) -> Vec<api::Route> {
         methods: route.methods.clone(),
         headers: route.headers.clone(),
         strip_prefix: route.strip_prefix,
+        exact: route.exact,
     });
     shown.collect()
 }

@@ -8,11 +8,12 @@
 use std::collections::BTreeMap;
 
 use weft_compose::fault::Collector;
+use weft_compose::platform::is_of_spin;
 use weft_compose::record::LinkTarget;
 use weft_compose::{ActorName, FaultKind, LinkKey, Manifest};
 use weft_runtime::bindings::lattice;
 use weft_runtime::component::description::Description;
-use weft_runtime::component::inspect::{Provision, provision};
+use weft_runtime::component::inspect::{Provision, is_replaceable, provision};
 use weft_runtime::link::check::exports;
 
 use crate::ingress::invoker;
@@ -75,7 +76,7 @@ pub fn manifest<'a>(
         for (key, link) in actor
             .links
             .iter()
-            .filter(|(key, _)| !key.is_default() && !chooses)
+            .filter(|(key, _)| !key.is_default() && !chooses && !is_of_spin(&key.interface.package()))
         {
             faults.push(link.interface.span, || {
                 FaultKind::Found(unselectable_link(name, key))
@@ -89,7 +90,7 @@ pub fn manifest<'a>(
         // A component that selects links by name needs no default link.
         let is_linked = |import: &str| actor.link(import).is_some() || chooses && !links(import).is_empty();
         for import in &component.actor_imports {
-            if !is_linked(&import.interface) {
+            if !is_linked(&import.interface) && !is_replaceable(&import.interface) {
                 faults.push(actor.name.span, || {
                     FaultKind::Found(unlinked(name, &import.interface, "actor: NAME"))
                 });
@@ -105,8 +106,12 @@ pub fn manifest<'a>(
                 }
             }
         }
+        // Spin's world includes wasi:keyvalue, and an actor is denied the stores that are not linked.
+        let has_spins_world =
+            component.is_of_spin() || actor.links.keys().any(|key| is_of_spin(&key.interface.package()));
         for import in component.provider_imports() {
-            if !is_linked(import) {
+            let is_optional = is_of_spin(import) || has_spins_world && import.starts_with("wasi:keyvalue/");
+            if !is_linked(import) && !is_optional {
                 faults.push(actor.name.span, || {
                     FaultKind::Found(unlinked(name, import, "provider: NAME"))
                 });

@@ -7,11 +7,14 @@ use weft_api::RolloutAction;
 use weft_compose::deploy::{Change, Claims, CurrentApp, rollout};
 use weft_compose::migration::Step;
 use weft_compose::rollout::{Phase, RolloutRecord};
+use weft_compose::{AllowPattern, LinkTarget};
 use weft_compose::{AppName, Manifest, TriggerKind};
+use weft_runtime::component::abi::Abi;
 use weft_runtime::component::lazy::LazyComponent;
 
 use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
 use crate::desired::Desired;
+use crate::mesh::KNOWS_WASI_0_3;
 
 /// What happens to a rollout next.
 #[derive(Debug, PartialEq, Eq)]
@@ -57,6 +60,10 @@ impl Deployer {
             .iter()
             .any(|declared| declared.trigger.kind() == TriggerKind::Schedule);
         if let Some(mesh) = &self.mesh {
+            if let Some(feature) = compatibility_feature(manifest, components) {
+                mesh.check_level_from(KNOWS_WASI_0_3, feature)
+                    .map_err(DeployError::refused)?;
+            }
             match mesh.check_level("rollouts, probes, placements or schedules") {
                 Err(reason) if is_asked_for || has_schedules => return Err(DeployError::refused(reason)),
                 Err(_) => return Ok(false),
@@ -70,7 +77,11 @@ impl Deployer {
             return Ok(is_asked_for);
         }
         let mut tried = HashSet::new();
-        for (actor, component) in manifest.actors.values().zip(components.values()) {
+        for (actor, component) in manifest
+            .actors
+            .iter()
+            .filter_map(|(name, actor)| Some((actor, components.get(name)?)))
+        {
             let deployed = desired.actors.get(&actor.name.value);
             let is_same = deployed.is_some_and(|record| {
                 record.limits == actor.limits && record.component == component.digest.to_string()
@@ -190,4 +201,23 @@ impl Deployer {
             }
         }
     }
+}
+
+/// Something of an app that hosts below [`KNOWS_WASI_0_3`] would ignore or fail on.
+fn compatibility_feature(
+    manifest: &Manifest,
+    components: &BTreeMap<String, Arc<LazyComponent>>,
+) -> Option<&'static str> {
+    let actors = || manifest.actors.values();
+    let mut targets = actors()
+        .flat_map(|actor| actor.links.values())
+        .map(|link| &link.target.value);
+    let used = [
+        ("WASI 0.3", components.values().any(|component| component.description.abi == Abi::Async)),
+        ("`env`, `args` or `files`", actors().any(|actor| actor.env.len() + actor.args.len() + actor.files.len() > 0)),
+        ("routes with `exact`, `spinHeaders` or parameters", manifest.routes().any(|route| route.exact || route.spin_headers || route.path.contains("/:"))),
+        ("other schemes than HTTP or ranges of ports in `allow`", targets.any(|target| matches!(target, LinkTarget::Http { allow } if !allow.iter().all(AllowPattern::is_one_http_port)))),
+    ];
+    used.into_iter()
+        .find_map(|(feature, is_used)| is_used.then_some(feature))
 }

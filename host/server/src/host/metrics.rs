@@ -59,16 +59,12 @@ pub(super) fn observe(
     let components = status.deployer.components().clone();
     metrics.observe_pool(move || {
         let engine = components.engine();
-        let pool = engine.wasmtime().pooling_allocator_metrics();
+        let pool = engine.usage();
         PoolState {
-            limit: engine.report().slots.map_or(0, u64::from),
-            live: pool.as_ref().map_or(0, |pool| pool.component_instances()),
-            warm_memories: pool
-                .as_ref()
-                .map_or(0, |pool| u64::from(pool.unused_warm_memories())),
-            warm_bytes: pool
-                .as_ref()
-                .map_or(0, |pool| pool.unused_memory_bytes_resident() as u64),
+            limit: engine.report().slots.map_or(0, |_| engine.slots().into()),
+            live: pool.live,
+            warm_memories: pool.warm_memories,
+            warm_bytes: pool.warm_bytes,
             kept: u64::from(kept.used()),
         }
     });

@@ -39,6 +39,7 @@ impl TrustedProxies {
 pub struct Peer {
     trusted: bool,
     ip: IpAddr,
+    port: u16,
     proxies: TrustedProxies,
     address: HeaderValue,
     address_text: String,
@@ -48,13 +49,20 @@ pub struct Peer {
 }
 
 impl Peer {
+    /// The other end of the connection.
+    pub(super) fn socket(&self) -> SocketAddr {
+        (self.ip, self.port).into()
+    }
+
     /// A client at `address`, speaking `scheme` (`http` or `https`) to this host's address `own`.
-    pub fn new(address: IpAddr, scheme: &'static str, own: SocketAddr, proxies: &TrustedProxies) -> Self {
+    pub fn new(address: SocketAddr, scheme: &'static str, own: SocketAddr, proxies: &TrustedProxies) -> Self {
+        let (address, port) = (address.ip(), address.port());
         let address_text = address.to_canonical().to_string();
         // An address only has characters that are allowed in headers.
         let value = HeaderValue::from_str(&address_text).unwrap_or(HeaderValue::from_static("unknown"));
         Self {
             trusted: proxies.trusts(address),
+            port,
             ip: address.to_canonical(),
             proxies: proxies.clone(),
             address: value,
@@ -157,7 +165,7 @@ mod tests {
 
     fn peer_of(peer: &str, proxies: &TrustedProxies) -> Peer {
         Peer::new(
-            peer.parse().unwrap(),
+            SocketAddr::new(peer.parse().unwrap(), 1),
             "http",
             ([127, 0, 0, 1], 80).into(),
             proxies,

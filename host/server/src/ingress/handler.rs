@@ -30,6 +30,7 @@ use super::forward::forward;
 use super::forwarded::Peer;
 use super::invoke::{GuestTasks, answer};
 use super::revision::Choice;
+use super::spin_headers;
 
 /// What all requests of a host share.
 pub struct Handler {
@@ -161,6 +162,9 @@ impl Handler {
         weft_http::join_cookies(&mut head.headers);
         let secure = peer.is_secure(&head.headers);
         route.rewrite(&mut head);
+        if route.spin_headers {
+            spin_headers::set(&mut head, route, peer.socket(), secure);
+        }
         let target = RequestTarget::of(state, route.target);
         let info = target.info(state);
         let parent = TraceContext::extract(&head.headers).into();

@@ -5,13 +5,14 @@
 //! head, such as writing a body, continues in its own task on work-stealing threads. That ends with the guest, at its
 //! stream's deadline, when the client disconnects, or when the host stops.
 
+use std::fmt::Debug;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use futures::stream;
+use futures::{FutureExt as _, stream};
 use http::header::CONTENT_LENGTH;
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body as _;
@@ -21,15 +22,17 @@ use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use wasmtime_wasi::I32Exit;
-use wasmtime_wasi_http::p2::bindings::http::types::{ErrorCode, Scheme};
+use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
-use wasmtime_wasi_http::{Error, WasiHttpView as _};
+use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _};
 use weft_runtime::admission::Permit;
 use weft_runtime::component::lazy::ComponentGuard;
 use weft_runtime::engine::EPOCH_TICK;
 use weft_runtime::instance::LiveInstance;
 use weft_runtime::invocation::record::{Record, classify};
 use weft_runtime::invocation::{COMPUTED_LONG, Call, CallError, ErrorKind, Metered};
+use weft_runtime::service::{self, shared};
+use weft_runtime::spy::Capture;
 
 use super::body::{RequestBody, ResponseBody, may_have_content};
 use super::busy::{BusyThreads, GuestFuture};
@@ -112,12 +115,13 @@ impl GuestTasks {
     }
 }
 
-type GuestResponse = Result<Response<HyperOutgoingBody>, ErrorCode>;
+/// `None` if the guest gave an error instead.
+type GuestResponse = Option<Response<HyperOutgoingBody>>;
 
 /// Longest error of a guest that is logged, in characters.
 const REFUSAL_LEN_MAX: usize = 1_024;
 
-/// Receives the response that the guest gives to `response-outparam.set`.
+/// Receives the response that the guest gives to `response-outparam.set`, or returns.
 #[derive(Clone, Default)]
 struct ResponseCell(Arc<Mutex<CellState>>);
 
@@ -131,7 +135,11 @@ struct CellState {
 }
 
 impl ResponseCell {
-    fn put(&self, response: GuestResponse) {
+    fn put(&self, capture: Option<&Arc<Capture>>, response: Result<Response<HyperOutgoingBody>, impl Debug>) {
+        let response = match capture {
+            Some(capture) => response.map(|response| capture::response(capture, response)),
+            None => response,
+        };
         let refusal = match &response {
             Ok(response) if response.status().is_informational() => Some(format!(
                 "it responded with the status {}, which is not a final one",
@@ -148,7 +156,7 @@ impl ResponseCell {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.answered = refusal.is_none();
         state.refusal = refusal;
-        state.response = Some(response);
+        state.response = Some(response.ok());
     }
 
     /// Why a guest that ended without a failure gave no response.
@@ -279,7 +287,8 @@ async fn invoke(
 
     let method = request.method().clone();
     let cell = ResponseCell::default();
-    let guest = run_guest(record, slot, cell.clone(), scheme, request);
+    let sharing = shared::is_shared(call).then(|| Box::new(tasks.clone()));
+    let guest = run_guest(sharing, record, slot, cell.clone(), scheme, request);
     let guest = Metered::new(call.clone(), guest);
     let guest = Guest {
         future: Box::pin(guest),
@@ -294,7 +303,7 @@ async fn invoke(
     match head {
         Head::Ended(ended) => match guest.cell.take() {
             // After a complete response, how the guest ended only matters for the log.
-            Some(Ok(response)) if ended.is_ok() || guest.cell.is_answered() && !call.is_failed() => {
+            Some(Some(response)) if ended.is_ok() || guest.cell.is_answered() && !call.is_failed() => {
                 let FinalResponse {
                     response, announced, ..
                 } = FinalResponse::of(&method, response);
@@ -304,7 +313,7 @@ async fn invoke(
                 .err()
                 .unwrap_or_else(|| CallError::started(ErrorKind::RefusedByGuest))),
         },
-        Head::Streams(Ok(response)) if guest.cell.is_answered() => {
+        Head::Streams(Some(response)) if guest.cell.is_answered() => {
             let FinalResponse {
                 response,
                 announced,
@@ -454,6 +463,7 @@ async fn finish(tasks: GuestTasks, mut guest: Guest, end: Instant, client_gone: 
 
 /// Runs an instance from start to end. Dropping the future ends it too: the record then says why.
 async fn run_guest(
+    sharing: Option<Box<GuestTasks>>,
     mut record: Record,
     slot: Permit,
     cell: ResponseCell,
@@ -465,6 +475,10 @@ async fn run_guest(
         Ok(component) => component,
         Err(error) => return record.finish(Err(error.into())),
     };
+    if let Some(tasks) = sharing.filter(|_| component.service.is_some()) {
+        drop(component);
+        return Box::pin(run_shared(&tasks, record, cell, scheme, request)).await;
+    }
     let mut live = LiveInstance::of(&record.call, &component);
     let ended = handle(&mut live, component, &mut record, cell.clone(), scheme, request).await;
     record.peak_memory = Some(live.store.data().memory.peak());
@@ -488,6 +502,65 @@ async fn run_guest(
     result
 }
 
+/// Has a request served by an instance that it shares with others.
+async fn run_shared(
+    tasks: &GuestTasks,
+    mut record: Record,
+    cell: ResponseCell,
+    scheme: Scheme,
+    request: Request<RequestBody>,
+) -> Result<(), CallError> {
+    let capture = record.capture.clone();
+    let request = service_request(capture.as_ref(), &scheme, request);
+    let spawn = |shared::InstanceTask { call, future, unused }| {
+        let (end, future) = (
+            call.deadline,
+            Box::pin(Metered::new(call.clone(), future.map(Ok))),
+        );
+        tasks.finish(
+            Guest {
+                future,
+                in_turn: false,
+                call,
+                cell: ResponseCell::default(),
+                timer: None,
+            },
+            end,
+            unused,
+        );
+    };
+    let served = shared::serve(
+        &mut record,
+        request,
+        |answer| cell.put(capture.as_ref(), answer),
+        spawn,
+    )
+    .await;
+    record.finish(served.and_then(|()| {
+        if cell.is_answered() {
+            Ok(())
+        } else {
+            Err(cell.refusal())
+        }
+    }))
+}
+
+fn service_request(
+    capture: Option<&Arc<Capture>>,
+    scheme: &Scheme,
+    request: Request<RequestBody>,
+) -> service::Request {
+    let scheme = if matches!(scheme, Scheme::Https) {
+        http::uri::Scheme::HTTPS
+    } else {
+        http::uri::Scheme::HTTP
+    };
+    match capture {
+        Some(capture) => (scheme, capture::request(capture, request).map(WasiBody::new)),
+        None => (scheme, request.map(WasiBody::new)),
+    }
+}
+
 async fn handle(
     live: &mut LiveInstance,
     component: ComponentGuard,
@@ -496,18 +569,24 @@ async fn handle(
     scheme: Scheme,
     request: Request<RequestBody>,
 ) -> wasmtime::Result<()> {
+    let capture = record.capture.clone();
+    if component.service.is_some() {
+        let request = service_request(capture.as_ref(), &scheme, request);
+        // Boxed, so that the future of a request of WASI 0.2 is no larger for it.
+        return Box::pin(service::serve(live, component, record, request, |answer| {
+            cell.put(capture.as_ref(), answer)
+        }))
+        .await;
+    }
     let (handler, store) = live.http(component).await?;
     record.started = Some(record.call.arrived.elapsed());
     let mut http = store.data_mut().http();
-    let capture = record.capture.clone();
     let request = match &capture {
         Some(capture) => http.new_incoming_request(scheme, capture::request(capture, request))?,
         None => http.new_incoming_request(scheme, request)?,
     };
-    let outparam = http.new_response_outparam_from_callback(move |response| match &capture {
-        Some(capture) => cell.put(response.map(|response| capture::response(capture, response))),
-        None => cell.put(response),
-    })?;
+    let outparam =
+        http.new_response_outparam_from_callback(move |response| cell.put(capture.as_ref(), response))?;
     handler
         .wasi_http_incoming_handler()
         .call_handle(store, request, outparam)

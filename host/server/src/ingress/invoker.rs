@@ -1,7 +1,7 @@
 //! Calls that a host makes by itself: probes, and runs of schedules.
 //!
 //! Each is a root call like a request: admitted, measured, traced and bounded as one. Owns what counts as success: a status
-//! below 400 with a whole body, or a function's result that is no `err`.
+//! below 400 with a whole body, a function's result that is no `err`, or the exit code 0.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,11 +22,11 @@ use weft_observability::{HostMetrics, Outcome};
 use weft_runtime::actor::{Actor, ActorInfo};
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::call::remote::failure_of;
-use weft_runtime::call::{self, ByValue};
+use weft_runtime::call::{self, ByValue, command};
 use weft_runtime::component::description::Description;
 use weft_runtime::component::lazy::LazyComponent;
 use weft_runtime::instance::ReusableSlots;
-use weft_runtime::invocation::{Call, CallError};
+use weft_runtime::invocation::{Call, CallError, ErrorKind};
 use weft_runtime::link::LinkTable;
 use weft_runtime::routes::Routes;
 use weft_runtime::state::{ActorIndex, ActorState, Callee, State};
@@ -125,6 +125,28 @@ impl Invoker {
         result
     }
 
+    /// Runs an actor of this host as a command, and returns its exit code.
+    pub(crate) async fn run_command(&self, actor: &ActorName) -> Result<i32, CallError> {
+        let state = self.state.load_full();
+        let at = state
+            .find(actor)
+            .ok_or(CallError::refused(ErrorKind::Unavailable, None))?;
+        self.command(&own_call(self.tracer, state, at, "command")).await
+    }
+
+    async fn command(&self, call: &Arc<Call>) -> Result<i32, CallError> {
+        let found = call
+            .target()
+            .actor
+            .component
+            .description
+            .export(command::INTERFACE, command::FUNCTION);
+        let (position, _) = found.ok_or(CallError::refused(ErrorKind::NotFound, None))?;
+        self.tasks
+            .run(call, call::run(call.clone(), position, command::RunCommand))
+            .await
+    }
+
     /// Calls an actor on this host. Returns a short text about the result.
     pub(crate) async fn call_here(
         &self,
@@ -140,6 +162,15 @@ impl Invoker {
         let call = own_call(self.tracer, state, at, name);
         let result = match what {
             ActorCall::Http { method, path } => self.request(&call, (method, path), name).await,
+            ActorCall::Function { interface, .. }
+                if interface.split('@').next() == Some(command::INTERFACE) =>
+            {
+                match self.command(&call).await {
+                    Ok(0) => Ok("it returned".to_owned()),
+                    Ok(code) => Err(refused(&format!("exit code {code}"))),
+                    Err(error) => Err(failed(&error)),
+                }
+            }
             ActorCall::Function { interface, function } => self.function(&call, interface, function).await,
         };
         if let Err(failure) = &result {

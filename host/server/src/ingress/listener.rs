@@ -176,12 +176,12 @@ impl Ingress {
         }
         let Ok(own) = stream.local_addr() else { return };
         let Some(tls) = tls else {
-            let peer = Peer::new(peer.ip(), "http", own, &self.proxies);
+            let peer = Peer::new(peer, "http", own, &self.proxies);
             return self.http(stream, peer).await;
         };
         match tokio::time::timeout(HANDSHAKE_MAX, tls.accept(stream)).await {
             Ok(Ok(stream)) => {
-                let peer = Peer::new(peer.ip(), "https", own, &self.proxies);
+                let peer = Peer::new(peer, "https", own, &self.proxies);
                 self.http(stream, peer).await;
             }
             Ok(Err(error)) => tracing::debug!(%peer, %error, "a TLS handshake failed"),

@@ -10,8 +10,9 @@ mod watch;
 
 use weft_compose::Trigger;
 use weft_runtime::actor::Actor;
+use weft_runtime::bindings::messaging::handler;
 use weft_runtime::component::description::Description;
-use weft_runtime::component::inspect::INCOMING_HANDLER;
+use weft_runtime::component::inspect::{HANDLER, INCOMING_HANDLER};
 use weft_runtime::provider::Provider;
 
 pub(crate) use self::run::{Context, Listener, Triggers};
@@ -37,11 +38,11 @@ pub(crate) fn missing_export(trigger: &Trigger, component: &Description) -> Opti
     let (is_there, lacks) = match trigger {
         Trigger::Route(_) => (
             component.http,
-            format!("no {INCOMING_HANDLER}@0.2, so it can't answer a route"),
+            format!("no {INCOMING_HANDLER}@0.2 or {HANDLER}@0.3, so it can't answer a route"),
         ),
         Trigger::Subscription(_) => (
-            subscription::handles(component),
-            format!("no {}, so it can't handle messages", subscription::HANDLER),
+            handler::find(component).is_some(),
+            format!("no {}, so it can't handle messages", handler::HANDLER),
         ),
         Trigger::Schedule(schedule) => (false, super::invoker::missing_export(&schedule.call, component)?),
         Trigger::Watch(_) => {

@@ -75,7 +75,11 @@ pub(super) async fn maintain_second_copies(
 
 /// The components that records name, including those of previous revisions.
 fn deployed(progress: &Progress) -> BTreeSet<ArtifactDigest> {
-    let run = progress.desired.actors.values().map(|actor| &actor.component);
+    let run = progress
+        .desired
+        .actors
+        .values()
+        .flat_map(|actor| actor.artifacts());
     let before = progress
         .desired
         .apps

@@ -13,8 +13,10 @@ pub(super) const KNOWS_HOMES: u32 = 2;
 pub(super) const KNOWS_ROLLOUTS: u32 = 3;
 /// The level of versions that have statistics, traces and diagnostics.
 pub(super) const KNOWS_STATS: u32 = 4;
+/// The level of versions that know WASI 0.3, environments and files of actors, exact routes, and sockets.
+pub(crate) const KNOWS_WASI_0_3: u32 = 5;
 /// The level of this version.
-pub(crate) const LEVEL: u32 = KNOWS_STATS;
+pub(crate) const LEVEL: u32 = KNOWS_WASI_0_3;
 
 /// The details of one host, as JSON. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

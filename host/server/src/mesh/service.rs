@@ -107,8 +107,7 @@ impl Service for HostServiceHandle {
 
     fn load(&self) -> u32 {
         let engine = self.0.components.engine();
-        let (pool, slots) = (engine.wasmtime().pooling_allocator_metrics(), engine.slots());
-        let live = pool.map_or(0, |pool| pool.component_instances());
+        let (live, slots) = (engine.usage().live, engine.slots());
         u32::try_from(live * 1_000 / u64::from(slots.max(1))).unwrap_or(u32::MAX)
     }
 }

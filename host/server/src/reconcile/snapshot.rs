@@ -7,6 +7,7 @@ use http::{HeaderName, HeaderValue, Method};
 use weft_compose::rollout::Phase;
 use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord, LinkTarget, RouteRecord, Trigger};
 use weft_runtime::actor::{Actor, ActorInfo};
+use weft_runtime::call::command;
 use weft_runtime::group::RemoteActor;
 use weft_runtime::link::{LinkTable, Targets};
 use weft_runtime::rollout::Split;
@@ -227,6 +228,20 @@ impl Reconciler {
                 .map(|fault| failed(format!("links of {name}"), fault)),
         );
         links.secrets = self.secrets.of_actor(record);
+        for (variable, text) in &record.env {
+            match self.secrets.expand(&name.app_name(), text) {
+                Ok(value) => links.env.push((variable.clone(), value)),
+                Err(fault) => found.push(failed(format!("secrets of {name}"), fault)),
+            }
+        }
+        let is_command = actor
+            .component
+            .description
+            .export(command::INTERFACE, command::FUNCTION)
+            .is_some();
+        if is_command || !record.args.is_empty() {
+            links.args = [&[name.name().to_owned()], &record.args[..]].concat();
+        }
         let missing = links.secrets.values().filter_map(|value| value.as_ref().err());
         found.extend(missing.map(|fault| failed(format!("secrets of {name}"), fault.clone())));
         ActorState {
@@ -299,7 +314,8 @@ fn routes<'t>(
     let mut routes: Vec<(&RouteRecord, &Trigger)> = routes.collect();
     // There is one record per claim, so a route with three methods has three.
     routes.sort_by(|(a, _), (b, _)| {
-        (&a.host, &a.path, &a.headers, &a.methods).cmp(&(&b.host, &b.path, &b.headers, &b.methods))
+        (&a.host, &a.path, a.exact, &a.headers, &a.methods)
+            .cmp(&(&b.host, &b.path, b.exact, &b.headers, &b.methods))
     });
     routes.dedup();
     let mut built = Vec::with_capacity(routes.len());
@@ -333,6 +349,8 @@ fn route(record: &RouteRecord, target: Callee) -> Result<Route, String> {
             .map_err(|error| error.to_string())?,
         headers: headers.collect::<Result<_, String>>()?,
         strip_prefix: record.strip_prefix,
+        exact: record.exact,
+        spin_headers: record.spin_headers,
         target,
     })
 }

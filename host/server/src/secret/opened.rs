@@ -63,8 +63,7 @@ impl OpenSecrets {
             .chain(other_revisions.iter().copied());
         let of_actors = actors.flat_map(|record| {
             let name = &record.name;
-            let sources = record.secrets.values().filter_map(|text| text.parse().ok());
-            sources.map(move |source| (name.app_name(), source))
+            sources_of_actor(record).map(move |source| (name.app_name(), source))
         });
         for (app, source) in of_providers.chain(of_migrations).chain(of_actors) {
             match name_of(&app, &source) {
@@ -166,6 +165,13 @@ impl OpenSecrets {
         values.collect()
     }
 
+    /// A text of an app, with the values that it refers to.
+    pub(crate) fn expand(&self, app: &AppName, text: &String) -> Value {
+        let used = sources_in([text].into_iter()).map(|source| Ok((source.clone(), self.get(app, &source)?)));
+        let text = expanded(text, &used.collect::<Result<_, String>>()?)?;
+        Secret::new(text.into_bytes()).map_err(|error| error.to_string())
+    }
+
     fn get(&self, app: &AppName, source: &SecretSource) -> Value {
         let value = match name_of(app, source) {
             Some(name) => match self.sealed.get(&name) {
@@ -202,6 +208,15 @@ pub(crate) fn name_of(app: &AppName, source: &SecretSource) -> Option<SecretName
 /// The secrets that a provider's configuration refers to.
 pub(crate) fn sources_of(record: &ProviderRecord) -> impl Iterator<Item = SecretSource> + '_ {
     sources_in(record.config.values())
+}
+
+/// The secrets that an actor may read, and those that its environment refers to.
+pub(crate) fn sources_of_actor(record: &ActorRecord) -> impl Iterator<Item = SecretSource> + '_ {
+    record
+        .secrets
+        .values()
+        .filter_map(|text| text.parse().ok())
+        .chain(sources_in(record.env.values()))
 }
 
 /// The secrets that the environment of a provider's process refers to.

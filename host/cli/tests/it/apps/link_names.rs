@@ -292,3 +292,17 @@ routes:
     put("wasi:keyvalue/atomics").await;
     assert_eq!(put("wasi:keyvalue/batch").await.trim(), "no conditions");
 }
+
+#[tokio::test]
+async fn bucket_can_be_opened_before_its_link_is_selected() {
+    let app = app("");
+    app.write(&std::fs::read_to_string(app.path()).unwrap().replacen(
+        "wasi:keyvalue: { provider: store }",
+        "",
+        1,
+    ));
+    let weft = Weft::app(&app, &[]);
+    put(&weft, "/value/a?value=x&link=cache").await;
+    assert_eq!(answer(&weft, "/open-first/a?link=cache").await, "true");
+    assert!(weft.get("/open-first/a").await.text().contains("NoSuchStore"));
+}

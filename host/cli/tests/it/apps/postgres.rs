@@ -64,9 +64,9 @@ time: t=PgValue::Text("12:30:05.25") | v=PgValue::Time(Time { hour: 12, min: 30,
 timetz: t=PgValue::Text("12:30:05.25+02") | QueryError::InvalidQuery("the statement can't be run: column `v` has the type timetz, which has no form here: select it as text, by `::text`")
 timestamp: t=PgValue::Text("2024-02-29 12:30:05.25") | v=PgValue::Timestamp(Timestamp { date: Date::Ymd((2024, 2, 29)), time: Time { hour: 12, min: 30, sec: 5, micro: 250000 } })
 timestamptz: t=PgValue::Text("2024-02-29 10:30:05.25+00") | v=PgValue::TimestampTz(TimestampTz { timestamp: Timestamp { date: Date::Ymd((2024, 2, 29)), time: Time { hour: 10, min: 30, sec: 5, micro: 250000 } }, offset: Offset::WesternHemisphereSecs(0) })
-daterange: t=PgValue::Text("[2024-02-29,2024-03-01)") | QueryError::InvalidQuery("the statement can't be run: column `v` has the type daterange, which has no form here: select it as text, by `::text`")
-inet: t=PgValue::Text("10.0.0.1/32") | QueryError::InvalidQuery("the statement can't be run: column `v` has the type inet, which has no form here: select it as text, by `::text`")
-cidr: t=PgValue::Text("10.0.0.0/8") | QueryError::InvalidQuery("the statement can't be run: column `v` has the type cidr, which has no form here: select it as text, by `::text`")
+daterange: t=PgValue::Text("[2024-02-29,2024-03-01)") | v=PgValue::Text("[2024-02-29,2024-03-01)")
+inet: t=PgValue::Text("10.0.0.1/32") | v=PgValue::Text("10.0.0.1")
+cidr: t=PgValue::Text("10.0.0.0/8") | v=PgValue::Text("10.0.0.0/8")
 macaddr: t=PgValue::Text("08:00:2b:01:02:03") | QueryError::InvalidQuery("the statement can't be run: column `v` has the type macaddr, which has no form here: select it as text, by `::text`")
 macaddr8: t=PgValue::Text("08:00:2b:01:02:03:04:05") | QueryError::InvalidQuery("the statement can't be run: column `v` has the type macaddr8, which has no form here: select it as text, by `::text`")
 point: t=PgValue::Text("(1,1)") | QueryError::InvalidQuery("the statement can't be run: column `v` has the type point, which has no form here: select it as text, by `::text`")
@@ -140,7 +140,7 @@ async fn statements_run_singly_prepared_and_in_atomic_batches() {
         ("/query", "SELEC 1", "InvalidQuery"),
         ("/query", "BEGIN", "InvalidQuery"),
         ("/query", "INSERT INTO t VALUES (1)", "Unexpected"),
-        ("/query", "SELECT int4range(1, 2)", "::text"),
+        ("/query", "SELECT point(1, 2)", "::text"),
         ("/query", "SELECT '{1,NULL}'::int4[]", "without NULL"),
         ("/insert", "SELEC $1", "QueryError"),
         ("/unknown", "", "UnknownPreparedQuery"),
@@ -215,5 +215,23 @@ routes:
     assert!(
         conditions.contains("link default/wants/books wasmcloud:postgres"),
         "{conditions}"
+    );
+}
+
+#[tokio::test]
+async fn batch_can_begin_and_end_transactions_but_leaves_none_open() {
+    let server = Postgres::start();
+    let weft = Weft::app(&on(&server), &[]);
+    let batch = "BEGIN; CREATE TABLE t (n int4); INSERT INTO t VALUES (1); COMMIT; begin; INSERT INTO t VALUES (2); rollback; INSERT INTO t VALUES (4)";
+    post(&weft, "/batch", batch).await.unwrap();
+    for failing in [
+        "BEGIN; INSERT INTO t VALUES (8)",
+        "BEGIN; INSERT INTO t VALUES (16); SELEC; COMMIT",
+    ] {
+        post(&weft, "/batch", failing).await.unwrap_err();
+    }
+    assert_eq!(
+        post(&weft, "/query", "SELECT sum(n) FROM t").await.unwrap(),
+        "sum=PgValue::Int8(5)"
     );
 }

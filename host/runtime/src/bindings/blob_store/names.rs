@@ -10,7 +10,7 @@ use weft_observability::metrics::Operation;
 use super::value::TOO_MANY;
 use super::{Answer, ContainerRef, Context, OpenContainer, drop_of, error_text, opened};
 use crate::bindings::operation::observed;
-use crate::store::{BlobBody, InstanceState};
+use crate::store::{BlobBody, InstanceState, current_call};
 
 /// The host's side of a guest's `stream-object-names`.
 pub(super) struct ObjectNames {
@@ -108,7 +108,7 @@ fn read<'a>(
     (handle, len): (Resource<ObjectNames>, u64),
 ) -> Answer<'a, (Vec<String>, bool)> {
     Box::new(async move {
-        let call = context.data().call().clone();
+        let call = current_call(&mut context);
         let names = context.data_mut().table().get_mut(&handle)?;
         let taken = observed(&call, Operation::BlobListObjects, names.take(len)).await;
         Ok((taken.map_err(error_text),))
@@ -120,7 +120,7 @@ fn skip<'a>(
     (handle, len): (Resource<ObjectNames>, u64),
 ) -> Answer<'a, (u64, bool)> {
     Box::new(async move {
-        let call = context.data().call().clone();
+        let call = current_call(&mut context);
         let names = context.data_mut().table().get_mut(&handle)?;
         let skipped = async {
             let mut skipped = 0;

@@ -20,7 +20,7 @@ use weft_remote::called_by;
 
 use super::{Answer, CONTAINER, Context, OpenContainer, drop_of, error_text, opened};
 use crate::bindings::operation::observed;
-use crate::store::{BlobBody, InstanceState};
+use crate::store::{BlobBody, InstanceState, current_call};
 
 /// Bytes that a guest may write at once.
 const WRITE_LEN_MAX: usize = 256 << 10;
@@ -317,7 +317,7 @@ pub(super) fn write_data<'a>(
 
 fn finish<'a>(mut context: Context<'a>, (handle,): (Resource<OutgoingValue>,)) -> Answer<'a, ()> {
     Box::new(async move {
-        let call = context.data().call().clone();
+        let call = current_call(&mut context);
         let value = context.data_mut().table().delete(handle)?;
         if matches!(value.lock().written, Written::Committed) {
             return Ok((Ok(()),));

@@ -9,21 +9,10 @@ use weft_capabilities::messaging::{Delivery, Listen, Messaging, MessagingError, 
 use weft_compose::{ActorName, SubscriptionRecord};
 use weft_observability::metrics::MessageOutcome;
 use weft_runtime::actor::ActorInfo;
-use weft_runtime::component::description::Description;
 use weft_runtime::link::scope_of;
 use weft_runtime::provider::{Backend, Provider};
 
 use super::run::{Context, EventSource, Removed};
-
-/// The interface that an actor exports to handle messages.
-pub(super) const HANDLER: &str = "wasmcloud:messaging/handler@0.2.0";
-/// Its function.
-const FUNCTION: &str = "handle-message";
-
-/// Whether a component handles messages.
-pub(super) fn handles(component: &Description) -> bool {
-    component.position(HANDLER, FUNCTION).is_some()
-}
 
 /// A subscription, and the provider that delivers its messages.
 #[derive(Clone)]

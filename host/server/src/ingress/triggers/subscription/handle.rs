@@ -2,56 +2,20 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use tokio::sync::watch;
-use wasmtime::Store;
-use wasmtime::component::{ComponentExportIndex, Instance};
 use weft_capabilities::messaging::{Delivery, Guarantee, Message};
 use weft_compose::SubscriptionRecord;
 use weft_compose::fault::one_line;
 use weft_observability::metrics::{MessageOutcome, Outcome};
-use weft_runtime::bindings::messaging::{BrokerMessage, parent_of};
-use weft_runtime::call::Step;
+use weft_runtime::bindings::messaging::handler::{self, HANDLER, Handle};
+use weft_runtime::bindings::messaging::parent_of;
 use weft_runtime::invocation::{Call, CallError, ErrorKind};
-use weft_runtime::spy::json_of_bytes;
 use weft_runtime::state::{ActorIndex, State};
-use weft_runtime::store::InstanceState;
 
-use super::{FUNCTION, HANDLER};
 use crate::ingress::triggers::run::{Context, Removed, redelivery_delay, retry_until_admitted};
 
 /// The most characters of a handler's error text that are reported, as it appears in logs and headers.
 const REASON_LEN_MAX: usize = 256;
-
-/// A call of `handle-message`.
-struct Handle(Message);
-
-impl Step for Handle {
-    type Output = Result<(), String>;
-
-    fn show_arguments(&self) -> Vec<Value> {
-        vec![json!({ "subject": self.0.subject, "body": json_of_bytes(&self.0.body) })]
-    }
-
-    fn show_result(handled: &Self::Output) -> Option<Value> {
-        handled
-            .as_ref()
-            .err()
-            .map(|text| json!({ "err": json_of_bytes(text.as_bytes()) }))
-    }
-
-    async fn run(
-        self,
-        store: &mut Store<InstanceState>,
-        instance: &Instance,
-        export: &ComponentExportIndex,
-    ) -> wasmtime::Result<Result<(), String>> {
-        type Handled = (Result<(), String>,);
-        let handler = instance.get_typed_func::<(BrokerMessage,), Handled>(&mut *store, export)?;
-        let (handled,) = handler.call_async(store, (self.0.into(),)).await?;
-        Ok(handled)
-    }
-}
 
 /// Has the actor handle a message, and acknowledges or returns it.
 pub(super) async fn handle(
@@ -113,7 +77,7 @@ async fn try_call(
     message: &Message,
 ) -> Result<Result<(), String>, CallError> {
     let description = &state.actor(at).actor.component.description;
-    let Some(function) = description.position(HANDLER, FUNCTION) else {
+    let Some((function, form)) = handler::find(description) else {
         let cause = wasmtime::format_err!("{} exports no {HANDLER}", record.actor);
         return Err(CallError::refused(ErrorKind::NotFound, Some(cause)));
     };
@@ -137,7 +101,7 @@ async fn try_call(
     };
     let span = (parent_of(message), format!("process {}", record.subject));
     context
-        .call((state, at), function, span, Handle(message.clone()), ended)
+        .call((state, at), function, span, Handle(message.clone(), form), ended)
         .await
 }
 

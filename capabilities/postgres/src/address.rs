@@ -1,0 +1,271 @@
+//! Reads the address of a database, as libpq does: a URL, or `key=value` pairs.
+//!
+//! Owns the parameters that the client library lacks, and leaves it the others. Errors name a parameter, never a value.
+
+use std::path::PathBuf;
+
+use percent_encoding::percent_decode_str;
+use tokio_postgres::Config;
+use tokio_postgres::config::{ChannelBinding, Host};
+
+use crate::OpenError;
+use crate::target::Target;
+
+const PORT_DEFAULT: u16 = 5432;
+/// Each host of a guest's address is resolved before the first connection.
+const GUEST_HOSTS_MAX: usize = 8;
+
+/// `sslmode`. `require` checks the certificate as `verify-full` does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SslMode {
+    Disable,
+    Allow,
+    Prefer,
+    VerifyCa,
+    VerifyFull,
+}
+
+/// The servers of a database, and how to log in.
+pub struct Address {
+    pub(crate) config: Config,
+    pub(crate) target: Target,
+    pub(crate) ssl_mode: SslMode,
+    pub(crate) root_file: Option<PathBuf>,
+    pub(crate) certificate_file: Option<PathBuf>,
+    pub(crate) key_file: Option<PathBuf>,
+    /// Whether it says that it leads to a pooler.
+    pub(crate) is_pooler: bool,
+}
+
+/// A parameter: as it is written, its key and its value.
+type Parameter<'a> = (&'a str, &'a str, String);
+
+impl Address {
+    /// Reads the address of a provider. Without `sslmode`, it has TLS only if the server demands it.
+    pub(crate) fn of_provider(text: &str) -> Result<Self, OpenError> {
+        Self::read(text, SslMode::Allow)
+    }
+
+    /// Reads an address from a guest, which may name nothing on this machine.
+    ///
+    /// # Errors
+    /// [`OpenError`].
+    pub fn of_guest(text: &str) -> Result<Self, OpenError> {
+        let address = Self::read(text, SslMode::Prefer)?;
+        let hosts = address.config.get_hosts().len();
+        let forbidden = [
+            ("sslrootcert", address.root_file.is_some()),
+            ("sslcert", address.certificate_file.is_some()),
+            ("hostaddr", !address.config.get_hostaddrs().is_empty()),
+            (
+                "host",
+                hosts > GUEST_HOSTS_MAX || address.servers().count() < hosts,
+            ),
+        ];
+        forbidden
+            .iter()
+            .find(|(_, is_used)| *is_used)
+            .map_or(Ok(address), |(name, _)| Err(unsupported(name)))
+    }
+
+    /// The names and ports of its servers on TCP.
+    pub fn servers(&self) -> impl Iterator<Item = (&str, u16)> {
+        self.hosts().filter_map(|(host, port)| match host {
+            Host::Tcp(name) => Some((name.as_str(), port)),
+            Host::Unix(_) => None,
+        })
+    }
+
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = (&Host, u16)> {
+        let ports = self.config.get_ports();
+        let hosts = self.config.get_hosts().iter().enumerate();
+        hosts.map(|(n, host)| {
+            (
+                host,
+                ports.get(n).or(ports.first()).copied().unwrap_or(PORT_DEFAULT),
+            )
+        })
+    }
+
+    fn read(text: &str, ssl_mode: SslMode) -> Result<Self, OpenError> {
+        let text = text.trim();
+        let mut address = Self {
+            config: Config::new(),
+            target: Target::Any,
+            ssl_mode,
+            root_file: None,
+            certificate_file: None,
+            key_file: None,
+            is_pooler: false,
+        };
+        let is_url = text.starts_with("postgres://") || text.starts_with("postgresql://");
+        let (base, parameters) = if is_url {
+            of_url(text)
+        } else {
+            of_pairs(text).map(|pairs| ("", pairs))
+        }
+        .ok_or(OpenError::Address)?;
+        let mut others = Vec::new();
+        for (written, key, value) in &parameters {
+            if address.take(key, value).is_none() {
+                let alone = format!("{}{written}", if is_url { "postgres://?" } else { "" });
+                alone.parse::<Config>().map_err(|_| unsupported(key))?;
+                others.push(*written);
+            }
+        }
+        let rest = if is_url {
+            format!("{base}?{}", others.join("&"))
+        } else {
+            others.join(" ")
+        };
+        address.config = rest.parse().map_err(|_| OpenError::Address)?;
+        if !parameters.iter().any(|(_, key, _)| *key == "sslmode")
+            && (address.config.get_channel_binding() == ChannelBinding::Require
+                || parameters
+                    .iter()
+                    .any(|(_, key, _)| matches!(*key, "sslrootcert" | "sslcert")))
+        {
+            address.ssl_mode = SslMode::VerifyFull;
+        }
+        if address.certificate_file.is_some() != address.key_file.is_some() {
+            return Err(OpenError::HalfIdentity);
+        }
+        if address.config.get_hosts().is_empty() {
+            Err(OpenError::NoHost)
+        } else {
+            Ok(address)
+        }
+    }
+
+    /// Applies a parameter; `None` if it is left to the library.
+    fn take(&mut self, key: &str, value: &str) -> Option<()> {
+        match (key, value.to_ascii_lowercase().as_str()) {
+            ("sslmode", "disable") | ("ssl", "false") => self.ssl_mode = SslMode::Disable,
+            ("sslmode", "allow") => self.ssl_mode = SslMode::Allow,
+            ("sslmode", "prefer") => self.ssl_mode = SslMode::Prefer,
+            ("sslmode", "verify-ca") => self.ssl_mode = SslMode::VerifyCa,
+            ("sslmode", "require" | "verify-full") | ("ssl", "true") => self.ssl_mode = SslMode::VerifyFull,
+            ("sslrootcert", _) => self.root_file = (value != "system").then(|| value.into()),
+            ("sslcert", _) => self.certificate_file = Some(value.into()),
+            ("sslkey", _) => self.key_file = Some(value.into()),
+            ("target_session_attrs", name) => self.target = Target::named(name)?,
+            ("pgbouncer", given @ ("true" | "false")) => self.is_pooler = given == "true",
+            // What holds anyway, and a tag of Supabase.
+            ("gssencmode", "disable" | "prefer")
+            | ("sslsni", "1")
+            | ("sslcompression", "0")
+            | ("client_encoding", "utf8" | "utf-8")
+            | ("supa", _) => {}
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+/// What is no name of a parameter may be a part of a password.
+fn unsupported(key: &str) -> OpenError {
+    match key.len() <= 32 && key.bytes().all(|b| b.is_ascii_alphabetic() || b == b'_') {
+        true => OpenError::Parameter(key.to_owned()),
+        false => OpenError::Address,
+    }
+}
+
+fn of_url(url: &str) -> Option<(&str, Vec<Parameter<'_>>)> {
+    // A password may have a question mark.
+    let hosts = url.find('@').unwrap_or(0);
+    let (base, query) = url.split_at(url[hosts..].find('?').map_or(url.len(), |at| hosts + at));
+    let parameters = query
+        .trim_start_matches('?')
+        .split('&')
+        .filter(|written| !written.is_empty())
+        .map(|written| {
+            let (key, value) = written.split_once('=')?;
+            Some((
+                written,
+                key,
+                percent_decode_str(value).decode_utf8_lossy().into_owned(),
+            ))
+        });
+    Some((base, parameters.collect::<Option<_>>()?))
+}
+
+fn of_pairs(mut text: &str) -> Option<Vec<Parameter<'_>>> {
+    let mut pairs = Vec::new();
+    while !text.is_empty() {
+        let (key, rest) = text.split_once('=')?;
+        let quoted = rest.trim_start().strip_prefix('\'');
+        let (mut chars, mut value) = (quoted.unwrap_or(rest.trim_start()).chars(), String::new());
+        while let Some(c) = chars.next().filter(|c| {
+            if quoted.is_some() {
+                *c != '\''
+            } else {
+                !c.is_whitespace()
+            }
+        }) {
+            value.push(if c == '\\' { chars.next()? } else { c });
+        }
+        pairs.push((&text[..text.len() - chars.as_str().len()], key.trim(), value));
+        text = chars.as_str().trim_start();
+    }
+    Some(pairs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_forms_give_the_same_address() {
+        for text in [
+            "postgresql://u:p?%20'@a,b:7/d?sslmode=Verify-CA&sslrootcert=%2Fa%20b&target_session_attrs=prefer-standby&application_name=x\n",
+            r"user=u password='p? \'' sslmode = verify-ca host=a,b port=5432,7 sslrootcert='/a b' target_session_attrs=prefer-standby application_name=x",
+        ] {
+            let address = Address::of_provider(text).unwrap();
+            assert_eq!(address.servers().collect::<Vec<_>>(), [("a", 5432), ("b", 7)]);
+            assert_eq!(
+                (
+                    address.config.get_password(),
+                    address.config.get_application_name()
+                ),
+                (Some(&b"p? '"[..]), Some("x"))
+            );
+            assert_eq!(
+                (address.ssl_mode, address.target, address.root_file),
+                (SslMode::VerifyCa, Target::PreferStandby, Some("/a b".into()))
+            );
+        }
+    }
+
+    #[test]
+    fn unsupported_parameter_is_refused_by_its_name_alone() {
+        for key in [
+            "sslmode",
+            "sslpassword",
+            "sslcrl",
+            "gssencmode",
+            "target_session_attrs",
+        ] {
+            let text = Address::of_provider(&format!("postgres://a/d?{key}=hidden"))
+                .err()
+                .unwrap()
+                .to_string();
+            assert!(text.contains(key) && !text.contains("hidden"), "{text}");
+        }
+    }
+
+    #[test]
+    fn guest_names_no_file_socket_or_unchecked_address() {
+        for text in [
+            "host=/run",
+            "host=a,/run",
+            "host=a hostaddr=127.0.0.1",
+            "host=a sslrootcert=/x",
+            "host=a sslcert=/x sslkey=/y",
+        ] {
+            assert!(
+                Address::of_provider(text).is_ok() && Address::of_guest(text).is_err(),
+                "{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The settings of sessions, and how they are made behind a pooler such as PgBouncer.
+//!
+//! A pooler refuses or ignores the settings of a login, and may give each transaction another connection to the server. So
+//! each statement runs in a transaction that has the settings, and nothing outlasts that: not even a prepared statement.
+
+use std::time::Duration;
+
+use tokio_postgres::types::{Kind, Type};
+use tokio_postgres::{Client, Error, SimpleQueryMessage};
+use weft_capabilities::sql::execution::TIME_MAX;
+
+/// The types of a database that a session looks up when it is opened, with one or two queries each.
+const TYPES: &str = "SELECT t.oid FROM pg_catalog.pg_type t LEFT JOIN pg_catalog.pg_type e ON e.oid = t.typelem \
+    WHERE t.oid > 10000 AND 'c' NOT IN (t.typtype, coalesce(e.typtype, 'b')) ORDER BY e.oid IS NOT NULL LIMIT 1000";
+
+/// The server's own timeouts, for when this host can't cancel a statement, and the forms of values.
+fn settings(time: Duration) -> [String; 6] {
+    [
+        format!("statement_timeout={}", time.as_millis().max(1)),
+        format!("idle_in_transaction_session_timeout={}", TIME_MAX.as_millis()),
+        "TimeZone=UTC".to_owned(),
+        "DateStyle=ISO".to_owned(),
+        "bytea_output=hex".to_owned(),
+        "extra_float_digits=1".to_owned(),
+    ]
+}
+
+/// The settings as `options` of a login.
+pub(crate) fn options() -> String {
+    settings(TIME_MAX)
+        .map(|setting| format!(" -c {setting}"))
+        .concat()
+        + " -c weft.options=on"
+}
+
+/// `begin` with the settings, for statements of at most `time`.
+pub(crate) fn with_settings(begin: &str, time: Duration) -> String {
+    format!(
+        "{begin}; SET LOCAL client_encoding=UTF8; SET LOCAL {}",
+        settings(time).join("; SET LOCAL ")
+    )
+}
+
+/// Whether a login failed for its options, in the words of PgBouncer and of RDS Proxy.
+pub(crate) fn refuses_options(error: &Error) -> bool {
+    error.as_db_error().is_some_and(|error| {
+        ["unsupported startup parameter", "command-line options"]
+            .iter()
+            .any(|words| error.message().contains(words))
+    })
+}
+
+/// Whether the options of the login have not reached the server.
+pub(crate) async fn ignores_options(client: &Client) -> bool {
+    let found = values(client, "SELECT pg_catalog.current_setting('weft.options', true)").await;
+    found.is_ok_and(|found| found != ["on"])
+}
+
+/// Has the client learn all enums, domains and types of extensions. It looks them up by prepared statements that it never
+/// closes, also for unnamed statements of ours, so that works only in its first transaction.
+pub(crate) async fn learn_types(client: &Client) -> Result<(), Error> {
+    let oids = values(client, &format!("BEGIN; {TYPES}")).await?;
+    let types: Vec<_> = oids
+        .iter()
+        .filter_map(|oid| {
+            Some(Type::new(
+                String::new(),
+                oid.parse().ok()?,
+                Kind::Simple,
+                String::new(),
+            ))
+        })
+        .collect();
+    futures::future::try_join_all(types.chunks(1).map(|one| client.prepare_typed("SELECT", one))).await?;
+    client.batch_execute("DEALLOCATE ALL; COMMIT").await
+}
+
+async fn values(client: &Client, query: &str) -> Result<Vec<String>, Error> {
+    let answers = client.simple_query(query).await?;
+    Ok(answers
+        .iter()
+        .filter_map(|answer| match answer {
+            SimpleQueryMessage::Row(row) => row.try_get(0).ok()?.map(str::to_owned),
+            _ => None,
+        })
+        .collect())
+}

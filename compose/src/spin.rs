@@ -1,0 +1,362 @@
+//! Converts `spin.toml`, the manifest of Spin.
+//!
+//! The result is built as a tree with the keys of a manifest, and parsed as any other. Whatever is left out gets a [`Note`].
+
+mod source;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use self::source::{App, Component, Files, Trigger, Variable};
+use crate::allow::AllowPattern;
+use crate::fault::{Collector, FaultKind, Faults, Span, excerpt};
+use crate::manifest::{Manifest, parse};
+use crate::name::label_from;
+use crate::note::Note;
+
+/// The longest manifest, in bytes: thousands of components.
+const TEXT_LEN_MAX: usize = 1 << 20;
+/// The longest text that variables expand to, which is that of a value of `config`.
+const EXPANDED_LEN_MAX: usize = crate::manifest::keys::CONFIG_VALUE_LEN_MAX;
+
+struct Converter {
+    app: String,
+    variables: BTreeMap<String, Variable>,
+    manifest: Value,
+    /// By their paths: of two, Spin uses the last.
+    routes: BTreeMap<String, Value>,
+    /// The offsets at which lines end.
+    line_ends: Vec<usize>,
+    /// The line of what is being converted.
+    line: u32,
+    /// By their texts, so that each is given once.
+    notes: BTreeMap<String, Note>,
+    faults: Collector,
+}
+
+/// Converts `text`, which faults call `file`.
+///
+/// # Errors
+/// If it is no manifest of Spin, or has a value that no manifest can have.
+pub fn convert(file: &str, text: &str) -> Result<(Manifest, Vec<Note>), Faults> {
+    let mut converter = Converter {
+        app: String::new(),
+        variables: BTreeMap::new(),
+        manifest: json!({ "apiVersion": "weft/v1" }),
+        routes: BTreeMap::new(),
+        line_ends: text.match_indices('\n').map(|(at, _)| at).collect(),
+        line: 1,
+        notes: BTreeMap::new(),
+        faults: Collector::new(file.into()),
+    };
+    let manifest = match (text.len() <= TEXT_LEN_MAX).then(|| source::read(text)) {
+        Some(Ok(app)) => converter.application(app),
+        Some(Err(error)) => {
+            converter.go_to(error.span().unwrap_or_default().start);
+            converter.fault(format!("this is no manifest of Spin: {}", error.message()))
+        }
+        None => converter.fault(format!(
+            "a manifest has at most {TEXT_LEN_MAX} bytes: split the app"
+        )),
+    };
+    let mut notes: Vec<_> = converter.notes.into_values().collect();
+    notes.sort();
+    converter
+        .faults
+        .finish(manifest.map(|manifest| (manifest, notes)))
+}
+
+impl Converter {
+    fn go_to(&mut self, offset: usize) {
+        self.line =
+            u32::try_from(1 + self.line_ends.partition_point(|end| *end < offset)).unwrap_or(u32::MAX);
+    }
+
+    fn note(&mut self, text: impl Into<String>) -> &mut Note {
+        let note = Note {
+            line: self.line,
+            needs_action: false,
+            text: text.into(),
+        };
+        self.notes.entry(note.text.clone()).or_insert(note)
+    }
+
+    fn task(&mut self, text: impl Into<String>) {
+        self.note(text).needs_action = true;
+    }
+
+    fn fault<T>(&mut self, text: String) -> Option<T> {
+        self.faults.push(
+            Span {
+                line: self.line,
+                column: 1,
+                ..Span::default()
+            },
+            || FaultKind::Found(text),
+        );
+        None
+    }
+
+    fn application(&mut self, app: App) -> Option<Manifest> {
+        let about = app.application;
+        (self.app, self.variables) = (label_from(&about.name), app.variables);
+        for (key, value) in [
+            ("name", Some(self.app.clone())),
+            ("version", about.version),
+            ("description", about.description),
+        ] {
+            if let Some(value) = value.filter(|value| !value.trim().is_empty()) {
+                self.manifest[key] = value.trim().into();
+            }
+        }
+        for (id, component) in app.component {
+            self.go_to(component.span().start);
+            self.actor(&label_from(&id), component.into_inner())?;
+        }
+        let base = about
+            .trigger
+            .get("http")
+            .and_then(|http| http.get("base")?.as_str())
+            .unwrap_or_default();
+        for (kind, triggers) in app.trigger {
+            for trigger in triggers {
+                self.go_to(trigger.span().start);
+                match kind.as_str() {
+                    "http" => self.route(base, trigger.into_inner())?,
+                    _ => self.task(format!("the `{kind}` trigger is left out: see `schedules` and `subscriptions`, which call other exports")),
+                }
+            }
+        }
+        self.manifest["routes"] = self.routes.values().cloned().collect();
+        self.go_to(0);
+        match parse("app.yaml", &format!("{:#}", self.manifest)) {
+            Ok(manifest) => Some(manifest),
+            Err(faults) => faults
+                .listed
+                .iter()
+                .find_map(|fault| self.fault(format!("a value can't be converted: {}", fault.kind))),
+        }
+    }
+
+    fn route(&mut self, base: &str, trigger: Trigger) -> Option<()> {
+        let Some(route) = trigger.route.as_ref().and_then(toml::Value::as_str) else {
+            self.task(
+                "a private route is left out: actors call each other by links, or by a route's address",
+            );
+            return Some(());
+        };
+        if trigger
+            .executor
+            .as_ref()
+            .and_then(|executor| executor.get("type")?.as_str())
+            == Some("wagi")
+        {
+            self.task(format!(
+                "the route {route} is left out, as WAGI is not served: build its component as an HTTP handler"
+            ));
+            return Some(());
+        }
+        // It may be a middleware that guards the route.
+        if let Some(key) = trigger.others.keys().find(|key| *key != "id") {
+            self.task(format!(
+                "the route {route} is left out, as `{key}` has no counterpart: do that in a component"
+            ));
+            return Some(());
+        }
+        let actor = match trigger.component {
+            Some(toml::Value::String(id)) => label_from(&id),
+            inline => {
+                let (name, component) = (
+                    format!("route-{}", self.line),
+                    inline.and_then(|table| table.try_into().ok()),
+                );
+                self.actor(&name, component.unwrap_or_default())?;
+                name
+            }
+        };
+        let path = format!("{}/{}", base.trim_end_matches('/'), route.trim_start_matches('/'));
+        let exact = !path.ends_with("/...") && !path.ends_with("/*");
+        self.routes.insert(
+            path.clone(),
+            json!({ "actor": actor, "path": path, "exact": exact, "spinHeaders": true }),
+        );
+        Some(())
+    }
+
+    fn actor(&mut self, name: &str, component: Component) -> Option<()> {
+        if !self.manifest["actors"][name].is_null() {
+            return self.fault(format!("two components would have the name {name}: rename one"));
+        }
+        let files = component.files.into_iter().map(|files| match files {
+            Files::Pattern(pattern) => pattern,
+            Files::Placed { source, destination } => {
+                format!("{source}:/{}", destination.trim_start_matches('/'))
+            }
+        });
+        let files: Vec<_> = files
+            .chain(
+                component
+                    .exclude_files
+                    .iter()
+                    .map(|pattern| format!("!{pattern}")),
+            )
+            .collect();
+        let mut actor = json!({ "component": self.source(name, component.source)?, "files": files });
+        for (key, value) in component.environment {
+            actor["env"][key] = value.replace("${", "$${").into();
+        }
+        if let Some(build) = component.build {
+            let commands = build
+                .command
+                .as_array()
+                .map_or(std::slice::from_ref(&build.command), Vec::as_slice);
+            let folder = build
+                .workdir
+                .map(|folder| format!("cd '{}'", folder.replace('\'', r"'\''")));
+            let steps: Vec<_> = folder
+                .as_deref()
+                .into_iter()
+                .chain(commands.iter().filter_map(toml::Value::as_str))
+                .collect();
+            actor["build"] = steps.join(" && ").into();
+        }
+        for (key, template) in component.variables {
+            match self.expanded(&template) {
+                Some(value) => actor["config"][key] = value.into(),
+                None => actor["secrets"][&key] = self.secret(&format!("{name}-{key}"), &template).into(),
+            }
+        }
+        for label in component.key_value_stores {
+            actor["links"][format!("spin:key-value#{label}")] =
+                self.provider("key-value", "key-value", "redb");
+        }
+        for label in component.sqlite_databases {
+            actor["links"][format!("spin:sqlite#{label}")] =
+                self.provider(&label_from(&format!("sql-{label}")), "sql", "sqlite");
+        }
+        let of_http = component.allowed_http_hosts.iter().flat_map(|host| {
+            let host = if host == "insecure:allow-all" {
+                "*:*"
+            } else {
+                host.rsplit("://").next().unwrap_or(host)
+            };
+            ["http", "https"].map(|scheme| format!("{scheme}://{host}"))
+        });
+        let hosts = component
+            .allowed_outbound_hosts
+            .into_iter()
+            .flatten()
+            .chain(of_http);
+        let allow: BTreeSet<_> = hosts.flat_map(|host| self.destinations(&host)).collect();
+        if !allow.is_empty() {
+            actor["links"]["wasi:http/outgoing-handler"] = json!({ "allow": allow });
+        }
+        for key in component.others.keys() {
+            match key.as_str() {
+                "description" | "tool" | "targets" | "dependencies_inherit_configuration" => {}
+                "dependencies" => self.task(format!("the dependencies of {name} are left out: add each as an actor and link to it, or compose them with `wac`")),
+                "ai_models" => self.task(format!("{name} gets errors from fermyon:spin/llm, unless that is linked to an actor")),
+                _ => self.task(format!("`{key}` of {name} is left out")),
+            }
+        }
+        self.manifest["actors"][name] = actor;
+        Some(())
+    }
+
+    fn source(&mut self, name: &str, source: Option<toml::Value>) -> Option<String> {
+        if let Some(toml::Value::String(path)) = source {
+            return Some(path);
+        }
+        let Some(from) = ["url", "package"]
+            .iter()
+            .find_map(|key| source.as_ref()?.get(key)?.as_str())
+        else {
+            return self.fault("expected a component with a `source`".to_owned());
+        };
+        self.task(format!("download {from} as {name}.wasm"));
+        Some(format!("{name}.wasm"))
+    }
+
+    /// A link to a provider, which is added.
+    fn provider(&mut self, name: &str, capability: &str, backend: &str) -> Value {
+        self.note(format!("the provider {name} starts empty, on {backend}: the data in .spin and a runtime configuration are not read"));
+        self.manifest["providers"][name] = json!({ "capability": capability, "backend": backend });
+        json!({ "provider": name })
+    }
+
+    /// A template with the defaults of its variables; `None` if one has none, or is secret.
+    fn expanded(&self, template: &str) -> Option<String> {
+        let mut parts = template.split("{{");
+        parts.next().map(str::to_owned).and_then(|start| {
+            parts.try_fold(start, |text, part| {
+                let (name, after) = part.split_once("}}")?;
+                let value = self
+                    .variables
+                    .get(name.trim())
+                    .filter(|variable| !variable.secret)?
+                    .default
+                    .as_ref()?;
+                Some(text + value + after).filter(|text| text.len() <= EXPANDED_LEN_MAX)
+            })
+        })
+    }
+
+    /// The source of the secret that takes the place of a template. It is named after its variable, or else `name`.
+    fn secret(&mut self, name: &str, template: &str) -> String {
+        let alone = template
+            .strip_prefix("{{")
+            .and_then(|rest| rest.strip_suffix("}}"))
+            .filter(|inner| !inner.contains('}'));
+        let name = label_from(alone.unwrap_or(name));
+        self.task(format!(
+            "set the value of `{}` with `weft secret put {}/{name}`",
+            excerpt(template),
+            self.app
+        ));
+        format!("secret:{name}")
+    }
+
+    /// The patterns for an entry of `allowed_outbound_hosts`.
+    fn destinations(&mut self, entry: &str) -> Vec<AllowPattern> {
+        let text = self.expanded(entry).unwrap_or_default();
+        let (scheme, rest) = text.trim_end_matches('/').split_once("://").unwrap_or_default();
+        // A variable often has a whole URL.
+        let rest = rest.rsplit('@').next().unwrap_or(rest);
+        let (host, port) = rest.split_at(
+            rest.rfind(':')
+                .filter(|at| !rest[*at..].contains(']'))
+                .unwrap_or(rest.len()),
+        );
+        let range = port
+            .split_once("..")
+            .and_then(|(first, end)| Some(format!("{first}-{}", end.parse::<u16>().ok()?.checked_sub(1)?)));
+        let port = range.as_deref().unwrap_or(port);
+        let hosts = match host {
+            "localhost" => vec![host, "127.0.0.1", "[::1]"],
+            _ if matches!(host, "self" | "self.alt") || host.ends_with(".spin.internal") => {
+                self.task(format!("{entry} is left out: requests to the app itself need its address, in the code and in `allow`"));
+                return Vec::new();
+            }
+            _ => vec![host],
+        };
+        let schemes = if scheme == "*" {
+            &["*", "tcp", "udp", "redis", "rediss", "postgres"][..]
+        } else {
+            &[scheme]
+        };
+        let texts = schemes
+            .iter()
+            .flat_map(|scheme| hosts.iter().map(move |host| format!("{scheme}://{host}{port}")));
+        let patterns: Vec<AllowPattern> = texts.filter_map(|text| text.parse().ok()).collect();
+        if patterns.is_empty() {
+            self.task(format!(
+                "{} is left out: `allow` takes neither variables without defaults, nor MySQL or MQTT",
+                excerpt(entry)
+            ));
+        } else if patterns.iter().all(|pattern| pattern.net().is_none()) {
+            self.note("a host with a private address is reached only if `allow` lists that address or its range, too");
+        }
+        patterns
+    }
+}

@@ -1,0 +1,114 @@
+//! `env`, `args` and `files` of deployed actors.
+
+use std::os::unix::fs::symlink;
+
+use weft_servers::{Nats, Registry};
+
+use super::{ask, serve, serve_with_secret, service};
+use crate::support::{AppFile, Weft, assert_has};
+
+/// An app with these `files`. Each file beside it has its own path as its text.
+fn app(files: &str) -> AppFile {
+    let app = AppFile::new(&service(&format!("files: [{files}]"), ""));
+    std::fs::create_dir_all(app.path().with_file_name("site/deep")).unwrap();
+    for path in [
+        "site/a.txt",
+        "site/b.psd",
+        "site/.env",
+        "site/deep/c.txt",
+        "top.txt",
+    ] {
+        app.beside(path, path);
+    }
+    app
+}
+
+#[tokio::test]
+async fn variables_have_secrets_that_no_command_shows() {
+    let app = AppFile::new(&service(
+        "env: { KEY: 'redis://:${secret:key}@db' }, args: [-v]",
+        "",
+    ));
+    let weft = serve_with_secret(&app, "app/key", "hidden").await;
+    assert_eq!(
+        ask(&weft, "/env", "").await,
+        r#"[("KEY", "redis://:hidden@db")] ["web", "-v"]"#
+    );
+    assert!(!(weft.cli(&["get", "actors", "-o", "json"]).await + &weft.log()).contains("hidden"));
+}
+
+#[tokio::test]
+async fn entries_select_and_place_files() {
+    let weft = Weft::app(
+        &app("./site/, '!**/*.psd', 'site/*.txt:/flat', 'top.txt:/etc/x', '*.txt'"),
+        &[],
+    );
+    for (path, source) in [
+        ("site/deep/c.txt", "site/deep/c.txt"),
+        ("flat/a.txt", "site/a.txt"),
+        ("etc/x", "top.txt"),
+        ("top.txt", "top.txt"),
+    ] {
+        assert_eq!(ask(&weft, &format!("/file/{path}"), "").await, source);
+    }
+    for path in [
+        "site/b.psd",
+        "site/.env",
+        "flat/deep/c.txt",
+        "app.yaml",
+        "../../host-id",
+    ] {
+        assert_has(&ask(&weft, &format!("/file/{path}"), "").await, "ErrorCode::");
+    }
+    let (linked, outside) = (app("site"), app(""));
+    symlink(outside.path(), linked.path().with_file_name("site/out")).unwrap();
+    for (app, reason) in [
+        (linked, "out of the app's folder"),
+        (app("'*.png'"), "there is no file"),
+        (app("missing"), "app.yaml:5"),
+    ] {
+        assert_has(&weft.cli_fails(3, &["deploy", &app.arg()]).await, reason);
+    }
+}
+
+#[tokio::test]
+async fn files_belong_to_their_revision_and_reach_other_hosts() {
+    let (nats, app, data) = (Nats::start(""), app("top.txt"), || {
+        tempfile::tempdir().unwrap().into()
+    });
+    let first = Weft::host(&nats.url(), "h1", &["--controller"], data());
+    for text in ["one", "two", "three"] {
+        app.beside("top.txt", text);
+        first.cli(&["deploy", &app.arg()]).await;
+        assert_eq!(ask(&first, "/file/top.txt", "").await, text);
+    }
+    first.cli(&["artifacts", "gc"]).await;
+    first.cli(&["rollback", "app", "--to", "1"]).await;
+    let second = Weft::host(&nats.url(), "h2", &[], data());
+    second.cli_until(&["get", "actors"], "app/web").await;
+    second.wait_for_log("engine for WASI 0.3").await;
+    first.cli(&["actor", "place", "web", "--host", "h2"]).await;
+    assert_eq!(ask(&second, "/file/top.txt", "").await, "one");
+}
+
+#[tokio::test]
+async fn files_come_from_an_artifact_in_a_registry_or_on_the_host() {
+    let (registry, source, weft) = (Registry::start(), app(""), Weft::start(&[], &[]));
+    let (folder, reference) = (
+        source.arg().replace("app.yaml", "site"),
+        format!("oci://{}/site:1", registry.address()),
+    );
+    weft.cli(&["push", &folder, "--to", &reference]).await;
+    let digest = weft.cli(&["push", &folder]).await;
+    for (entry, path) in [
+        (format!("'{reference}:/www'"), "/file/www/a.txt"),
+        (digest, "/file/a.txt"),
+    ] {
+        weft.cli(&["deploy", &app(entry.trim()).arg()]).await;
+        assert_eq!(ask(&weft, path, "").await, "site/a.txt");
+    }
+    assert_eq!(
+        ask(&Weft::up(&[], &[], &[], weft.kill()), "/file/a.txt", "").await,
+        "site/a.txt"
+    );
+}

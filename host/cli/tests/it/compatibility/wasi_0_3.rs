@@ -1,0 +1,138 @@
+//! Handlers and callees of WASI 0.3, each invocation in an instance of its own.
+
+use bytes::Bytes;
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
+
+use super::{ask, greeter, manifest, serve, service};
+use crate::support::guests::{CALLEE, CANDIDATE, HELLO, SERVICE};
+use crate::support::{AppFile, Weft, assert_has, get, guest, http1, request};
+
+#[tokio::test]
+async fn second_engine_is_made_for_the_first_such_component_and_after_a_restart() {
+    let weft = Weft::start(&[HELLO], &[]);
+    weft.cli(&["delete", "app", HELLO]).await;
+    assert!(!weft.log().contains("engine for WASI 0.3"));
+    weft.cli(&["deploy", &AppFile::new(&service("", "")).arg()]).await;
+    weft.wait_for_log("engine for WASI 0.3").await;
+    let weft = Weft::up(&[], &[], &[], weft.stop());
+    for _ in 0..2 {
+        assert_eq!(ask(&weft, "/count", "").await, "1");
+    }
+    assert_has(&ask(&weft, "/head", "").await, "Some(Scheme::Http) Some(");
+    assert_eq!(weft.send("HEAD", "/count", "").await.status, 200);
+    ask(&weft, "/later", "").await;
+    weft.wait_for_log("work after the response").await;
+    weft.wait_until_idle().await;
+    assert_has(
+        get(weft.monitor, "/metrics").await.text(),
+        r#"weft_invocation_count_total{weft_outcome="ok",weft_actor="default/app/web"} 5"#,
+    );
+}
+
+#[tokio::test]
+async fn last_release_candidate_is_served() {
+    let body = "x".repeat(3 << 20);
+    assert!(ask(&Weft::start(&[CANDIDATE], &[]), "/", &body).await == body);
+}
+
+#[tokio::test]
+async fn bodies_stream_both_ways_and_a_trap_cuts_the_response() {
+    for limits in ["", "limits: { reuse: 9, instanceConcurrency: 4 }"] {
+        let weft = serve(&service(limits, ""));
+        let (pieces, mut sent) = tokio::sync::mpsc::channel(1);
+        let body = StreamBody::new(futures::stream::poll_fn(move |cx| sent.poll_recv(cx)));
+        let send = async |text| pieces.send(Ok(Frame::data(Bytes::from(text)))).await.unwrap();
+        let mut connection = http1(weft.http).await;
+        let mut response = connection
+            .sender
+            .send_request(
+                request("POST", "/shout")
+                    .body(crate::support::Body::new(body))
+                    .unwrap(),
+            )
+            .await
+            .unwrap();
+        for (piece, answer) in [("one", "ONE"), ("two", "TWO")] {
+            send(piece).await;
+            assert_eq!(
+                response.frame().await.unwrap().unwrap().into_data().unwrap(),
+                answer
+            );
+        }
+        send("!").await;
+        assert!(response.frame().await.unwrap().is_err());
+        weft.wait_until_idle().await;
+        assert_eq!(ask(&weft, "/shout", &"x".repeat(2 << 20)).await.len(), 2 << 20);
+    }
+}
+
+#[tokio::test]
+async fn limits_and_failures_end_an_invocation_as_in_wasi_0_2() {
+    for sharing in ["", "reuse: 9, instanceConcurrency: 4"] {
+        let weft = serve(&service(
+            &format!("limits: {{ cpuTime: 100ms, memory: 8MiB, timeout: 3s, {sharing} }}"),
+            "",
+        ));
+        for (path, code) in [
+            ("/refuse", "refused-by-guest"),
+            ("/trap", "trap"),
+            ("/burn", "cpu"),
+            ("/hoard", "memory"),
+            ("/call-burn", "trap"),
+            ("/call-many/600000", "deadline"),
+        ] {
+            assert_eq!(weft.get(path).await.problem().1, code, "{path} {sharing}");
+        }
+        weft.wait_until_idle().await;
+    }
+}
+
+#[tokio::test]
+async fn calls_reach_either_version_run_at_once_and_end_with_their_caller() {
+    let callee = format!(
+        "  old: {{ component: {}, links: {{ test:call: {{ actor: web }} }} }}",
+        guest(CALLEE).display()
+    );
+    for app in [
+        service("", ""),
+        manifest(SERVICE, "links: { test:call: { actor: old } }", &callee),
+    ] {
+        let weft = serve(&app);
+        assert_eq!(ask(&weft, "/call/hi", "").await, "hi [1, 2]");
+        assert_eq!(ask(&weft, "/call-many/2", "").await, "[2, 2, 2]");
+        assert_eq!(ask(&weft, "/call-deep/31", "").await, "31");
+        assert_eq!(weft.get("/call-deep/40").await.problem().1, "denied");
+        tokio::select! {
+            reply = weft.get("/call-many/600000") => panic!("{reply:?}"),
+            () = weft.wait_until_live(4) => {}
+        }
+        weft.wait_until_idle().await;
+    }
+}
+
+#[tokio::test]
+async fn requests_and_connections_reach_only_what_is_allowed() {
+    let (server, port, other) = (Weft::start(&[CANDIDATE], &[]), greeter(), greeter());
+    let weft = serve(&service(
+        "",
+        &format!(
+            "wasi:http/client: {{ allow: ['http://{}'] }}, wasi:sockets: {{ allow: ['tcp://localhost:{port}', 'tcp://127.0.0.1:{port}'] }}",
+            server.http
+        ),
+    ));
+    for (path, answer) in [
+        (format!("/fetch/{}/", server.http), "ping"),
+        (
+            format!("/fetch/127.0.0.1:{port}/"),
+            "ErrorCode::HttpRequestDenied",
+        ),
+        (format!("/tcp/localhost:{port}"), "hello"),
+        (format!("/tcp/localhost:{other}"), "ErrorCode::AccessDenied"),
+        (format!("/tcp/{}", server.http), "ErrorCode::AccessDenied"),
+        (format!("/tcp/other.localhost:{port}"), "ErrorCode::AccessDenied"),
+    ] {
+        assert_eq!(ask(&weft, &path, "").await, answer, "{path}");
+    }
+    weft.wait_for_log(&format!("tcp://127.0.0.1:{other}")).await;
+}

@@ -1,0 +1,116 @@
+//! The files of an actor, as an artifact and as a folder.
+//!
+//! The artifact is a component without code, with a custom section for each file. So it is uploaded, fetched, pushed,
+//! retained and backed up as any other. It has neither links nor modes, and so nothing that leads out of its folder.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use wasmparser::{Parser, Payload};
+use weft_compose::mount::is_normal;
+
+use super::{ArtifactError, Components};
+use crate::component::lazy::LazyComponent;
+use crate::digest::Digest;
+
+/// What precedes a file's path in the name of its section.
+pub const SECTION: &str = "weft:file:";
+/// The most files and folders of one actor: each is created on each host before the actor runs.
+pub const FILES_MAX: usize = 50_000;
+/// The longest path in bytes, a quarter of what Linux takes.
+pub const PATH_LEN_MAX: usize = 1_024;
+/// The extension of an unpacked artifact.
+pub(super) const UNPACKED: &str = "files";
+
+/// Unpacked files, which stay for as long as this lives.
+pub struct Files {
+    pub(crate) folder: PathBuf,
+    _artifact: Arc<LazyComponent>,
+}
+
+/// The paths and contents in an artifact; `None` if it has anything else, or too many.
+pub fn entries(artifact: &[u8]) -> Option<Vec<(&str, &[u8])>> {
+    let mut files = Vec::new();
+    let mut folders = std::collections::HashSet::new();
+    for payload in Parser::new(0).parse_all(artifact) {
+        match payload.ok()? {
+            Payload::Version { .. } | Payload::End(_) => {}
+            Payload::CustomSection(section) => {
+                let path = section
+                    .name()
+                    .strip_prefix(SECTION)
+                    .filter(|path| path.len() <= PATH_LEN_MAX && is_normal(path))?;
+                folders.extend(path.match_indices('/').map(|(at, _)| &path[..at]));
+                files.push((path, section.data()));
+            }
+            _ => return None,
+        }
+        if files.len() + folders.len() > FILES_MAX {
+            return None;
+        }
+    }
+    files
+        .iter()
+        .all(|(path, _)| !folders.contains(path))
+        .then_some(files)
+}
+
+impl Components {
+    /// The files in an artifact, which is fetched and unpacked if necessary.
+    ///
+    /// # Errors
+    /// [`ArtifactError`].
+    pub async fn files(&self, digest: Digest) -> Result<Files, ArtifactError> {
+        let artifact = self.get(digest).await?;
+        let folder = self.path(digest, UNPACKED);
+        let locked = self.slot(digest).lock_owned().await;
+        if !folder.exists() {
+            let (packed, path) = (self.bytes_of(digest).await?, folder.clone());
+            let unpacked = tokio::task::spawn_blocking(move || {
+                let _locked = locked;
+                let files = entries(&packed.bytes).ok_or(ArtifactError::NoFiles(digest))?;
+                unpack(&files, &path).map_err(|source| ArtifactError::Write { digest, path, source })
+            });
+            unpacked.await.map_err(ArtifactError::Broken)??;
+        }
+        Ok(Files {
+            folder,
+            _artifact: artifact,
+        })
+    }
+}
+
+fn unpack(files: &[(&str, &[u8])], folder: &Path) -> io::Result<()> {
+    let beside = folder.with_extension(format!("new.{UNPACKED}"));
+    fs::create_dir_all(&beside)?;
+    let written = files.iter().try_for_each(|(path, content)| {
+        let file = beside.join(path);
+        fs::create_dir_all(file.parent().unwrap_or(&beside))?;
+        fs::write(file, content)
+    });
+    written
+        .and_then(|()| fs::rename(&beside, folder))
+        .inspect_err(|_| drop(fs::remove_dir_all(&beside)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn packed(paths: &[&str]) -> Vec<u8> {
+        let sections: String = paths
+            .iter()
+            .map(|path| format!(r#"(@custom "{SECTION}{path}" "x")"#))
+            .collect();
+        wat::parse_str(format!("(component {sections})")).unwrap()
+    }
+
+    #[test]
+    fn artifact_with_a_path_that_leaves_its_folder_is_refused() {
+        assert_eq!(entries(&packed(&["a/b"])), Some(vec![("a/b", &b"x"[..])]));
+        for paths in [&["../a"][..], &["/a"], &["a/../../b"], &[""], &["a", "a/b"]] {
+            assert_eq!(entries(&packed(paths)), None, "{paths:?}");
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! What an instance sees through `wasi:cli`, `wasi:filesystem` and `wasi:sockets`: only what its manifest gives it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use wasmtime_wasi::{FsPerms, WasiCtx, WasiCtxBuilder};
+
+use super::sockets::SocketPolicy;
+use super::stdio::Stdio;
+use crate::invocation::Call;
+
+/// Random bytes that one call may request.
+const RANDOM_LEN_MAX: u64 = 64 << 10;
+
+static INHERITS_STDIO: AtomicBool = AtomicBool::new(false);
+
+/// Gives guests the standard streams of this process, in the place of the log. For a process that runs one command.
+pub fn inherit_stdio() {
+    INHERITS_STDIO.store(true, Relaxed);
+}
+
+/// The WASI context of an instance.
+pub(crate) struct Wasi {
+    pub(crate) context: WasiCtx,
+    pub(crate) stdio: Arc<Stdio>,
+    /// `None` if it may open no socket.
+    pub(super) sockets: Option<Arc<SocketPolicy>>,
+}
+
+impl Wasi {
+    pub(crate) fn new(call: &Arc<Call>) -> Box<Self> {
+        let (target, stdio, sockets) = (call.target(), Stdio::new(call.clone()), SocketPolicy::of(call));
+        let mut builder = WasiCtxBuilder::new();
+        builder
+            .stdout(stdio.stdout())
+            .stderr(stdio.stderr())
+            .max_random_size(RANDOM_LEN_MAX)
+            .args(&target.links.args)
+            .allow_tcp(sockets.is_some())
+            .allow_udp(sockets.is_some());
+        if INHERITS_STDIO.load(Relaxed) {
+            builder.inherit_stdio();
+        }
+        for (name, value) in &target.links.env {
+            builder.env(name, value.reveal_text().unwrap_or_default());
+        }
+        if let Some(policy) = sockets.clone() {
+            builder.socket_addr_check(move |address, purpose| {
+                Box::pin(std::future::ready(policy.allows(address, purpose)))
+            });
+        }
+        if let Some(files) = &target.actor.files
+            && let Err(error) = builder
+                .initial_cwd("/")
+                .preopened_dir(&files.folder, "/", FsPerms::ReadOnly)
+            && call.actor.may_log_failure()
+        {
+            tracing::error!(actor = call.actor.name.as_str(), %error, "failed to open the files of an actor: it sees none");
+        }
+        Box::new(Self {
+            context: builder.build(),
+            stdio,
+            sockets,
+        })
+    }
+
+    /// Starts the next invocation of its instance.
+    pub(crate) fn begin(&self, call: Arc<Call>) {
+        self.stdio.begin(call);
+        if let Some(sockets) = &self.sockets {
+            sockets.forget_names();
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Keeps the files and sockets of guests from taking the file descriptors that the host needs to serve.
+//!
+//! Streams outlive the handles that they came from, so handles can't be counted. The kernel assigns the lowest free number,
+//! which shows how many descriptors are open at least.
+
+use std::os::fd::{AsFd as _, AsRawFd as _};
+
+use rustix::process::{Resource, getrlimit};
+use wasmtime::component::Linker;
+use wasmtime_wasi::filesystem::{WasiFilesystem, WasiFilesystemView};
+use wasmtime_wasi::sockets::WasiSocketsView as _;
+use wasmtime_wasi::{TrappableError, p2, p3};
+
+use super::function::begin_async;
+use super::sockets::log_denial;
+use crate::store::InstanceState;
+
+/// Per cent of the limit on open files above which guests open no more.
+const GUEST_SHARE_PERCENT: u64 = 75;
+
+fn has_room(state: &InstanceState) -> bool {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 100 * GUEST_SHARE_PERCENT;
+    let next = std::io::stderr().as_fd().try_clone_to_owned();
+    let has_room = next.is_ok_and(|next| u64::from(next.as_raw_fd().unsigned_abs()) < limit);
+    let actor = &state.call().actor;
+    if !has_room && actor.may_log_failure() {
+        tracing::warn!(
+            actor = actor.name.as_str(),
+            limit,
+            "an actor was refused a file or socket, as too many are open; raise `ulimit -Hn`"
+        );
+    }
+    has_room
+}
+
+/// Also explains why an actor that may open none is denied one.
+fn has_room_for_socket(state: &mut InstanceState, scheme: &str) -> bool {
+    if state.wasi().sockets.is_none() {
+        log_denial(&state.call().actor, &format!("{scheme}://HOST:PORT"));
+    }
+    has_room(state)
+}
+
+/// The result of opening something, or `refusal` if that was not tried.
+fn opened<T, E: std::error::Error + Send + Sync + 'static>(
+    tried: Option<Result<T, TrappableError<E>>>,
+    refusal: E,
+) -> wasmtime::Result<(Result<T, E>,)> {
+    Ok((match tried {
+        Some(Ok(handle)) => Ok(handle),
+        Some(Err(error)) => Err(error.downcast()?),
+        None => Err(refusal),
+    },))
+}
+
+/// Replaces the library's functions of WASI 0.2 that open one.
+pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
+    use p2::bindings::filesystem::types::{ErrorCode::Quota, HostDescriptor as _};
+    use p2::bindings::sockets::network::ErrorCode::NewSocketLimit;
+    use p2::bindings::sockets::{tcp_create_socket::Host as _, udp_create_socket::Host as _};
+
+    let mut tcp = linker.instance("wasi:sockets/tcp-create-socket@0.2.12")?;
+    tcp.func_wrap("create-tcp-socket", |mut context, (family,)| {
+        let state = context.data_mut();
+        opened(
+            has_room_for_socket(state, "tcp").then(|| state.sockets().create_tcp_socket(family)),
+            NewSocketLimit,
+        )
+    })?;
+    let mut udp = linker.instance("wasi:sockets/udp-create-socket@0.2.12")?;
+    udp.func_wrap_async("create-udp-socket", |mut context, (family,)| {
+        Box::new(async move {
+            let state = context.data_mut();
+            let tried = match has_room_for_socket(state, "udp") {
+                true => Some(state.sockets().create_udp_socket(family).await),
+                false => None,
+            };
+            opened(tried, NewSocketLimit)
+        })
+    })?;
+    let mut files = linker.instance("wasi:filesystem/types@0.2.12")?;
+    files.func_wrap_async(
+        "[method]descriptor.open-at",
+        |mut context, (folder, lookup, path, how, flags)| {
+            Box::new(async move {
+                let state = context.data_mut();
+                let tried = match has_room(state) {
+                    true => Some(state.filesystem().open_at(folder, lookup, path, how, flags).await),
+                    false => None,
+                };
+                opened(tried, Quota)
+            })
+        },
+    )
+}
+
+/// The same for WASI 0.3.
+pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
+    use p3::bindings::filesystem::types::{ErrorCode::Quota, HostDescriptorWithStore as _};
+    use p3::bindings::sockets::types::{ErrorCode::OutOfMemory, HostTcpSocket, HostUdpSocket};
+
+    let mut sockets = linker.instance("wasi:sockets/types@0.3.0")?;
+    sockets.func_wrap("[static]tcp-socket.create", |mut context, (family,)| {
+        let state = context.data_mut();
+        opened(
+            has_room_for_socket(state, "tcp").then(|| HostTcpSocket::create(&mut state.sockets(), family)),
+            OutOfMemory,
+        )
+    })?;
+    sockets.func_wrap_async("[static]udp-socket.create", |mut context, (family,)| {
+        Box::new(async move {
+            let state = context.data_mut();
+            let tried = match has_room_for_socket(state, "udp") {
+                true => Some(HostUdpSocket::create(&mut state.sockets(), family).await),
+                false => None,
+            };
+            opened(tried, OutOfMemory)
+        })
+    })?;
+    let mut files = linker.instance("wasi:filesystem/types@0.3.0")?;
+    files.func_wrap_concurrent(
+        "[method]descriptor.open-at",
+        |accessor, (folder, lookup, path, how, flags)| {
+            Box::pin(async move {
+                let _held = begin_async(accessor, &path)?;
+                let files = accessor.with_getter::<WasiFilesystem>(WasiFilesystemView::filesystem);
+                let tried = match accessor.with(|mut store| has_room(store.data_mut())) {
+                    true => Some(WasiFilesystem::open_at(&files, folder, lookup, path, how, flags).await),
+                    false => None,
+                };
+                opened(tried, Quota)
+            })
+        },
+    )
+}

@@ -1,0 +1,212 @@
+//! `wasi:otel`: the spans and log records of a guest's own instrumentation. [`metrics`] has its measurements.
+//!
+//! Whatever ids and resource a guest gives, its spans belong to the trace of its invocation, and to its actor.
+
+mod metrics;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use serde_json::Value as Json;
+use weft_observability::metrics::Value;
+use weft_observability::trace::{GuestEvent, GuestSpan, Kind};
+
+pub(crate) use self::metrics::Exported;
+use self::wit::wasi::clocks::wall_clock::Datetime;
+use self::wit::wasi::otel::logs::LogRecord;
+use self::wit::wasi::otel::tracing::{SpanContext, SpanData, SpanKind, Status, TraceFlags};
+use self::wit::wasi::otel::types::KeyValue;
+use super::function::Interface;
+use crate::invocation::Call;
+use crate::store::{LogLine, current_call};
+
+/// Spans of one invocation: they share a ring with those of all others.
+const SPANS_MAX: usize = 256;
+/// The longest value that is parsed. Longer ones are cut anyway.
+const JSON_LEN_MAX: usize = 8 << 10;
+
+mod wit {
+    wasmtime::component::bindgen!({
+        path: ["../../wit/deps/io.wit", "../../wit/deps/clocks.wit", "../../wit/compat/otel.wit"],
+        inline: "
+            package weft:front;
+            world otel {
+                import wasi:otel/logs@0.2.0-rc.2;
+                import wasi:otel/metrics@0.2.0-rc.2;
+                import wasi:otel/tracing@0.2.0-rc.2;
+            }
+        ",
+    });
+}
+
+/// The ids of an invocation's own spans in the order of their start, and whether each has ended.
+#[derive(Default)]
+pub(crate) struct GuestSpans(Mutex<Vec<(u64, bool)>>);
+
+impl GuestSpans {
+    fn lock(&self) -> MutexGuard<'_, Vec<(u64, bool)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The running span that started last.
+    pub(crate) fn innermost(&self) -> Option<u64> {
+        self.lock()
+            .iter()
+            .rfind(|(_, has_ended)| !has_ended)
+            .map(|(id, _)| *id)
+    }
+}
+
+pub(super) fn add(interface: &mut Interface<'_>, name: &str) -> wasmtime::Result<()> {
+    match name {
+        "metrics" => interface.func_wrap("export", |mut context, (all,)| {
+            Ok((metrics::export(context.data_mut(), all),))
+        }),
+        "logs" => interface.func_wrap("on-emit", |mut context, (record,)| {
+            log(&current_call(&mut context), record);
+            Ok(())
+        }),
+        _ => {
+            interface.func_wrap("outer-span-context", |mut context, ()| {
+                Ok((outer(&current_call(&mut context)),))
+            })?;
+            interface.func_wrap("on-start", |mut context, (span,): (SpanContext,)| {
+                start(&current_call(&mut context), &span);
+                Ok(())
+            })?;
+            interface.func_wrap("on-end", |mut context, (span,)| {
+                let call = current_call(&mut context);
+                call.actor.metrics.guest_span(end(&call, span).is_none());
+                Ok(())
+            })
+        }
+    }
+}
+
+/// Always sampled: whether a request fails or is slow, and so is retained, shows only at its end.
+fn outer(call: &Call) -> SpanContext {
+    let at = call.span.at();
+    SpanContext {
+        trace_id: format!("{:032x}", call.span.trace_id().unwrap_or(at.root.0)),
+        span_id: format!("{:016x}", at.span_id),
+        trace_flags: TraceFlags::SAMPLED,
+        is_remote: true,
+        trace_state: Vec::new(),
+    }
+}
+
+fn span_id(text: &str) -> Option<u64> {
+    u64::from_str_radix(text, 16).ok().filter(|id| *id != 0)
+}
+
+/// The position of a span among the invocation's; `None` if it is invalid, or one too many.
+fn start(call: &Call, span: &SpanContext) -> Option<usize> {
+    let id = span_id(&span.span_id).filter(|id| *id != call.span.at().span_id)?;
+    let mut spans = call.guest_spans.get_or_init(Box::default).lock();
+    if spans.len() < SPANS_MAX && spans.iter().all(|(known, _)| *known != id) {
+        spans.push((id, false));
+    }
+    spans.iter().position(|(known, _)| *known == id)
+}
+
+/// `None` if the span is dropped.
+fn end(call: &Call, span: SpanData) -> Option<()> {
+    let at = start(call, &span.span_context)?;
+    let mut spans = call.guest_spans.get()?.lock();
+    if std::mem::replace(&mut spans[at].1, true) {
+        return None;
+    }
+    let (now, wall) = (
+        Instant::now(),
+        SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
+    );
+    let instant = |time: Datetime| {
+        let time =
+            Duration::from_secs(time.seconds).saturating_add(Duration::from_nanos(time.nanoseconds.into()));
+        now - wall.saturating_sub(time).min(now - call.arrived)
+    };
+    let link = |to: &SpanContext| {
+        Some((
+            u128::from_str_radix(&to.trace_id, 16).ok()?,
+            span_id(&to.span_id)?,
+        ))
+    };
+    call.span.record_guest(
+        &call.actor.caller,
+        GuestSpan {
+            id: spans[at].0,
+            // An earlier one, so that there is no cycle.
+            parent: span_id(&span.parent_span_id)
+                .filter(|parent| spans[..at].iter().any(|(id, _)| id == parent)),
+            name: span.name,
+            kind: match span.span_kind {
+                SpanKind::Client => Kind::Client,
+                SpanKind::Server => Kind::Server,
+                SpanKind::Producer => Kind::Producer,
+                SpanKind::Consumer => Kind::Consumer,
+                SpanKind::Internal => Kind::Internal,
+            },
+            time: instant(span.start_time)..instant(span.end_time),
+            error: match span.status {
+                Status::Error(text) => Some(text),
+                Status::Ok | Status::Unset => None,
+            },
+            attributes: attributes(span.attributes),
+            events: span
+                .events
+                .into_iter()
+                .map(|event| GuestEvent {
+                    name: event.name,
+                    at: instant(event.time),
+                    attributes: attributes(event.attributes),
+                })
+                .collect(),
+            links: span
+                .links
+                .iter()
+                .filter_map(|to| link(&to.span_context))
+                .collect(),
+        },
+    );
+    Some(())
+}
+
+fn attributes(pairs: Vec<KeyValue>) -> Vec<(String, Value)> {
+    pairs
+        .into_iter()
+        .map(|pair| (pair.key, value(&pair.value)))
+        .collect()
+}
+
+/// Values are JSON. Others than texts, integers and booleans stay so.
+fn value(json: &str) -> Value {
+    let json = &json[..json.floor_char_boundary(JSON_LEN_MAX)];
+    match serde_json::from_str(json) {
+        Ok(Json::String(text)) => text.as_str().into(),
+        Ok(Json::Bool(truth)) => Value::Bool(truth),
+        _ => json.parse().map_or_else(|_| json.into(), Value::Int),
+    }
+}
+
+fn log(call: &Call, record: LogRecord) {
+    let level = match record.severity_number {
+        Some(1..=4) => tracing::Level::TRACE,
+        Some(5..=8) => tracing::Level::DEBUG,
+        Some(13..=16) => tracing::Level::WARN,
+        Some(17..) => tracing::Level::ERROR,
+        _ => tracing::Level::INFO,
+    };
+    let mut message = value(&record.body.or(record.event_name).unwrap_or_default()).to_string();
+    for (key, value) in attributes(record.attributes.unwrap_or_default()) {
+        message += &format!(" {key}={value}");
+    }
+    let scope = record
+        .instrumentation_scope
+        .map(|scope| weft_compose::fault::excerpt(&scope.name));
+    call.log(LogLine {
+        level,
+        source: "wasi:otel",
+        context: scope.as_deref(),
+        message: &message.as_bytes()[..message.floor_char_boundary(JSON_LEN_MAX)],
+    });
+}

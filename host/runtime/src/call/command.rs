@@ -1,0 +1,39 @@
+//! Runs a command: a component that exports `wasi:cli/run`.
+
+use wasmtime::Store;
+use wasmtime::component::{ComponentExportIndex, Instance};
+use wasmtime_wasi::I32Exit;
+
+use super::Step;
+use crate::store::InstanceState;
+
+/// The interface of commands.
+pub const INTERFACE: &str = "wasi:cli/run";
+/// Its function.
+pub const FUNCTION: &str = "run";
+
+/// A call of it, whose result is the exit code.
+pub struct RunCommand;
+
+impl Step for RunCommand {
+    type Output = i32;
+
+    fn show_result(code: &i32) -> Option<serde_json::Value> {
+        Some((*code).into())
+    }
+
+    async fn run(
+        self,
+        store: &mut Store<InstanceState>,
+        instance: &Instance,
+        export: &ComponentExportIndex,
+    ) -> wasmtime::Result<i32> {
+        // A program's `main` runs once.
+        store.data_mut().is_spent = true;
+        let run = instance.get_typed_func::<(), (Result<(), ()>,)>(&mut *store, export)?;
+        match run.call_async(store, ()).await {
+            Ok((result,)) => Ok(result.is_err().into()),
+            Err(error) => error.downcast::<I32Exit>().map(|exit| exit.0),
+        }
+    }
+}

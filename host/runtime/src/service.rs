@@ -1,0 +1,165 @@
+//! Requests to components that export `wasi:http/handler` of WASI 0.3.
+//!
+//! Owns one request within an instance's event loop: the call, and the transfer of the response's body. [`shared`] runs
+//! several in one instance. It must not know connections, deadlines or threads.
+
+pub mod shared;
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http::header::HOST;
+use http::uri::{Authority, Scheme};
+use http_body::{Body, Frame};
+use http_body_util::BodyExt as _;
+use tokio::sync::{mpsc, oneshot};
+use wasmtime::component::{Accessor, Resource, TypedFunc};
+use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
+use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _, p3};
+
+use crate::component::lazy::ComponentGuard;
+use crate::instance::LiveInstance;
+use crate::invocation::Call;
+use crate::invocation::record::Record;
+use crate::store::InstanceState;
+
+/// Frames of a body that wait for the client. A small response fits, so that its guest ends without waiting.
+const FRAMES_MAX: usize = 4;
+
+type Handler = TypedFunc<(Resource<p3::Request>,), (Result<Resource<p3::Response>, ErrorCode>,)>;
+
+/// A response, or the error that the guest gave instead.
+pub type Answer = Result<http::Response<WasiBody>, ErrorCode>;
+
+/// A request, with the scheme by which it arrived.
+pub type Request = (Scheme, http::Request<WasiBody>);
+
+/// Serves a request in an instance of its own, until the guest has nothing left to do. `respond` gets the response's head.
+///
+/// # Errors
+/// If the guest traps, or can't be instantiated.
+pub async fn serve(
+    live: &mut LiveInstance,
+    component: ComponentGuard,
+    record: &mut Record,
+    request: Request,
+    respond: impl FnOnce(Answer) + Send,
+) -> wasmtime::Result<()> {
+    let handler = handler(live, component).await?;
+    record.started = Some(record.call.arrived.elapsed());
+    let served = live.store.run_concurrent(async |accessor| {
+        exchange(accessor, handler, &record.call, request, respond).await?;
+        poll_fn(|cx| accessor.poll_no_interesting_tasks(cx)).await;
+        Ok(())
+    });
+    served.await?
+}
+
+async fn handler(live: &mut LiveInstance, component: ComponentGuard) -> wasmtime::Result<Handler> {
+    let instance = live.instantiate(&component).await?;
+    let export = component
+        .service
+        .ok_or_else(|| wasmtime::format_err!("{} exports no HTTP handler", component.digest))?;
+    instance.get_typed_func(&mut live.store, export)
+}
+
+/// Calls the handler, and passes on its response up to the end of the body.
+async fn exchange(
+    accessor: &Accessor<InstanceState>,
+    handler: Handler,
+    call: &Arc<Call>,
+    (scheme, request): Request,
+    respond: impl FnOnce(Answer) + Send,
+) -> wasmtime::Result<()> {
+    let started = accessor.with(|mut store| {
+        let host = request
+            .headers()
+            .get(HOST)
+            .and_then(|host| Authority::try_from(host.as_bytes()).ok());
+        let http = store.data_mut().http();
+        let (mut request, _) = p3::Request::from_http(http.hooks, request);
+        request.scheme = Some(scheme);
+        request.authority = request.authority.or(host);
+        let request = http.table.push(request)?;
+        let started = handler.start_call_concurrent(&mut store, (request,))?;
+        let state = store.data_mut();
+        if !Arc::ptr_eq(state.call(), call) {
+            // The id of a task that has ended is used again.
+            state.requests.retain(|(task, _)| *task != started.task());
+            state.requests.push((started.task(), call.clone()));
+        }
+        wasmtime::Result::<_>::Ok(started)
+    })?;
+    let response = match handler.finish_call_concurrent(accessor, started).await?.0 {
+        Ok(response) => response,
+        Err(code) => {
+            respond(Err(code));
+            return Ok(());
+        }
+    };
+    let (sent, was_sent) = oneshot::channel();
+    let response = accessor.with(|mut store| {
+        let response = store.data_mut().table().delete(response)?;
+        response.into_http(store, async {
+            was_sent.await.map_err(|_| Error::ConnectionTerminated)
+        })
+    })?;
+    let (head, mut body) = response.into_parts();
+    let (frames, received) = mpsc::channel(FRAMES_MAX);
+    let mut unfinished = FailOnDrop(Some(call));
+    respond(Ok(http::Response::from_parts(
+        head,
+        Transferred(Some(received)).boxed_unsync(),
+    )));
+    loop {
+        let frame = body.frame().await;
+        let (is_last, is_error) = (frame.is_none(), matches!(frame, Some(Err(_))));
+        // A body of announced length is dropped before its end is read.
+        let is_read = frames.send(frame).await.is_ok();
+        if is_last {
+            let _ = sent.send(());
+            break;
+        }
+        if is_error || !is_read {
+            break;
+        }
+    }
+    unfinished.0 = None;
+    Ok(())
+}
+
+/// Marks a call whose guest ends in the middle of the response.
+struct FailOnDrop<'a>(Option<&'a Call>);
+
+impl Drop for FailOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(call) = self.0 {
+            call.fail();
+        }
+    }
+}
+
+/// A frame, or the end of a body.
+type Polled = Option<Result<Frame<Bytes>, Error>>;
+
+/// A response's body outside of its instance. It ends with an error unless it was told its end.
+struct Transferred(Option<mpsc::Receiver<Polled>>);
+
+impl Body for Transferred {
+    type Data = Bytes;
+    type Error = Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Polled> {
+        let Some(frames) = &mut self.0 else {
+            return Poll::Ready(None);
+        };
+        let frame = ready!(frames.poll_recv(cx)).unwrap_or(Some(Err(Error::HttpProtocolError)));
+        if frame.is_none() {
+            self.0 = None;
+        }
+        Poll::Ready(frame)
+    }
+}

@@ -1,0 +1,209 @@
+//! Metrics that guests record themselves, summed over the instances of an actor.
+//!
+//! Their names get the prefix `guest.`, and their series the actor's name, so that none can pass for another's. [`export`]
+//! has their forms for Prometheus and OTLP.
+
+pub(crate) mod export;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use super::Value;
+use super::text::prometheus_word;
+use crate::lock;
+
+/// Series of one actor.
+const ACTOR_SERIES_MAX: usize = 200;
+/// Series of all actors: as histograms, about as much text as the host's own metrics at their limit.
+const SERIES_MAX: usize = 4_000;
+/// Bytes of the name, unit and attributes of a series.
+const KEY_LEN_MAX: usize = 512;
+/// Twice as many as OpenTelemetry's default.
+const BOUNDS_MAX: usize = 32;
+
+static SERIES: AtomicUsize = AtomicUsize::new(0);
+
+/// Identifies a series of an actor. Names that Prometheus can't tell apart are the same.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SeriesKey {
+    name: String,
+    attributes: BTreeMap<String, String>,
+    unit: String,
+}
+
+impl SeriesKey {
+    /// # Errors
+    /// If it is too long, or has an attribute that guests can't set.
+    pub fn new(name: &str, unit: &str, attributes: Vec<(String, Value)>) -> Result<Self, &'static str> {
+        let attributes: BTreeMap<_, _> = attributes
+            .iter()
+            .map(|(key, value)| (prometheus_word(key), value.to_string()))
+            .collect();
+        if name.len()
+            + unit.len()
+            + attributes
+                .iter()
+                .map(|(key, value)| key.len() + value.len())
+                .sum::<usize>()
+            > KEY_LEN_MAX
+        {
+            return Err("the name and the attributes of a series have at most 512 bytes");
+        }
+        let is_free = |key: &String| {
+            key.starts_with(|c: char| c.is_ascii_alphabetic()) && key != "le" && !key.starts_with("weft_")
+        };
+        match attributes.keys().all(is_free) {
+            true => Ok(Self {
+                name: prometheus_word(name),
+                attributes,
+                unit: unit.to_owned(),
+            }),
+            false => Err("the name of an attribute begins with a letter, and is neither `le` nor `weft.*`"),
+        }
+    }
+}
+
+/// A value of a series, or what is added to it.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Measurement {
+    Counter(f64),
+    UpDownCounter(f64),
+    Gauge(f64),
+    Histogram {
+        bounds: Vec<f64>,
+        counts: Vec<u64>,
+        sum: f64,
+    },
+}
+
+impl Measurement {
+    /// What was added to `before`.
+    #[must_use]
+    pub fn since(&self, before: &Self) -> Self {
+        self.combined(before, |now, before| now - before, u64::saturating_sub)
+            .unwrap_or_else(|| self.clone())
+    }
+
+    /// `None` if they differ in kind or buckets.
+    fn combined(
+        &self,
+        other: &Self,
+        values: fn(f64, f64) -> f64,
+        buckets: fn(u64, u64) -> u64,
+    ) -> Option<Self> {
+        Some(match (self, other) {
+            (Self::Counter(own), Self::Counter(other)) => Self::Counter(values(*own, *other)),
+            (Self::UpDownCounter(own), Self::UpDownCounter(other)) => {
+                Self::UpDownCounter(values(*own, *other))
+            }
+            (Self::Gauge(own), Self::Gauge(_)) => Self::Gauge(*own),
+            (
+                Self::Histogram { bounds, counts, sum },
+                Self::Histogram {
+                    bounds: same,
+                    counts: others,
+                    sum: other,
+                },
+            ) if bounds == same => Self::Histogram {
+                bounds: bounds.clone(),
+                counts: counts
+                    .iter()
+                    .enumerate()
+                    .map(|(at, own)| buckets(*own, others.get(at).copied().unwrap_or_default()))
+                    .collect(),
+                sum: values(*sum, *other),
+            },
+            _ => return None,
+        })
+    }
+
+    fn is_valid(&self) -> bool {
+        match self {
+            Self::Counter(value) => value.is_finite() && *value >= 0.0,
+            Self::UpDownCounter(value) | Self::Gauge(value) => value.is_finite(),
+            Self::Histogram { bounds, counts, sum } => {
+                bounds.len() <= BOUNDS_MAX
+                    && counts.len() == bounds.len() + 1
+                    && bounds.is_sorted_by(|a, b| a < b)
+                    && bounds.iter().chain([sum]).all(|value| value.is_finite())
+            }
+        }
+    }
+}
+
+/// The series of one actor.
+#[derive(Default)]
+pub struct GuestMetrics(Mutex<BTreeMap<SeriesKey, Measurement>>);
+
+impl GuestMetrics {
+    /// Adds to a series. One of another kind or with other buckets, as a new revision may have, starts anew.
+    ///
+    /// # Errors
+    /// If the measurement is invalid, or its series one too many.
+    pub fn record(&self, key: &SeriesKey, added: Measurement) -> Result<(), &'static str> {
+        if !added.is_valid() {
+            return Err(
+                "values are finite, counters only rise, and a histogram has at most 32 ascending bounds",
+            );
+        }
+        let mut all = lock(&self.0);
+        if let Some(total) = all.get_mut(key) {
+            *total = added
+                .combined(total, |added, total| added + total, u64::saturating_add)
+                .unwrap_or(added);
+        } else if all.len() < ACTOR_SERIES_MAX
+            && SERIES
+                .fetch_update(Relaxed, Relaxed, |used| (used < SERIES_MAX).then_some(used + 1))
+                .is_ok()
+        {
+            all.insert(key.clone(), added);
+        } else {
+            return Err("an actor has at most 200 series, and a host 4,000: use fewer values of attributes");
+        }
+        Ok(())
+    }
+
+    pub(super) fn all(&self) -> BTreeMap<SeriesKey, Measurement> {
+        lock(&self.0).clone()
+    }
+}
+
+impl Drop for GuestMetrics {
+    fn drop(&mut self) {
+        SERIES.fetch_sub(lock(&self.0).len(), Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn series_over_the_limit_are_refused_and_the_others_go_on() {
+        let metrics = GuestMetrics::default();
+        let add = |n: u64, value| {
+            metrics.record(
+                &SeriesKey::new("a", "", vec![("n".into(), n.into())]).unwrap(),
+                Measurement::Counter(value),
+            )
+        };
+        assert_eq!(
+            (0..300).filter(|n| add(*n, 1.0).is_ok()).count(),
+            ACTOR_SERIES_MAX
+        );
+        assert!(add(0, f64::NAN).is_err() && add(0, -1.0).is_err());
+        add(0, 2.0).unwrap();
+        assert_eq!(metrics.all().pop_first().unwrap().1, Measurement::Counter(3.0));
+    }
+
+    #[test]
+    fn attributes_that_would_break_a_scrape_or_name_another_actor_are_refused() {
+        for key in ["", "1a", "le", "weft.actor", "weft_actor", "__name__"] {
+            assert!(
+                SeriesKey::new("a", "", vec![(key.into(), "x".into())]).is_err(),
+                "{key}"
+            );
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The metrics of guests as text for Prometheus, and in OTLP.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
+use opentelemetry_proto::tonic::metrics::v1::metric::Data;
+use opentelemetry_proto::tonic::metrics::v1::{
+    AggregationTemporality, Gauge, Histogram, HistogramDataPoint, Metric, NumberDataPoint, ResourceMetrics,
+    ScopeMetrics, Sum, number_data_point,
+};
+
+use super::{Measurement, SeriesKey};
+use crate::attributes::WEFT_ACTOR;
+use crate::metrics::text::{Escaped, TextFormat};
+use crate::otlp::{Source, attributes, unix_nanos};
+
+/// The series of one actor at one moment.
+pub(crate) struct GuestSeries {
+    pub(crate) actor: Arc<str>,
+    pub(crate) since: SystemTime,
+    pub(crate) series: BTreeMap<SeriesKey, Measurement>,
+}
+
+pub(crate) fn write_text(out: &mut String, format: TextFormat, actors: &[GuestSeries]) -> fmt::Result {
+    let mut families = BTreeMap::<String, (&str, String)>::new();
+    for GuestSeries { actor, series, .. } in actors {
+        for (key, value) in series {
+            let name = format!("guest_{}", key.name.trim_end_matches("_total"));
+            let (kind, end) = match value {
+                Measurement::Counter(_) => ("counter", "_total"),
+                Measurement::UpDownCounter(_) | Measurement::Gauge(_) => ("gauge", ""),
+                Measurement::Histogram { .. } => ("histogram", ""),
+            };
+            let family = format!(
+                "{name}{}",
+                if format == TextFormat::Prometheus { end } else { "" }
+            );
+            let (_, lines) = families.entry(family).or_insert((kind, String::new()));
+            let mut labels = format!("weft_actor=\"{actor}\"");
+            for (key, value) in &key.attributes {
+                write!(
+                    labels,
+                    ",{key}=\"{}\"",
+                    Escaped(&value.replace(char::is_control, " "))
+                )?;
+            }
+            match value {
+                Measurement::Counter(value)
+                | Measurement::UpDownCounter(value)
+                | Measurement::Gauge(value) => writeln!(lines, "{name}{end}{{{labels}}} {value}")?,
+                Measurement::Histogram { bounds, counts, sum } => {
+                    let mut count = 0_u64;
+                    for (bound, within) in bounds
+                        .iter()
+                        .map(f64::to_string)
+                        .chain(["+Inf".to_owned()])
+                        .zip(counts)
+                    {
+                        count = count.saturating_add(*within);
+                        writeln!(lines, "{name}_bucket{{{labels},le=\"{bound}\"}} {count}")?;
+                    }
+                    writeln!(
+                        lines,
+                        "{name}_sum{{{labels}}} {sum}\n{name}_count{{{labels}}} {count}"
+                    )?;
+                }
+            }
+        }
+    }
+    families.iter().try_for_each(|(name, (kind, lines))| {
+        write!(
+            out,
+            "# HELP {name} Recorded by an actor.\n# TYPE {name} {kind}\n{lines}"
+        )
+    })
+}
+
+impl GuestSeries {
+    pub(crate) fn into_otlp(self, source: &Source, now: SystemTime) -> ExportMetricsServiceRequest {
+        let (start_time_unix_nano, time_unix_nano) = (unix_nanos(self.since), unix_nanos(now));
+        let aggregation_temporality = AggregationTemporality::Cumulative as i32;
+        let metrics = self.series.into_iter().map(|(key, value)| {
+            let own = key
+                .attributes
+                .iter()
+                .map(|(key, value)| (key.as_str(), value.as_str().into()));
+            let attributes = attributes(own.chain([(WEFT_ACTOR, (*self.actor).into())]));
+            let points = |value| {
+                vec![NumberDataPoint {
+                    attributes: attributes.clone(),
+                    start_time_unix_nano,
+                    time_unix_nano,
+                    value: Some(number_data_point::Value::AsDouble(value)),
+                    ..Default::default()
+                }]
+            };
+            let summed = |value, is_monotonic| {
+                Data::Sum(Sum {
+                    data_points: points(value),
+                    aggregation_temporality,
+                    is_monotonic,
+                })
+            };
+            let data = match value {
+                Measurement::Counter(value) => summed(value, true),
+                Measurement::UpDownCounter(value) => summed(value, false),
+                Measurement::Gauge(value) => Data::Gauge(Gauge {
+                    data_points: points(value),
+                }),
+                Measurement::Histogram { bounds, counts, sum } => Data::Histogram(Histogram {
+                    data_points: vec![HistogramDataPoint {
+                        attributes,
+                        start_time_unix_nano,
+                        time_unix_nano,
+                        count: counts.iter().copied().fold(0, u64::saturating_add),
+                        sum: Some(sum),
+                        explicit_bounds: bounds,
+                        bucket_counts: counts,
+                        ..Default::default()
+                    }],
+                    aggregation_temporality,
+                }),
+            };
+            Metric {
+                name: format!("guest.{}", key.name),
+                unit: key.unit,
+                data: Some(data),
+                ..Default::default()
+            }
+        });
+        ExportMetricsServiceRequest {
+            resource_metrics: vec![ResourceMetrics {
+                resource: Some(source.resource(Some(&self.actor))),
+                scope_metrics: vec![ScopeMetrics {
+                    scope: Some(source.scope()),
+                    metrics: metrics.collect(),
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+        }
+    }
+}

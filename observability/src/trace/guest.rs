@@ -1,0 +1,94 @@
+//! Spans that guests record themselves, and the bounds on what is stored of them.
+
+use std::ops::Range;
+use std::time::Instant;
+
+use super::Kind;
+use crate::metrics::Value;
+use crate::truncated;
+
+/// Bytes of one span's attributes, events and links: the ring has tens of thousands of spans.
+const DETAILS_BYTES_MAX: usize = 2 << 10;
+/// What each of them takes beside its texts.
+const ITEM_BYTES: usize = 48;
+pub(super) const NAME_LEN_MAX: usize = 128;
+const VALUE_LEN_MAX: usize = 512;
+
+/// A span of a guest that has ended.
+pub struct GuestSpan {
+    pub id: u64,
+    /// `None` for the span of its invocation.
+    pub parent: Option<u64>,
+    pub name: String,
+    pub kind: Kind,
+    pub time: Range<Instant>,
+    pub error: Option<String>,
+    pub attributes: Vec<(String, Value)>,
+    pub events: Vec<GuestEvent>,
+    /// Ids of traces and spans.
+    pub links: Vec<(u128, u64)>,
+}
+
+#[derive(Debug, Clone)]
+pub struct GuestEvent {
+    pub name: String,
+    pub at: Instant,
+    pub attributes: Vec<(String, Value)>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct GuestDetails {
+    pub(crate) attributes: Vec<(String, Value)>,
+    pub(crate) events: Vec<GuestEvent>,
+    pub(crate) links: Vec<(u128, u64)>,
+}
+
+impl GuestDetails {
+    /// As much as fits. Copied, as the guest's lists may have any capacity.
+    pub(super) fn of(span: &GuestSpan) -> Self {
+        let mut room = Room(DETAILS_BYTES_MAX);
+        Self {
+            attributes: room.attributes(&span.attributes),
+            events: span
+                .events
+                .iter()
+                .map_while(|event| {
+                    let name = truncated(&event.name, NAME_LEN_MAX);
+                    room.take(name.len()).then(|| GuestEvent {
+                        name,
+                        at: event.at,
+                        attributes: room.attributes(&event.attributes),
+                    })
+                })
+                .collect(),
+            links: span.links.iter().copied().take_while(|_| room.take(0)).collect(),
+        }
+    }
+}
+
+struct Room(usize);
+
+impl Room {
+    fn take(&mut self, len: usize) -> bool {
+        self.0
+            .checked_sub(len + ITEM_BYTES)
+            .map(|left| self.0 = left)
+            .is_some()
+    }
+
+    /// Without those that only the host may set.
+    fn attributes(&mut self, all: &[(String, Value)]) -> Vec<(String, Value)> {
+        all.iter()
+            .filter(|(key, _)| !key.starts_with("weft."))
+            .filter_map(|(key, value)| {
+                let text = truncated(&value.to_string(), VALUE_LEN_MAX);
+                let value = if matches!(value, Value::Shared(_)) {
+                    text.as_str().into()
+                } else {
+                    value.clone()
+                };
+                self.take(key.len() + text.len()).then(|| (key.clone(), value))
+            })
+            .collect()
+    }
+}

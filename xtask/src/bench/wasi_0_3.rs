@@ -1,0 +1,62 @@
+//! HTTP hello of WASI 0.3, beside tuned `wasmtime serve` with the same component and the same use of instances.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::process::{Kind, Server, TUNED, wasmtime_serve};
+use super::{Row, Subjects, http};
+use crate::hosts::free_address;
+
+const CONNECTIONS: u32 = 32;
+/// The requests that an instance serves, in all and at once. The last are the defaults of `wasmtime serve`.
+const USES: [(&str, u32, u32); 3] = [("new", 1, 1), ("reused", 128, 1), ("shared", 128, 16)];
+
+pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
+    let (component, manifest) = (subjects.guest("hello-async"), subjects.scratch.join("async.yaml"));
+    let mut raw = serde_json::Map::new();
+    for (name, reuse, at_once) in USES {
+        eprintln!("Measuring HTTP hello of WASI 0.3 with {name} instances");
+        let limits = json!({ "reuse": reuse, "instanceConcurrency": at_once });
+        let app = json!({
+            "apiVersion": "weft/v1",
+            "name": "hello",
+            "actors": { "hello": { "component": component, "limits": limits } },
+            "routes": [{ "actor": "hello" }],
+        });
+        std::fs::write(&manifest, app.to_string())?;
+        let (mut weft, mut yardstick) = (Vec::new(), Vec::new());
+        for _ in 0..subjects.rounds() {
+            let address = free_address()?;
+            let mut serve = wasmtime_serve(subjects, &address.to_string())?;
+            serve
+                .args(TUNED)
+                .arg(format!("--max-instance-reuse-count={reuse}"))
+                .arg(format!("--max-instance-concurrent-reuse-count={at_once}"))
+                .arg(&component);
+            let mut up = Command::new(&subjects.weft);
+            up.arg("up")
+                .arg(&manifest)
+                .args(["--http", &address.to_string(), "--data"])
+                .arg(subjects.scratch.join("async-data"));
+            for (kind, command, loads) in [
+                (Kind::WasmtimeTuned, &mut serve, &mut yardstick),
+                (Kind::Weft, &mut up, &mut weft),
+            ] {
+                let server = Server::run(kind, command, address)?;
+                loads.push(http::load(subjects, &server, CONNECTIONS)?);
+            }
+        }
+        rows.push(Row {
+            what: format!("HTTP hello of WASI 0.3, {name} instances"),
+            weft: http::figure(&weft),
+            yardstick: format!("{} {}", Kind::WasmtimeTuned.name(), http::figure(&yardstick)),
+            ratio: Some(http::ratio(&weft, &yardstick)),
+            reach: "",
+            met: None,
+        });
+        let rounds = json!({ "weft": http::rounds(&weft), "wasmtime": http::rounds(&yardstick) });
+        raw.insert(name.to_owned(), rounds);
+    }
+    Ok(raw.into())
+}
