@@ -36,6 +36,8 @@ enum Scheme {
     /// Both of the above.
     #[strum(to_string = "*")]
     Any,
+    /// `http`, spoken as HTTP/2.
+    H2c,
     Tcp,
     Udp,
     Redis,
@@ -47,7 +49,7 @@ enum Scheme {
 impl Scheme {
     fn default_port(self) -> Option<u16> {
         match self {
-            Self::Http => Some(80),
+            Self::Http | Self::H2c => Some(80),
             Self::Https => Some(443),
             Self::Redis | Self::Rediss => Some(6379),
             Self::Postgres => Some(5432),
@@ -93,6 +95,16 @@ impl AllowPattern {
     /// Whether sockets may connect to `host` on some port, so that its name may be resolved.
     pub fn allows_lookup(&self, host: &str) -> bool {
         self.is_for_sockets() && self.matches_host(host)
+    }
+
+    /// Whether it says that its hosts speak HTTP/2 without TLS.
+    pub fn is_h2c(&self) -> bool {
+        self.scheme == Scheme::H2c
+    }
+
+    /// Whether its host is `*`.
+    pub fn is_for_any_host(&self) -> bool {
+        self.host == Host::Any
     }
 
     /// Whether its scheme is `tcp` or `udp`.
@@ -150,21 +162,28 @@ impl AllowPattern {
         let Ok(scheme) = scheme.parse::<Scheme>() else {
             return false;
         };
-        let is_http = matches!(scheme, Scheme::Http | Scheme::Https);
-        (if self.scheme == Scheme::Any {
-            is_http
-        } else {
-            self.scheme == scheme
-        }) && match self.ports {
-            Some((first, last)) => (first..=last).contains(&port),
-            None => scheme.default_port() == Some(port),
-        }
+        let is_of_scheme = match self.scheme {
+            Scheme::Any => matches!(scheme, Scheme::Http | Scheme::Https),
+            Scheme::H2c => scheme == Scheme::Http,
+            own => own == scheme,
+        };
+        is_of_scheme
+            && match self.ports {
+                Some((first, last)) => (first..=last).contains(&port),
+                None => scheme.default_port() == Some(port),
+            }
     }
 }
 
-/// Whether a range contains an address. IPv4 ranges also contain IPv4-mapped IPv6 addresses.
+/// Whether a range contains an address. IPv4 ranges also contain their mapped and translated (NAT64) IPv6 addresses.
 fn contains(net: &IpNet, address: IpAddr) -> bool {
-    net.contains(&address) || net.contains(&address.to_canonical())
+    let within = match address {
+        IpAddr::V6(v6) if let [0, 0x64, 0xff, 0x9b, 0, 0, 0, 0, 0, 0, 0, 0, v4 @ ..] = v6.octets() => {
+            v4.into()
+        }
+        _ => address.to_canonical(),
+    };
+    net.contains(&address) || net.contains(&within)
 }
 
 /// Ranges that are not the public internet (RFC 6890).
@@ -214,7 +233,7 @@ impl FromStr for AllowPattern {
             .split_once("://")
             .ok_or_else(|| error("expected SCHEME://HOST[:PORT]"))?;
         let scheme: Scheme = scheme.parse().map_err(|_| {
-            error("expected the scheme http, https, * (both), tcp, udp, redis, rediss or postgres")
+            error("expected the scheme http, https, * (both), h2c, tcp, udp, redis, rediss or postgres")
         })?;
         // IPv6 addresses are in brackets, and have colons themselves.
         let port_at = rest.rfind(':').filter(|at| !rest[*at..].contains(']'));
@@ -339,9 +358,17 @@ mod tests {
     }
 
     #[test]
+    fn address_of_nat64_is_named_by_the_ipv4_address_within() {
+        let names =
+            |address: &str| pattern("http://10.0.0.0/8").names_address("http", address.parse().unwrap(), 80);
+        assert!(names("64:ff9b::10.1.2.3") && !names("64:ff9b::127.0.0.1") && !names("64:ff9b:1::10.1.2.3"));
+    }
+
+    #[test]
     fn pattern_allows_only_its_own_scheme_and_ports() {
         for (text, allowed, denied) in [
             ("*://a.example:*", ("https", 1), ("tcp", 443)),
+            ("h2c://a.example:50051", ("http", 50051), ("https", 50051)),
             ("tcp://a.example:80", ("tcp", 80), ("http", 80)),
             ("udp://a.example:53", ("udp", 53), ("tcp", 53)),
             ("tcp://a.example:10-12", ("tcp", 12), ("tcp", 13)),

@@ -153,9 +153,29 @@ const REDIS: &[BackendOption] = &[
         "Name of the service at the sentinels. Required if `deployment` is `sentinel`.",
         OptionValue::Text,
     ),
+    operational(
+        "sentinelUser",
+        "User at the sentinels. Default: `default`.",
+        OptionValue::Text,
+    ),
+    operational(
+        "sentinelPassword",
+        "Password at the sentinels. Default: none.",
+        OptionValue::Text,
+    ),
     CONNECTIONS,
     TTL_SECONDS,
     CA_FILE,
+    operational(
+        "certFile",
+        "Path of a PEM file on each host with a client certificate. Default: none.",
+        OptionValue::Text,
+    ),
+    operational(
+        "keyFile",
+        "Path of a PEM file on each host with the key of `certFile`. Default: `certFile` has it.",
+        OptionValue::Text,
+    ),
     TIMEOUT_MS,
 ];
 
@@ -187,8 +207,29 @@ const STORAGE: BackendOption = operational(
     OptionValue::Text,
 );
 
+const DOMAIN: BackendOption = option(
+    "domain",
+    "JetStream domain with the data, such as that of the hub of a leaf node. Default: the server's own.",
+    OptionValue::Text,
+);
+
+const API_PREFIX: BackendOption = option(
+    "apiPrefix",
+    "Subject under which the account imports the JetStream API of another one. Default: `$JS.API`.",
+    OptionValue::Text,
+);
+
+const MAX_BYTES: BackendOption = operational(
+    "maxBytes",
+    "Maximum size of each bucket that Weft creates in JetStream, such as `512MiB`. Some accounts require it. Default: unlimited.",
+    OptionValue::Text,
+);
+
 const NATS: &[BackendOption] = &[
     NATS_URL,
+    DOMAIN,
+    API_PREFIX,
+    MAX_BYTES,
     CREDS,
     NKEY,
     TOKEN,
@@ -206,6 +247,9 @@ const NATS: &[BackendOption] = &[
 
 const NATS_OBJECTS: &[BackendOption] = &[
     NATS_URL,
+    DOMAIN,
+    API_PREFIX,
+    MAX_BYTES,
     CREDS,
     NKEY,
     TOKEN,
@@ -225,6 +269,8 @@ const NATS_MESSAGING: &[BackendOption] = &[NATS_URL, CREDS, NKEY, TOKEN, CA_FILE
 
 const JETSTREAM: &[BackendOption] = &[
     NATS_URL,
+    DOMAIN,
+    API_PREFIX,
     CREDS,
     NKEY,
     TOKEN,
@@ -296,6 +342,12 @@ const ENDPOINT: BackendOption = option(
 
 const PREFIX: BackendOption = option("prefix", "Prefix of all keys. Default: none.", OptionValue::Text);
 
+const LAYOUT: BackendOption = option(
+    "layout",
+    "`plain` for objects that other programs write and read: containers of `shared` links are the folders below `prefix`, and names are keys. Default: `weft`.",
+    OptionValue::Text,
+);
+
 const S3: &[BackendOption] = &[
     BUCKET,
     ENDPOINT,
@@ -306,7 +358,7 @@ const S3: &[BackendOption] = &[
     ),
     option(
         "accessKeyId",
-        "ID of the access key. Default: the machine's role is used.",
+        "ID of the access key. Default: the identity of the container or the machine.",
         OptionValue::Text,
     ),
     option(
@@ -314,7 +366,18 @@ const S3: &[BackendOption] = &[
         "Secret access key. Required with `accessKeyId`.",
         OptionValue::Text,
     ),
+    operational(
+        "sessionToken",
+        "Session token of a temporary access key.",
+        OptionValue::Text,
+    ),
+    operational(
+        "addressing",
+        "Where requests name the bucket: `path` or `virtual-host`. Default: `path`.",
+        OptionValue::Text,
+    ),
     PREFIX,
+    LAYOUT,
     CA_FILE,
     OBJECT,
 ];
@@ -328,6 +391,7 @@ const GCS: &[BackendOption] = &[
         OptionValue::Text,
     ),
     PREFIX,
+    LAYOUT,
     CA_FILE,
     OBJECT,
 ];
@@ -338,10 +402,11 @@ const AZURE: &[BackendOption] = &[
     option("account", "Name of the storage account.", OptionValue::Text),
     option(
         "accessKey",
-        "Access key of the storage account. Default: the machine's identity is used.",
+        "Access key of the storage account. Default: the identity of the container or the machine.",
         OptionValue::Text,
     ),
     PREFIX,
+    LAYOUT,
     CA_FILE,
     OBJECT,
 ];

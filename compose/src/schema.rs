@@ -75,7 +75,7 @@ fn shape(of: &Shape) -> Value {
         Shape::Bool => json!({ "type": "boolean" }),
         Shape::Name => json!({ "type": "string", "pattern": NAME }),
         Shape::Allow => json!({
-            "type": "string", "pattern": "^(https?|\\*|tcp|udp|rediss?|postgres(ql)?)://[^/]+(/[0-9]+)?(:[0-9*-]+)?$",
+            "type": "string", "pattern": "^(https?|\\*|h2c|tcp|udp|rediss?|postgres(ql)?)://[^/]+(/[0-9]+)?(:[0-9*-]+)?$",
             "examples": ["https://api.example.com", "https://*.example.com:8443", "http://10.0.0.0/8:8080"],
         }),
         Shape::Capability => json!({ "enum": Capability::NAMES }),

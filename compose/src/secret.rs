@@ -218,7 +218,14 @@ fn escape(value: &str, out: &mut String) {
 }
 
 /// Options of backends whose whole value is a secret.
-const SECRET_OPTIONS: &[&str] = &["accessKey", "nkey", "secretAccessKey", "token"];
+const SECRET_OPTIONS: &[&str] = &[
+    "accessKey",
+    "nkey",
+    "secretAccessKey",
+    "sentinelPassword",
+    "sessionToken",
+    "token",
+];
 
 /// The value of a backend's option for output: secrets are replaced by `***`, references to them are shown.
 pub fn shown(option: &str, text: &str) -> String {

@@ -232,8 +232,9 @@ impl Converter {
                 self.provider("key-value", "key-value", "redb");
         }
         for label in component.sqlite_databases {
-            actor["links"][format!("spin:sqlite#{label}")] =
-                self.provider(&label_from(&format!("sql-{label}")), "sql", "sqlite");
+            // `a_b` and `a-b` are two databases.
+            let name = label_from(&format!("sql-{}", label.replace('-', "-dash-")));
+            actor["links"][format!("spin:sqlite#{label}")] = self.provider(&name, "sql", "sqlite");
         }
         let of_http = component.allowed_http_hosts.iter().flat_map(|host| {
             let host = if host == "insecure:allow-all" {
@@ -323,6 +324,12 @@ impl Converter {
         let (scheme, rest) = text.trim_end_matches('/').split_once("://").unwrap_or_default();
         // A variable often has a whole URL.
         let rest = rest.rsplit('@').next().unwrap_or(rest);
+        let is_range =
+            |(host, _): &(&str, &str)| host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
+        let rest = rest
+            .split_once('/')
+            .filter(|parts| !is_range(parts))
+            .map_or(rest, |(authority, _)| authority);
         let (host, port) = rest.split_at(
             rest.rfind(':')
                 .filter(|at| !rest[*at..].contains(']'))

@@ -2,6 +2,7 @@
 //!
 //! Owns the process's log subscriber, its tracer and its metrics. Must not know what is recorded.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -91,6 +92,24 @@ pub struct Telemetry {
     scraper: Scraper,
 }
 
+/// Starts what the variables configure.
+fn start(
+    source: &Arc<Source>,
+    metrics: &HostMetrics,
+    environment: Environment<'_>,
+) -> Result<(Exporters, Tracer, Option<LogLayer>), InitError> {
+    let mut exporters = Exporters::new(source.clone(), metrics.clone());
+    exporters.start_metrics(environment)?;
+    let (sampler, default) = (Sampler::from_env(environment.0)?, TraceSettings::default());
+    let settings = TraceSettings {
+        spans: environment.number("WEFT_TRACE_SPANS", 0..=SPANS_MAX, default.spans)?,
+        slow: environment.millis("WEFT_TRACE_SLOW_MS", default.slow)?,
+    };
+    let spans = exporters.start_queue(environment)?.map(|queue| (sampler, queue));
+    let logs = exporters.start_queue(environment)?.map(LogLayer);
+    Ok((exporters, Tracer::new(settings, spans), logs))
+}
+
 impl Telemetry {
     /// Starts telemetry for the whole process: logs go to stderr, filtered by `WEFT_LOG`; all signals are
     /// exported where the standard `OTEL_` variables say. Call it once, inside a tokio runtime that outlives
@@ -129,18 +148,19 @@ impl Telemetry {
             Arc::new(Source::new(&config, environment)),
             HostMetrics::default(),
         );
-        let mut exporters = Exporters::new(source.clone(), metrics.clone());
-        exporters.start_metrics(environment)?;
-
-        let (sampler, default) = (Sampler::from_env(lookup)?, TraceSettings::default());
-        let settings = TraceSettings {
-            spans: environment.number("WEFT_TRACE_SPANS", 0..=SPANS_MAX, default.spans)?,
-            slow: environment.millis("WEFT_TRACE_SLOW_MS", default.slow)?,
+        // OpenTelemetry asks to ignore what is not understood: such variables are often meant for all programs of a cluster.
+        let mut ignored = BTreeMap::new();
+        let (exporters, tracer, log_layer) = loop {
+            let understood = |name: &str| lookup(name).filter(|_| !ignored.contains_key(name));
+            match start(&source, &metrics, Environment(&understood)) {
+                Err(ref error @ InitError::Variable { ref variable, .. })
+                    if variable.starts_with("OTEL_") && !ignored.contains_key(variable) =>
+                {
+                    ignored.insert(variable.clone(), format!("{error}: it is ignored"));
+                }
+                started => break started?,
+            }
         };
-        let tracer = Tracer::new(
-            settings,
-            exporters.start_queue(environment)?.map(|queue| (sampler, queue)),
-        );
         metrics.observe(move |readings| {
             for (outcome, count) in std::iter::zip(["skipped", "retained"], tracer.retention_counts()) {
                 readings.add(&TRACE_RETENTION, [outcome], count);
@@ -149,13 +169,9 @@ impl Telemetry {
 
         let mut lines = vec![logs::layer(config.log_format, log_writer)];
         lines.extend(config.extra_layer);
-        lines.extend(
-            exporters
-                .start_queue(environment)?
-                .map(|queue| LogLayer(queue).boxed()),
-        );
+        lines.extend(log_layer.map(Layer::boxed));
         let dispatch = Dispatch::new(Registry::default().with(lines.with_filter(filter)));
-        for hint in &exporters.hints {
+        for hint in ignored.values().chain(&exporters.hints) {
             tracing::dispatcher::with_default(&dispatch, || tracing::warn!("{hint}"));
         }
         Ok((

@@ -35,6 +35,8 @@ pub(crate) enum What {
     Provider,
     /// Azurite, a server of Azure's protocol, from npm
     Azure,
+    /// PgBouncer, unless the machine has it
+    Pgbouncer,
     /// Postgres, unless the machine has it
     Postgres,
     /// Prometheus 3, promtool and VictoriaMetrics, unless the machine has them
@@ -45,7 +47,9 @@ pub(crate) enum What {
     Registry,
     /// s3s-fs, a server of S3's protocol, compiled by cargo
     S3,
-    /// azure, postgres, prometheus, redis, registry, s3 and console, which tests start
+    /// Tinyproxy, a forward proxy, unless the machine has it
+    Tinyproxy,
+    /// azure, pgbouncer, postgres, prometheus, redis, registry, s3, tinyproxy and console, which tests start
     Servers,
     /// wasm, js and python
     Guests,
@@ -63,6 +67,8 @@ pub(crate) fn run<'a>(project: &Project, what: impl IntoIterator<Item = &'a What
             What::Nats => nats(&cache)?,
             What::Provider => provider(project, &cache)?,
             What::Azure => server(&cache, Server::Azure)?,
+            What::Pgbouncer => server(&cache, Server::PgBouncer)?,
+            What::Tinyproxy => server(&cache, Server::Tinyproxy)?,
             What::Postgres => server(&cache, Server::Postgres)?,
             What::Prometheus => server(&cache, Server::Prometheus)?,
             What::Redis => server(&cache, Server::Redis)?,
@@ -70,8 +76,14 @@ pub(crate) fn run<'a>(project: &Project, what: impl IntoIterator<Item = &'a What
             What::S3 => server(&cache, Server::S3)?,
             What::Servers => {
                 servers(&cache)?;
-                server(&cache, Server::Azure)?;
-                server(&cache, Server::Prometheus)?;
+                for each in [
+                    Server::Azure,
+                    Server::PgBouncer,
+                    Server::Prometheus,
+                    Server::Tinyproxy,
+                ] {
+                    server(&cache, each)?;
+                }
                 console(project, &cache)?;
             }
             What::Guests => guests(project, &cache)?,
@@ -138,7 +150,7 @@ fn server(cache: &Cache, server: Server) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Installs the servers that tests and benchmarks start; only tests start Azure's and Prometheus.
+/// Installs the servers that tests and benchmarks both start.
 pub(crate) fn servers(cache: &Cache) -> anyhow::Result<()> {
     for each in [Server::Redis, Server::Postgres, Server::Registry, Server::S3] {
         server(cache, each)?;

@@ -8,6 +8,7 @@
 //! PREFIX/apps/NAMESPACE/APP/CONTAINER/container    an empty object: marks that the container exists
 //! PREFIX/apps/NAMESPACE/APP/CONTAINER/o/NAME       names as in `name.rs`
 //! PREFIX/shared/CONTAINER/...                      containers that apps share
+//! PREFIX/CONTAINER/NAME                            the same with plain keys, which have no marker
 //! ```
 
 mod client;
@@ -66,7 +67,7 @@ pub struct CloudBlobStore(Arc<Inner>);
 
 struct Inner {
     cloud: Box<dyn Cloud>,
-    prefix: String,
+    layout: key::Layout,
     /// Whether listings omit an object whose key equals the requested prefix.
     omits_exact: bool,
     /// For objects that are too large for memory and have no target yet.
@@ -96,7 +97,10 @@ impl CloudBlobStore {
         })?;
         Ok(Self(Arc::new(Inner {
             cloud: open::cloud(options, client::Connector(http.clone()))?,
-            prefix: key::prefix(&options.prefix),
+            layout: key::Layout {
+                prefix: key::prefix(&options.prefix),
+                has_plain_keys: options.is_plain,
+            },
             // object_store treats such an object as a directory marker.
             omits_exact: matches!(options.service, Service::Azure { .. }),
             staging,
@@ -135,7 +139,10 @@ impl Inner {
 
     /// Returns when a container was created.
     async fn container(&self, container: &Container) -> Result<SystemTime, BlobError> {
-        let marker = key::marker(&self.prefix, container)?;
+        if self.layout.is_plain(container) {
+            return Ok(SystemTime::UNIX_EPOCH);
+        }
+        let marker = key::marker(&self.layout.prefix, container)?;
         match self.cloud.head(&marker).await {
             Ok(found) => Ok(found.last_modified.into()),
             Err(object_store::Error::NotFound { .. }) => Err(BlobError::NoSuchContainer),
@@ -155,7 +162,7 @@ impl Inner {
     }
 
     async fn info(&self, object: &Object) -> Result<ObjectInfo, BlobError> {
-        match self.cloud.head(&key::object(&self.prefix, object)?).await {
+        match self.cloud.head(&self.layout.key(object)?).await {
             Ok(found) => Ok(ObjectInfo {
                 size: found.size,
                 created_at: found.last_modified.into(),
@@ -171,8 +178,8 @@ impl Inner {
         cursor: Option<String>,
         limit: usize,
     ) -> Result<ObjectPage, BlobError> {
-        let folder = key::folder(&self.prefix, container)?;
-        let asked = key::listed(&folder, prefix);
+        let folder = self.layout.folder(container)?;
+        let asked = self.layout.listed(container, &folder, prefix);
         let mut first = match cursor {
             None if self.omits_exact => self.exact(container, prefix, &asked).await?,
             _ => None,
@@ -200,7 +207,7 @@ impl Inner {
             let found = page.result.objects.iter();
             // Other keys were written by somebody else.
             let found = found
-                .filter_map(|found| key::name(&folder, found.location.as_ref()))
+                .filter_map(|found| self.layout.name(container, &folder, found.location.as_ref()))
                 .filter(|name| name.starts_with(prefix));
             let names: Vec<_> = first.take().into_iter().chain(found).collect();
             if cursor.is_none() || !names.is_empty() {
@@ -217,9 +224,7 @@ impl Inner {
         asked: &str,
     ) -> Result<Option<String>, BlobError> {
         // An empty or too long name belongs to no object.
-        let key = container
-            .object(name)
-            .and_then(|object| key::object(&self.prefix, &object));
+        let key = container.object(name).and_then(|object| self.layout.key(&object));
         let Some(key) = key.ok().filter(|key| key.as_ref() == asked) else {
             return Ok(None);
         };
@@ -232,8 +237,13 @@ impl Inner {
 
     /// Lists the containers of one app, or the shared ones, by the common prefixes of their keys.
     async fn containers(&self, scope: Option<(&str, &str)>) -> Result<Vec<Container>, BlobError> {
+        if self.layout.has_plain_keys && scope.is_none() {
+            return Err(BlobError::Backend(
+                "with `layout: plain` every folder is a container, so they can't be listed".into(),
+            ));
+        }
         // A name that is too long for one part of a key continues after the next slash.
-        let (mut folders, mut containers) = (vec![key::scope(&self.prefix, scope)], Vec::new());
+        let (mut folders, mut containers) = (vec![key::scope(&self.layout.prefix, scope)], Vec::new());
         let base = folders[0].clone();
         while let Some(folder) = folders.pop() {
             let mut cursor = None;
@@ -305,7 +315,7 @@ impl Inner {
             let keys = page
                 .names
                 .iter()
-                .map(|name| key::object(&self.prefix, &container.object(name)?));
+                .map(|name| self.layout.key(&container.object(name)?));
             self.delete(keys.collect::<Result<_, _>>()?).await?;
             cursor = page.cursor;
             if cursor.is_none() {
@@ -320,7 +330,7 @@ impl Inner {
             return self.info(from).await.map(drop);
         }
         self.container(to.container()).await?;
-        let keys = (key::object(&self.prefix, from)?, key::object(&self.prefix, to)?);
+        let keys = (self.layout.key(from)?, self.layout.key(to)?);
         match self.cloud.copy(&keys.0, &keys.1).await {
             Ok(()) => Ok(()),
             Err(error) => Err(self.about(from, error).await),
@@ -342,11 +352,7 @@ impl Inner {
             range: asked,
             ..GetOptions::default()
         };
-        match self
-            .cloud
-            .get_opts(&key::object(&self.prefix, object)?, options)
-            .await
-        {
+        match self.cloud.get_opts(&self.layout.key(object)?, options).await {
             Ok(found) => Ok(BlobRead {
                 size: found.range.end - found.range.start,
                 chunks: found.into_stream().map_err(error::of).boxed(),
@@ -377,13 +383,26 @@ impl BlobStore for CloudBlobStore {
     fn create_container<'a>(&'a self, container: &'a Container) -> BoxFuture<'a, Result<(), BlobError>> {
         let container = container.clone();
         self.run(async move |inner: Arc<Inner>| {
+            if inner.layout.has_plain_keys {
+                // Plain containers reach every key, so an app's own would not be its own.
+                let refused = || {
+                    BlobError::Backend(
+                        "a provider with `layout: plain` needs links with `shared: true`".into(),
+                    )
+                };
+                return inner
+                    .layout
+                    .is_plain(&container)
+                    .then_some(())
+                    .ok_or_else(refused);
+            }
             // For servers without conditional writes. With others, one of two concurrent calls wins.
             match inner.container(&container).await {
                 Ok(_) => return Err(BlobError::ContainerExists),
                 Err(BlobError::NoSuchContainer) => {}
                 Err(error) => return Err(error),
             }
-            let marker = key::marker(&inner.prefix, &container)?;
+            let marker = key::marker(&inner.layout.prefix, &container)?;
             let made = inner
                 .cloud
                 .put_opts(&marker, PutPayload::new(), PutMode::Create.into());
@@ -397,7 +416,12 @@ impl BlobStore for CloudBlobStore {
             inner.container(&container).await?;
             // The marker last: if this fails, the container can be deleted again.
             inner.clear(&container).await?;
-            inner.delete(vec![key::marker(&inner.prefix, &container)?]).await
+            if inner.layout.is_plain(&container) {
+                return Ok(());
+            }
+            inner
+                .delete(vec![key::marker(&inner.layout.prefix, &container)?])
+                .await
         })
     }
 
@@ -483,7 +507,7 @@ impl BlobStore for CloudBlobStore {
             let mut containers: Vec<_> = objects.iter().map(Object::container).collect();
             containers.dedup();
             future::try_join_all(containers.into_iter().map(|container| inner.container(container))).await?;
-            let keys = objects.iter().map(|object| key::object(&inner.prefix, object));
+            let keys = objects.iter().map(|object| inner.layout.key(object));
             inner.delete(keys.collect::<Result<_, _>>()?).await
         })
     }
@@ -500,7 +524,7 @@ impl BlobStore for CloudBlobStore {
             if from == to {
                 return Ok(());
             }
-            inner.delete(vec![key::object(&inner.prefix, &from)?]).await
+            inner.delete(vec![inner.layout.key(&from)?]).await
         })
     }
 

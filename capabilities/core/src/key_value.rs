@@ -308,6 +308,12 @@ pub trait KeyValue: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(KeyValueError::Unavailable(cannot))))
     }
 
+    /// Whether the store answers. While this fails, a host refuses all calls of it, so a store that has several
+    /// servers passes as long as one does. By default, it looks up a key of `bucket`, which need not exist.
+    fn check_health<'a>(&'a self, bucket: &'a Bucket) -> BoxFuture<'a, Result<(), KeyValueError>> {
+        Box::pin(async move { self.exists(bucket, "health").await.map(drop) })
+    }
+
     /// How full it is; `None` if the backend does not know, or does not answer.
     fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
         Box::pin(async { None })

@@ -33,8 +33,12 @@ fn is_public_v4(address: Ipv4Addr) -> bool {
 }
 
 fn is_public_v6(address: Ipv6Addr) -> bool {
+    // NAT64 (RFC 6052): in a network without IPv4, all servers without IPv6 have such an address.
+    if let [0, 0x64, 0xff, 0x9b, 0, 0, 0, 0, 0, 0, 0, 0, within @ ..] = address.octets() {
+        return is_public_v4(within.into());
+    }
     // Only 2000::/3 is allocated. These parts of it are not public or embed another address: Teredo, ORCHID and the
-    // rest of 2001::/23, documentation, 6to4, AS112, segment routing. Mapped, compatible and NAT64 addresses, ULA,
+    // rest of 2001::/23, documentation, 6to4, AS112, segment routing. Mapped, compatible and local NAT64 addresses, ULA,
     // link-local, loopback and multicast are all outside of it.
     let segments = address.segments();
     match segments {
@@ -79,7 +83,7 @@ mod tests {
             "::ffff:127.0.0.1",
             "::ffff:8.8.8.8",
             "64:ff9b::7f00:1",
-            "64:ff9b::8.8.8.8",
+            "64:ff9b::169.254.169.254",
             "64:ff9b:1::1",
             "100::1",
             "2001::1",
@@ -116,6 +120,7 @@ mod tests {
             "2606:4700:4700::1111",
             "2a00:1450::1",
             "2001:4860::8888",
+            "64:ff9b::8.8.8.8",
         ] {
             assert!(
                 is_public(address.parse().unwrap()),

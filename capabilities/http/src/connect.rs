@@ -18,11 +18,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsConnector;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::error_chain;
-use weft_tls::Trust;
+use weft_tls::{Identity, Trust, Verify};
 
 use crate::RequestBody;
 use crate::error::{HttpError, of_connect, of_tls};
 use crate::pool::{Connection, Key};
+use crate::proxy::Proxy;
 
 /// The most open connections: a part of the file descriptors that a process may have.
 const CONNECTIONS_MAX: usize = 1_024;
@@ -40,6 +41,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 #[derive(Clone)]
 pub(crate) struct Connector {
     extra_roots: Arc<Vec<CertificateDer<'static>>>,
+    identity: Option<Identity>,
     tls: Arc<Mutex<Option<Arc<ClientConfig>>>>,
     open: Arc<Semaphore>,
     tasks: TaskTracker,
@@ -101,27 +103,45 @@ where
 }
 
 impl Connector {
-    pub(crate) fn new(extra_roots: Vec<CertificateDer<'static>>, tasks: TaskTracker) -> Self {
+    pub(crate) fn new(
+        extra_roots: Vec<CertificateDer<'static>>,
+        identity: Option<Identity>,
+        tasks: TaskTracker,
+    ) -> Self {
         Self {
             extra_roots: Arc::new(extra_roots),
+            identity,
             tls: Arc::default(),
             open: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             tasks,
         }
     }
 
-    /// Connects to the first of `addresses` that accepts. The caller has checked all of them.
-    pub(crate) async fn connect(&self, addresses: &[SocketAddr], key: &Key) -> Result<Connection, HttpError> {
+    /// Connects to the first of `addresses` that accepts: those of `proxy`, or else the target's, which the
+    /// caller has checked.
+    pub(crate) async fn connect(
+        &self,
+        addresses: &[SocketAddr],
+        key: &Key,
+        proxy: Option<&Proxy>,
+    ) -> Result<Connection, HttpError> {
         let permit = self
             .open
             .clone()
             .try_acquire_owned()
             .map_err(|_| HttpError::ConnectionLimitReached)?;
-        let (address, stream) = first_to_connect(addresses).await?;
+        let (address, mut stream) = first_to_connect(addresses)
+            .await
+            .map_err(|error| through(proxy, error))?;
         // Nagle's algorithm would delay the last piece of a request.
         stream.set_nodelay(true).map_err(|error| of_connect(&error))?;
+        if let Some(proxy) = proxy.filter(|_| key.needs_tunnel()) {
+            proxy.tunnel(&mut stream, &key.host, key.port).await?;
+        }
         let sender = if key.tls {
             self.secure(stream, key, permit).await?
+        } else if key.is_h2c {
+            self.http2(stream, permit).await?
         } else {
             self.http1(stream, permit).await?
         };
@@ -193,8 +213,8 @@ impl Connector {
         if let Some(config) = self.tls_lock().clone() {
             return Ok(config);
         }
-        let extra_roots = self.extra_roots.clone();
-        let made = tokio::task::spawn_blocking(move || config(&extra_roots)).await;
+        let (extra_roots, identity) = (self.extra_roots.clone(), self.identity.clone());
+        let made = tokio::task::spawn_blocking(move || config(&extra_roots, identity.as_ref())).await;
         let made = made.map_err(|error| HttpError::Internal(error.to_string()))??;
         *self.tls_lock() = Some(made.clone());
         Ok(made)
@@ -202,6 +222,14 @@ impl Connector {
 
     fn tls_lock(&self) -> std::sync::MutexGuard<'_, Option<Arc<ClientConfig>>> {
         self.tls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Says that it is the proxy that can't be reached, if there is one.
+pub(crate) fn through(proxy: Option<&Proxy>, error: HttpError) -> HttpError {
+    match proxy {
+        Some(proxy) => proxy.failure(&format!("can't be used ({error})")),
+        None => error,
     }
 }
 
@@ -226,13 +254,16 @@ async fn first_to_connect(addresses: &[SocketAddr]) -> Result<(SocketAddr, TcpSt
     }
 }
 
-fn config(extra_roots: &[CertificateDer<'static>]) -> Result<Arc<ClientConfig>, HttpError> {
+fn config(
+    extra_roots: &[CertificateDer<'static>],
+    identity: Option<&Identity>,
+) -> Result<Arc<ClientConfig>, HttpError> {
     let trust = Trust::system().and(extra_roots);
     if let Some(reason) = trust.missing() {
         return Err(HttpError::ConfigurationError(reason.to_owned()));
     }
     let mut config = trust
-        .client_config()
+        .config_with(Verify::Full, identity)
         .map_err(|error| HttpError::ConfigurationError(error_chain(&error)))?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(config))

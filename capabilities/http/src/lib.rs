@@ -13,6 +13,7 @@ mod connect;
 mod error;
 mod policy;
 mod pool;
+mod proxy;
 mod replay;
 mod resolve;
 
@@ -21,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONNECTION, COOKIE, HOST, HeaderMap, HeaderValue, TE};
+use http::header::{CONNECTION, COOKIE, HOST, HeaderMap, HeaderValue, PROXY_AUTHORIZATION, TE};
 use http::uri::{PathAndQuery, Scheme};
 use http::{Method, Request, Response, Version};
 use http_body::Body;
@@ -31,14 +32,16 @@ use rustls::pki_types::CertificateDer;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use weft_tls::Identity;
 
 use crate::body::Exchange;
 pub use crate::body::ResponseBody;
-use crate::connect::{Connector, Sender};
+use crate::connect::{Connector, Sender, through};
 pub use crate::error::HttpError;
 use crate::error::is_refused;
 pub use crate::policy::{AllowAll, AllowList, Allowed, HostPattern, Policy, Verdict};
 use crate::pool::{Key, Pool};
+pub use crate::proxy::{Proxies, Proxy};
 use crate::replay::Replay;
 use crate::resolve::Cache;
 pub use crate::resolve::{Resolve, SystemResolver};
@@ -87,31 +90,49 @@ impl Default for Options {
     }
 }
 
+/// What a client trusts, who it is, and how it reaches servers.
+#[derive(Clone, Default)]
+pub struct Settings {
+    /// Certificate authorities besides the system's.
+    pub extra_roots: Vec<CertificateDer<'static>>,
+    /// Its own certificate.
+    pub identity: Option<Identity>,
+    /// Its proxies.
+    pub proxies: Proxies,
+    /// What looks up names; `None` for the system.
+    pub resolver: Option<Arc<dyn Resolve>>,
+}
+
 /// The HTTP client of a host. Cheap to clone; clones share connections.
 #[derive(Clone)]
 pub struct HttpClient(Arc<Inner>);
 
 struct Inner {
     connector: Connector,
+    proxies: Proxies,
     names: Arc<Cache>,
     pool: Arc<Pool>,
     tasks: TaskTracker,
 }
 
 impl HttpClient {
-    /// Creates a client that uses the system's resolver, and trusts the system's roots and `extra_roots`.
-    ///
-    /// The roots are loaded when a request first needs them.
+    /// Creates a client for a host's own requests: it uses the proxies of this process, and trusts the system's roots
+    /// and `extra_roots`.
     pub fn new(extra_roots: Vec<CertificateDer<'static>>) -> Self {
-        Self::with_resolver(Arc::new(SystemResolver), extra_roots)
+        Self::with(Settings {
+            extra_roots,
+            proxies: Proxies::from_env(),
+            ..Settings::default()
+        })
     }
 
-    /// Creates a client that uses `resolver`.
-    pub fn with_resolver(resolver: Arc<dyn Resolve>, extra_roots: Vec<CertificateDer<'static>>) -> Self {
-        let tasks = TaskTracker::new();
+    /// Creates a client. Certificates are loaded when a request first needs them.
+    pub fn with(settings: Settings) -> Self {
+        let (tasks, resolver) = (TaskTracker::new(), settings.resolver);
         Self(Arc::new(Inner {
-            connector: Connector::new(extra_roots, tasks.clone()),
-            names: Arc::new(Cache::new(resolver)),
+            connector: Connector::new(settings.extra_roots, settings.identity, tasks.clone()),
+            proxies: settings.proxies,
+            names: Arc::new(Cache::new(resolver.unwrap_or_else(|| Arc::new(SystemResolver)))),
             pool: Arc::default(),
             tasks,
         }))
@@ -135,13 +156,25 @@ impl HttpClient {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BodyError>,
     {
-        let key = target(&request)?;
+        let mut key = target(&request)?;
         let verdict = policy.allows(key.scheme(), key.bare_host(), key.port);
         let named = match verdict {
             Verdict::Denied => return Err(HttpError::HttpRequestDenied),
             Verdict::Public => false,
             Verdict::Private => true,
         };
+        key.is_h2c = !key.tls && policy.speaks_h2c(key.bare_host(), key.port);
+        let proxy = self.0.proxies.of(request.uri());
+        // Only the proxy sees the address of a name.
+        if proxy.is_some() && !named && !policy.names_host(key.scheme(), key.bare_host(), key.port) {
+            return Err(HttpError::HttpRequestDenied);
+        }
+        if let Some(address) = key
+            .address()
+            .filter(|address| !policy.allows_address(*address, key.port, named))
+        {
+            return Err(HttpError::DestinationIpProhibited(Some(address)));
+        }
         let takes_trailers = takes_trailers(request.headers());
         let mut request = request.map(|body| body.map_err(Into::into).boxed_unsync());
         for name in CONNECTION_HEADERS {
@@ -153,23 +186,27 @@ impl HttpClient {
                 .insert(TE, HeaderValue::from_static("trailers"));
         }
         join_cookies(request.headers_mut());
-        let allows = |address: IpAddr| policy.allows_address(address, key.port, named);
+        let allows = |address: IpAddr| proxy.is_some() || policy.allows_address(address, key.port, named);
         let replay = Replay::new(request);
         let (mut tries, mut was_repeated) = (0, false);
         loop {
             tries += 1;
             let connection = match self.reused(&key, &allows, tries).await {
                 Some(connection) => connection,
-                None => self.connected(&key, &allows, options.connect_timeout).await?,
+                None => {
+                    self.connected(&key, proxy.as_ref(), &allows, options.connect_timeout)
+                        .await?
+                }
             };
             let Some((request, sent)) = replay.request() else {
                 return Err(HttpError::ConnectionTerminated);
             };
             let first_byte_by = Instant::now() + options.first_byte_timeout;
-            let (error, taken) = match exchange(connection, request, &key, first_byte_by).await {
-                Ok((sender, response)) => return Ok(self.respond(sender, response, key, options, sent)),
-                Err(failed) => failed,
-            };
+            let (error, taken) =
+                match exchange(connection, request, &key, proxy.as_ref(), first_byte_by).await {
+                    Ok((sender, response)) => return Ok(self.respond(sender, response, key, options, sent)),
+                    Err(failed) => failed,
+                };
             let again = match taken {
                 Processed::No => tries <= REUSE_TRIES_MAX,
                 // The connection closed without a response: it may have been processed (RFC 9110, section 9.2.2).
@@ -207,10 +244,11 @@ impl HttpClient {
     async fn connected(
         &self,
         key: &Key,
+        proxy: Option<&Proxy>,
         allows: &(dyn Fn(IpAddr) -> bool + Sync),
         timeout: Duration,
     ) -> Result<pool::Connection, HttpError> {
-        let connecting = tokio::time::timeout(timeout, self.connect(key, allows));
+        let connecting = tokio::time::timeout(timeout, self.connect(key, proxy, allows));
         let connection = connecting.await.map_err(|_| HttpError::ConnectionTimeout)??;
         if let Sender::Http2(sender) = &connection.sender {
             let shared = pool::Connection {
@@ -247,20 +285,22 @@ impl HttpClient {
     async fn connect(
         &self,
         key: &Key,
+        proxy: Option<&Proxy>,
         allows: &(dyn Fn(IpAddr) -> bool + Sync),
     ) -> Result<pool::Connection, HttpError> {
-        let found = self.resolve(&key.host).await?;
+        let (host, port) = proxy.map_or(Ok((key.host.as_str(), key.port)), Proxy::address)?;
+        let found = self.resolve(host).await.map_err(|error| through(proxy, error))?;
         let first = found.first().copied();
         let addresses: Vec<_> = found
             .into_iter()
             .filter(|&address| allows(address))
-            .map(|address| SocketAddr::new(address, key.port))
+            .map(|address| SocketAddr::new(address, port))
             .collect();
         if addresses.is_empty() {
             return Err(HttpError::DestinationIpProhibited(first));
         }
-        let (connector, key) = (self.0.connector.clone(), key.clone());
-        self.on_task(async move { connector.connect(&addresses, &key).await })
+        let (connector, key, proxy) = (self.0.connector.clone(), key.clone(), proxy.cloned());
+        self.on_task(async move { connector.connect(&addresses, &key, proxy.as_ref()).await })
             .await
     }
 
@@ -328,7 +368,12 @@ fn target<B>(request: &Request<B>) -> Result<Key, HttpError> {
     // `example.com`, `Example.COM` and `example.com.` are the same host.
     let host = authority.host().trim_end_matches('.').to_ascii_lowercase();
     let port = authority.port_u16().unwrap_or(if tls { 443 } else { 80 });
-    Ok(Key { tls, host, port })
+    Ok(Key {
+        tls,
+        host,
+        port,
+        is_h2c: false,
+    })
 }
 
 type Exchanged = (pool::Connection, Response<hyper::body::Incoming>);
@@ -345,9 +390,11 @@ async fn exchange(
     mut connection: pool::Connection,
     request: Request<RequestBody>,
     key: &Key,
+    proxy: Option<&Proxy>,
     first_byte_by: Instant,
 ) -> Result<Exchanged, (HttpError, Processed)> {
-    let request = shape(request, &connection.sender, key).map_err(|error| (error, Processed::Maybe))?;
+    let request =
+        shape(request, &connection.sender, key, proxy).map_err(|error| (error, Processed::Maybe))?;
     let sent = connection.sender.send(request);
     match tokio::time::timeout_at(first_byte_by, sent).await {
         Ok(Ok(response)) => Ok((connection, response)),
@@ -368,6 +415,7 @@ fn shape(
     mut request: Request<RequestBody>,
     sender: &Sender,
     key: &Key,
+    proxy: Option<&Proxy>,
 ) -> Result<Request<RequestBody>, HttpError> {
     let uri = request.uri().clone();
     match sender {
@@ -389,7 +437,23 @@ fn shape(
             };
             // Parse it as a path only: parsed as a URI, it might yield an authority.
             let path: PathAndQuery = path.map_err(|_| HttpError::HttpRequestUriInvalid)?;
-            *request.uri_mut() = path.into();
+            *request.uri_mut() = match proxy.filter(|_| !key.needs_tunnel()) {
+                Some(proxy) => {
+                    request.headers_mut().remove(PROXY_AUTHORIZATION);
+                    request.headers_mut().extend(
+                        proxy
+                            .authorization
+                            .clone()
+                            .map(|value| (PROXY_AUTHORIZATION, value)),
+                    );
+                    let target = http::Uri::builder()
+                        .scheme("http")
+                        .authority(key.authority())
+                        .path_and_query(path);
+                    target.build().map_err(|_| HttpError::HttpRequestUriInvalid)?
+                }
+                None => path.into(),
+            };
         }
         Sender::Http2(_) => {
             *request.version_mut() = Version::HTTP_2;

@@ -26,6 +26,17 @@ pub trait Policy: Send + Sync {
     fn allows_address(&self, address: IpAddr, _port: u16, named: bool) -> bool {
         named || is_public(address)
     }
+
+    /// Whether an entry names a host whose verdict is [`Verdict::Public`], and does not just allow all. Only then may a
+    /// request go through a proxy, where its address can't be checked.
+    fn names_host(&self, _scheme: &str, _host: &str, _port: u16) -> bool {
+        false
+    }
+
+    /// Whether requests without TLS go to this host by HTTP/2.
+    fn speaks_h2c(&self, _host: &str, _port: u16) -> bool {
+        false
+    }
 }
 
 /// The hosts of an entry.

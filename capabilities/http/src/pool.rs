@@ -23,9 +23,16 @@ pub(crate) struct Key {
     /// A lower-case name, or an address (with brackets for IPv6).
     pub(crate) host: String,
     pub(crate) port: u16,
+    /// Whether it speaks HTTP/2 without TLS.
+    pub(crate) is_h2c: bool,
 }
 
 impl Key {
+    /// Whether a proxy passes on bytes, and not requests.
+    pub(crate) fn needs_tunnel(&self) -> bool {
+        self.tls || self.is_h2c
+    }
+
     pub(crate) fn scheme(&self) -> &'static str {
         if self.tls { "https" } else { "http" }
     }

@@ -74,6 +74,8 @@ pub struct ObjectOptions {
     pub replicas: usize,
     /// Where they are stored.
     pub storage: Storage,
+    /// The size of each container that is created; `None` for no limit.
+    pub bytes_max: Option<u64>,
     /// The largest object, in bytes, up to [`OBJECT_SIZE_MAX`].
     pub object_size_max: u64,
     /// How long the chunks of a replaced or deleted object stay for reads that use them.
@@ -86,6 +88,7 @@ impl Default for ObjectOptions {
             prefix: PREFIX_DEFAULT.to_owned(),
             replicas: 1,
             storage: Storage::default(),
+            bytes_max: None,
             object_size_max: OBJECT_SIZE_MAX,
             grace: GRACE_DEFAULT,
         }

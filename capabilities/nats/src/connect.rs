@@ -2,13 +2,17 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, ServerAddr};
+use async_nats::{ConnectErrorKind, ConnectOptions, Event, ServerAddr};
 use percent_encoding::percent_decode_str;
 use url::Url;
+use weft_capabilities::error_chain;
+use weft_nats_client::{Auth as Login, Client, ConnectError, Settings, Tls};
 
 use crate::error::{OpenError, Reason};
+use crate::link::INBOX;
 
 /// The default timeout of an operation: a thousand times its usual duration.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
@@ -18,6 +22,8 @@ const CONNECT_WAIT: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most known servers, including those that other servers announced: no cluster is as large.
 const SERVERS_MAX: usize = 64;
+/// The longest prefix of the API in bytes: with it, the longest key still fits in a line of the protocol.
+const API_PREFIX_LEN_MAX: usize = 80;
 
 /// The credentials.
 #[derive(Clone, Default)]
@@ -43,6 +49,8 @@ pub struct NatsOptions {
     /// A PEM file of trusted certificates, which makes TLS mandatory. `None` for the system's, and TLS if an address or
     /// the server requires it.
     pub ca_file: Option<PathBuf>,
+    /// The subject that takes the place of `$JS.API`: that of a JetStream domain, or of an import from another account.
+    pub api_prefix: Option<String>,
     /// The timeout of an operation, including the time that it waits.
     pub timeout: Duration,
 }
@@ -54,6 +62,7 @@ impl NatsOptions {
             urls: vec![url.into()],
             auth: Auth::default(),
             ca_file: None,
+            api_prefix: None,
             timeout: TIMEOUT_DEFAULT,
         }
     }
@@ -71,24 +80,14 @@ impl fmt::Debug for NatsOptions {
 
 /// Makes connections.
 pub(crate) struct Source {
-    servers: Vec<ServerAddr>,
-    login: Login,
-    ca_file: Option<PathBuf>,
-    is_encrypted: bool,
-}
-
-enum Login {
-    Nobody,
-    Token(String),
-    Password(String, String),
-    Nkey(String),
-    Credentials(PathBuf),
+    settings: Settings,
+    pub(crate) api_prefix: Option<String>,
 }
 
 impl Source {
     pub(crate) fn new(options: &NatsOptions) -> Result<Self, OpenError> {
         let mut login = match &options.auth {
-            Auth::Address => Login::Nobody,
+            Auth::Address => Login::None,
             Auth::Token(token) => Login::Token(token.clone()),
             Auth::Nkey(seed) => Login::Nkey(seed.clone()),
             Auth::Credentials(path) => Login::Credentials(path.clone()),
@@ -110,11 +109,44 @@ impl Source {
             // Only a check: the client reads the file for each connection.
             weft_tls::read_pem(path)?;
         }
-        Ok(Self {
+        let api_prefix = options
+            .api_prefix
+            .as_deref()
+            .map(|prefix| prefix.trim_end_matches('.'));
+        let is_token = |token: &str| {
+            !token.is_empty()
+                && !token.contains(|c: char| c.is_whitespace() || c.is_control() || "*>".contains(c))
+        };
+        if let Some(prefix) =
+            api_prefix.filter(|prefix| prefix.len() > API_PREFIX_LEN_MAX || !prefix.split('.').all(is_token))
+        {
+            return Err(OpenError::ApiPrefix(prefix.to_owned()));
+        }
+        let settings = Settings {
             servers,
-            login,
-            ca_file: options.ca_file.clone(),
-            is_encrypted,
+            announced: Vec::new(),
+            auth: login,
+            tls: Tls {
+                required: is_encrypted,
+                authorities: options.ca_file.iter().cloned().collect(),
+                ..Tls::default()
+            },
+            inbox: INBOX.to_owned(),
+            options: Arc::new(|options: ConnectOptions, servers| {
+                options
+                    .name("weft provider")
+                    .connection_timeout(CONNECT_WAIT)
+                    .ping_interval(CHECK_INTERVAL)
+                    // One round over all servers for the first connection. Further rounds are left to the caller, who
+                    // reports the reason, pauses between attempts and can be stopped.
+                    .max_reconnects(servers)
+                    // Subjects are generated here, or were checked.
+                    .skip_subject_validation(true)
+            }),
+        };
+        Ok(Self {
+            settings,
+            api_prefix: api_prefix.map(str::to_owned),
         })
     }
 
@@ -123,55 +155,20 @@ impl Source {
         &mut self,
         on_event: impl Fn(&Event) + Send + Sync + 'static,
     ) -> Result<Client, Reason> {
-        let mut options = ConnectOptions::new()
-            .name("weft provider")
-            .connection_timeout(CONNECT_WAIT)
-            .ping_interval(CHECK_INTERVAL)
-            // One round over all servers for the first connection. Further rounds are left to the caller, who reports
-            // the reason, pauses between attempts and can be stopped.
-            .max_reconnects(self.servers.len())
-            // Subjects are generated here, or were checked.
-            .skip_subject_validation(true)
-            .require_tls(self.is_encrypted)
-            .event_callback(move |event| {
-                on_event(&event);
-                std::future::ready(())
-            });
-        if let Some(path) = &self.ca_file {
-            // Not as a rustls configuration: with one, the client also reads the system's certificates, and fails if
-            // one of them is unreadable.
-            options = options.add_root_certificates(path.clone());
-        }
-        options = match &self.login {
-            Login::Nobody => options,
-            Login::Token(token) => options.token(token.clone()),
-            Login::Password(user, password) => options.user_and_password(user.clone(), password.clone()),
-            Login::Nkey(seed) => options.nkey(seed.clone()),
-            Login::Credentials(path) => options.credentials_file(path).await.map_err(|error| {
-                Reason::away(format!(
-                    "failed to read the credentials in {}: {error}",
-                    path.display()
-                ))
-            })?,
-        };
-        let client = options
-            .connect(&self.servers[..])
-            .await
-            .map_err(|error| match error.kind() {
-                ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => Reason::Denied,
-                _ => Reason::away(error.to_string()),
-            })?;
-        self.learn(&client).await;
+        let denied = [
+            ConnectErrorKind::Authentication,
+            ConnectErrorKind::AuthorizationViolation,
+        ];
+        let client = Client::connect(self.settings.clone(), on_event).await;
+        let client = client.map_err(|error| match error {
+            ConnectError::Server(error) if denied.contains(&error.kind()) => Reason::Denied,
+            ConnectError::Server(error) => Reason::away(error.to_string()),
+            error => Reason::away(error_chain(&error)),
+        })?;
+        // For the case that the connected one fails.
+        self.settings.announced = client.servers().await;
+        self.settings.announced.truncate(SERVERS_MAX);
         Ok(client)
-    }
-
-    /// Remembers the servers that the connected one announced, in case that one fails.
-    async fn learn(&mut self, client: &Client) {
-        for server in client.server_pool().await.unwrap_or_default() {
-            if self.servers.len() < SERVERS_MAX && !self.servers.contains(&server.addr) {
-                self.servers.push(server.addr);
-            }
-        }
     }
 }
 
@@ -187,9 +184,12 @@ fn read(address: &str) -> Option<(ServerAddr, Login)> {
     }
     let decoded = |text| Some(percent_decode_str(text).decode_utf8().ok()?.into_owned());
     let login = match (url.username(), url.password()) {
-        ("", None) => Login::Nobody,
+        ("", None) => Login::None,
         (token, None) => Login::Token(decoded(token)?),
-        (user, Some(password)) => Login::Password(decoded(user)?, decoded(password)?),
+        (user, Some(password)) => Login::Password {
+            user: decoded(user)?,
+            password: decoded(password)?,
+        },
     };
     url.set_password(None).ok()?;
     url.set_username("").ok()?;
@@ -204,13 +204,13 @@ mod tests {
     fn credentials_are_removed_from_a_nats_url() {
         let (server, login) = read("tls://ann:p%40ss@nats.example:4443").unwrap();
         assert_eq!(server.as_url_str(), "tls://nats.example:4443");
-        assert!(matches!(login, Login::Password(user, password) if user == "ann" && password == "p@ss"));
+        assert!(matches!(login, Login::Password { user, password } if user == "ann" && password == "p@ss"));
         let (server, login) = read("nats://t0ken@10.0.0.1").unwrap();
         assert_eq!((server.host(), server.port()), ("10.0.0.1", 4222));
         assert!(matches!(login, Login::Token(token) if token == "t0ken"));
         let (server, login) = read("localhost:4333").unwrap();
         assert_eq!((server.host(), server.port()), ("localhost", 4333));
-        assert!(matches!(login, Login::Nobody));
+        assert!(matches!(login, Login::None));
         for other in ["ws://x:80", "http://x", "nats://", "", "nats://x:port"] {
             assert!(read(other).is_none(), "{other}");
         }

@@ -41,6 +41,11 @@ pub enum OpenError {
         "`{0}` is no valid name for a JetStream bucket or stream: use 1 to {NAME_LEN_MAX} letters, digits, `-` and `_`"
     )]
     Name(String),
+    /// The domain or the prefix of JetStream's API is no subject.
+    #[error(
+        "`{0}` can't be the prefix of JetStream's API: write a subject of at most 80 bytes, without spaces and wildcards"
+    )]
+    ApiPrefix(String),
 }
 
 /// Why there is no usable connection.

@@ -29,6 +29,11 @@ pub(crate) fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
+/// A limit in the form of JetStream.
+pub(crate) fn limit(max: Option<u64>) -> i64 {
+    max.map_or(-1, |max| i64::try_from(max).unwrap_or(i64::MAX))
+}
+
 const NOT_FOUND: u16 = 404;
 const UNAVAILABLE: u16 = 503;
 
@@ -39,6 +44,7 @@ pub(crate) mod code {
     pub(crate) const STREAM_EXISTS: u32 = 10_058;
     pub(crate) const STREAM_NOT_FOUND: u32 = 10_059;
     pub(crate) const STORE_FAILED: u32 = 10_077;
+    pub(crate) const MAX_BYTES_REQUIRED: u32 = 10_113;
     const WRONG_SEQUENCE: u32 = 10_071;
     /// Another write to the subject is being replicated.
     const SEQUENCE_NOT_READY: u32 = 10_163;
@@ -73,12 +79,21 @@ pub(crate) mod code {
 /// An error response of JetStream.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, thiserror::Error)]
 #[serde(default)]
-#[error("JetStream refuses it: {description} ({err_code})")]
+#[error("JetStream refuses it: {description} ({err_code}){}", self.remedy())]
 pub(crate) struct Refusal {
     /// As in HTTP.
     pub(crate) code: u16,
     pub(crate) err_code: u32,
     pub(crate) description: String,
+}
+
+impl Refusal {
+    fn remedy(&self) -> &'static str {
+        match self.err_code {
+            code::MAX_BYTES_REQUIRED => ": set maxBytes in the provider's config",
+            _ => "",
+        }
+    }
 }
 
 /// Why a request failed.
@@ -146,9 +161,9 @@ pub(crate) fn read<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Failure> {
 /// Why a required stream is unavailable.
 pub(crate) fn reason(failure: Failure) -> Reason {
     match failure {
-        Failure::RequestError(RequestError::NoResponders) => {
-            Reason::away("JetStream is off at this server: turn it on there, and for the user's account")
-        }
+        Failure::RequestError(RequestError::NoResponders) => Reason::away(
+            "JetStream is off at this server: turn it on there, and for the user's account, or check domain and apiPrefix",
+        ),
         Failure::RequestError(RequestError::Denied) => Reason::Denied,
         failure => Reason::away(error_chain(&failure)),
     }

@@ -64,6 +64,8 @@ pub struct BucketOptions {
     /// How long a value is stored after its last write, at least 100 ms; an existing bucket must have the same TTL.
     /// `None` for ever, or for as long as an existing bucket does.
     pub ttl: Option<Duration>,
+    /// Its size; `None` for no limit.
+    pub bytes_max: Option<u64>,
 }
 
 impl Default for BucketOptions {
@@ -73,6 +75,7 @@ impl Default for BucketOptions {
             replicas: 1,
             storage: Storage::default(),
             ttl: None,
+            bytes_max: None,
         }
     }
 }

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use async_nats::client::traits::Publisher as _;
 use async_nats::message::OutboundMessage;
-use async_nats::{Client, Event, HeaderMap, Message, PublishErrorKind, ServerError, Subject, Subscriber};
+use async_nats::{Event, HeaderMap, Message, ServerError, Subject};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -18,14 +17,15 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use weft_capabilities::supervised::{Connect, Connected, NoConnection, Supervised};
+use weft_nats_client::{Client, Subscriber, Unsent};
 
 use crate::connect::Source;
 use crate::error::{Reason, RequestError};
-use crate::jetstream::Failure;
+use crate::jetstream::{API, Failure};
 use crate::replies::{PendingReply, Replies};
 
 /// The default prefix of reply subjects.
-const INBOX: &str = "_INBOX";
+pub(crate) const INBOX: &str = "_INBOX";
 /// The longest that the setup of a connection takes.
 const SET_UP_WAIT: Duration = Duration::from_secs(5);
 
@@ -35,6 +35,7 @@ pub(crate) struct Connection(Arc<Inner>);
 
 struct Inner {
     client: Client,
+    api_prefix: Option<String>,
     /// Identifies this connection in reply subjects, between their root and the token of the request.
     own: String,
     replies: Replies,
@@ -66,12 +67,13 @@ impl Connection {
         let own = format!("{:032x}", rand::random::<u128>());
         let mut replied = Vec::new();
         for root in roots {
-            let subscribed = client.subscribe(format!("{root}.{own}.*")).await;
+            let subscribed = client.subscribe(&format!("{root}.{own}.*"), None).await;
             replied.push(subscribed.map_err(|error| Reason::away(error.to_string()))?);
         }
         let reader = tokio::runtime::Handle::current().spawn(take(select_all(replied), replies.clone()));
         Ok(Self(Arc::new(Inner {
             client,
+            api_prefix: source.api_prefix.clone(),
             own,
             replies,
             inboxes: AtomicU64::new(0),
@@ -119,16 +121,25 @@ impl Connection {
         headers: Option<HeaderMap>,
         payload: Bytes,
     ) -> Result<PendingReply, RequestError> {
-        let inbox = format!("{root}.{}", self.0.own);
+        let (inbox, subject) = (format!("{root}.{}", self.0.own), self.routed(subject));
         let waiting = self.0.replies.enter(subject.clone(), &inbox)?;
         self.publish(subject, Some(waiting.reply.clone()), headers, payload)
             .await?;
         Ok(waiting)
     }
 
+    /// Where a request to JetStream goes. In another domain or account, writes of keys go through the API too.
+    pub(crate) fn routed(&self, subject: Subject) -> Subject {
+        match (&self.0.api_prefix, subject.strip_prefix(API)) {
+            (Some(prefix), Some(rest)) => format!("{prefix}{rest}").into(),
+            (Some(prefix), None) if subject.starts_with("$KV.") => format!("{prefix}.{subject}").into(),
+            _ => subject,
+        }
+    }
+
     /// The most bytes in a message, including its headers.
     pub(crate) fn payload_max(&self) -> usize {
-        self.0.client.max_payload()
+        self.0.client.payload_max()
     }
 
     /// Sends a message, as soon as there is room for it.
@@ -146,13 +157,13 @@ impl Connection {
             reply,
             headers,
         };
-        let sent = client.publish_message(message).await;
-        sent.map_err(|error| match error.kind() {
-            PublishErrorKind::MaxPayloadExceeded => RequestError::TooLarge {
+        let sent = client.current().publish(message).await;
+        sent.map_err(|unsent| match unsent {
+            Unsent::TooLarge => RequestError::TooLarge {
                 len,
-                len_max: client.max_payload(),
+                len_max: client.payload_max(),
             },
-            PublishErrorKind::InvalidSubject | PublishErrorKind::Send => RequestError::Lost,
+            Unsent::Closed => RequestError::Lost,
         })
     }
 
@@ -162,11 +173,7 @@ impl Connection {
         subject: &str,
         group: Option<&str>,
     ) -> Result<Subscriber, RequestError> {
-        let client = &self.0.client;
-        let heard = match group {
-            None => client.subscribe(subject.to_owned()).await,
-            Some(group) => client.queue_subscribe(subject.to_owned(), group.to_owned()).await,
-        };
+        let heard = self.0.client.subscribe(subject, group).await;
         let heard = heard.map_err(|_| RequestError::Lost)?;
         // If the server denies the subscription, it says so before it returns this message.
         self.barrier(subject).await?;

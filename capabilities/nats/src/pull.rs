@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use async_nats::Message;
+use async_nats::{Message, Subject};
 use futures::StreamExt as _;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -29,9 +29,9 @@ const TIMED_OUT: u16 = 408;
 pub(crate) struct Pull {
     pub(crate) connection: Connection,
     /// Receives messages and the server's status messages.
-    received: async_nats::Subscriber,
+    received: weft_nats_client::Subscriber,
     /// The subject of pull requests.
-    subject: String,
+    subject: Subject,
     inbox: String,
     /// The most messages that are requested or wait to be forwarded.
     ahead: usize,
@@ -60,8 +60,8 @@ impl Pull {
         let inbox = connection.inbox();
         Ok(Self {
             received: connection.listen(&inbox, None).await?,
+            subject: connection.routed(format!("{API}.CONSUMER.MSG.NEXT.{stream}.{consumer}").into()),
             connection,
-            subject: format!("{API}.CONSUMER.MSG.NEXT.{stream}.{consumer}"),
             inbox,
             ahead,
             requested: 0,
@@ -111,7 +111,7 @@ impl Pull {
             return;
         }
         let question = json!({ "batch": room, "expires": nanos(OPEN_WAIT) });
-        let (subject, inbox) = (self.subject.as_str().into(), Some(self.inbox.as_str().into()));
+        let (subject, inbox) = (self.subject.clone(), Some(self.inbox.as_str().into()));
         let sent = self
             .connection
             .publish(subject, inbox, None, question.to_string().into())

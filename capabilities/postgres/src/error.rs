@@ -100,6 +100,8 @@ fn of_server(error: &DbError) -> Option<SqlError> {
 pub(crate) fn is_stale(error: &tokio_postgres::Error) -> bool {
     error.as_db_error().is_some_and(|db| {
         *db.code() == SqlState::INVALID_SQL_STATEMENT_NAME
+            // The words of a PgBouncer that tracks prepared statements.
+            || db.message() == "prepared statement did not exist"
             || *db.code() == SqlState::FEATURE_NOT_SUPPORTED && db.routine() == Some("RevalidateCachedQuery")
     })
 }

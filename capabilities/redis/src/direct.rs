@@ -39,14 +39,18 @@ const STATEFUL: &[&str] = &[
     "MULTI",
     "PSUBSCRIBE",
     "PSYNC",
+    "PUNSUBSCRIBE",
     "QUIT",
     "READONLY",
+    "REPLCONF",
     "RESET",
     "SCRIPT",
     "SELECT",
     "SSUBSCRIBE",
     "SUBSCRIBE",
+    "SUNSUBSCRIBE",
     "SYNC",
+    "UNSUBSCRIBE",
     "WATCH",
 ];
 

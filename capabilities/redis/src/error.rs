@@ -1,5 +1,7 @@
 //! Converts Redis's errors to those of the trait.
 
+use std::time::Duration;
+
 use redis::{ErrorKind, RedisError};
 use weft_capabilities::KeyValueError;
 use weft_tls::TlsError;
@@ -35,6 +37,9 @@ pub enum OpenError {
         "caFile has no effect, as redis:// is not encrypted: write the addresses with rediss://, or remove caFile"
     )]
     CaFileWithoutTls,
+    /// There is a client certificate, but no TLS.
+    #[error("certFile needs TLS: write the addresses with rediss://")]
+    IdentityWithoutTls,
     /// The client rejects the configuration.
     #[error("the addresses can't be used")]
     Client(#[source] RedisError),
@@ -96,13 +101,12 @@ pub(crate) fn of_command(error: RedisError) -> KeyValueError {
     KeyValueError::Backend(Box::new(error))
 }
 
-pub(crate) fn of_sent(sent: SendError) -> KeyValueError {
+/// The same for a command whose timeout was `limit`.
+pub(crate) fn of_sent(sent: SendError, limit: Duration) -> KeyValueError {
     match sent {
         SendError::Not(error) => error,
         SendError::Failed(error) => of_command(error),
-        SendError::Unanswered(limit) => {
-            KeyValueError::Unavailable(format!("there was no answer within {limit:?}"))
-        }
+        SendError::Unanswered => KeyValueError::Unavailable(format!("there was no answer within {limit:?}")),
     }
 }
 

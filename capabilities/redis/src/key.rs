@@ -36,6 +36,11 @@ impl Names {
         format!("{}v:", self.bucket)
     }
 
+    /// The name of a value that shows whether the server notifies.
+    pub(crate) fn probe(&self) -> String {
+        format!("{}probe", self.bucket)
+    }
+
     pub(crate) fn index(&self) -> Vec<u8> {
         format!("{}k", self.bucket).into_bytes()
     }

@@ -6,12 +6,14 @@
 //! changes both together whenever a key is created or deleted. So an update is a plain `SET`, a new key needs a script,
 //! and a listing is exact. A bucket is in one slot of a cluster. [`watch`] notifies of changes.
 
+mod cluster;
 pub mod direct;
 mod error;
 mod key;
 mod link;
 mod pool;
 mod script;
+mod servers;
 mod watch;
 
 use std::collections::HashSet;
@@ -22,22 +24,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, select_ok};
 use redis::{Cmd, ConnectionAddr, IntoConnectionInfo, Value};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::key_value::{
-    BATCH_BYTES_MAX, BatchBytes, CANNOT_LIST_BUCKETS, InFlight, PAGE_LEN_MAX, WatchSlots, check_buckets,
-    check_value,
+    BATCH_BYTES_MAX, BatchBytes, InFlight, PAGE_LEN_MAX, WatchSlots, check_buckets, check_value,
 };
 use weft_capabilities::{Bucket, Changes, KeyValue, KeyValueError, Page, Swap, Usage, Watch};
+pub use weft_tls::Identity;
 
 pub use crate::error::OpenError;
 use crate::error::unexpected;
 use crate::key::Names;
 use crate::pool::ConnectionPool;
 use crate::script::Script;
+use crate::servers::Servers;
 
 /// The default timeout of an operation: a thousand times its usual duration.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
@@ -71,12 +74,18 @@ pub enum Deployment {
 #[derive(Clone)]
 pub struct RedisOptions {
     /// Each is `redis://USER:PASSWORD@HOST:PORT/DATABASE`, or `rediss://` for TLS. User, password and database are
-    /// taken from the first. (Sentinels are queried without a password.)
+    /// taken from the first. They are not those of sentinels.
     pub urls: Vec<String>,
     /// How the servers are deployed.
     pub deployment: Deployment,
     /// A PEM file of trusted certificates. `None` for the system's.
     pub ca_file: Option<PathBuf>,
+    /// The client's certificate.
+    pub identity: Option<Identity>,
+    /// The user at the sentinels.
+    pub sentinel_user: Option<String>,
+    /// The password at the sentinels.
+    pub sentinel_password: Option<String>,
     /// The timeout of an operation, including the time that it waits.
     pub timeout: Duration,
     /// The most connections to each server, at least one. Each runtime that uses the store gets its own while there are
@@ -93,6 +102,9 @@ impl RedisOptions {
             urls: vec![url.into()],
             deployment: Deployment::default(),
             ca_file: None,
+            identity: None,
+            sentinel_user: None,
+            sentinel_password: None,
             timeout: TIMEOUT_DEFAULT,
             connections: CONNECTIONS_DEFAULT,
             ttl: None,
@@ -132,10 +144,9 @@ impl fmt::Debug for RedisOptions {
 
 /// A key-value store on Redis.
 pub struct RedisKeyValue {
-    pool: Arc<ConnectionPool>,
+    servers: Arc<Servers>,
     in_flight: InFlight,
     timeout: Duration,
-    is_cluster: bool,
     /// The TTL of values in milliseconds, as text; 0 for none.
     ttl_ms: String,
     watch_slots: WatchSlots,
@@ -153,10 +164,9 @@ impl RedisKeyValue {
     /// [`OpenError`]: an address or the certificates can't be read.
     pub fn open(options: &RedisOptions) -> Result<Self, OpenError> {
         Ok(Self {
-            pool: Arc::new(ConnectionPool::start(options)?),
+            servers: Arc::new(Servers::start(options)?),
             in_flight: InFlight::default(),
             timeout: options.timeout,
-            is_cluster: options.deployment == Deployment::Cluster,
             ttl_ms: options.ttl.map_or(0, |ttl| ttl.as_millis().max(1)).to_string(),
             watch_slots: WatchSlots::new(watch::WATCHES_MAX),
             watches: TaskTracker::new(),
@@ -164,11 +174,18 @@ impl RedisKeyValue {
         })
     }
 
-    /// Sends one command of `bytes` bytes.
-    async fn send(&self, command: &Cmd, bytes: usize) -> Result<Value, KeyValueError> {
+    /// Sends one command about `key`, with `bytes` further bytes.
+    async fn send(&self, command: &Cmd, key: &[u8], bytes: usize) -> Result<Value, KeyValueError> {
         let until = Instant::now() + self.timeout;
-        let _permit = self.in_flight.admit(bytes, until).await?;
-        self.send_until(command, until).await.map_err(error::of_sent)
+        let _permit = self.in_flight.admit(key.len() + bytes, until).await?;
+        let sent = self.servers.send(key, command, until).await;
+        sent.map_err(|failure| error::of_sent(failure, self.timeout))
+    }
+
+    /// Sends a command that is about a server, and not about a key.
+    async fn ask(&self, server: &ConnectionPool, command: &Cmd) -> Result<Value, KeyValueError> {
+        let sent = server.send(command, false, Instant::now() + self.timeout).await;
+        sent.map_err(|failure| error::of_sent(failure, self.timeout))
     }
 
     async fn run(&self, script: &Script, keys: &[Vec<u8>], args: &[&[u8]]) -> Result<Value, KeyValueError> {
@@ -176,33 +193,14 @@ impl RedisKeyValue {
         let bytes =
             keys.iter().map(Vec::len).sum::<usize>() + args.iter().map(|arg| arg.len()).sum::<usize>();
         let _permit = self.in_flight.admit(bytes, until).await?;
-        match self.send_until(&script.by_hash(keys, args), until).await {
+        let key = keys.first().map_or(&[][..], Vec::as_slice);
+        match self.servers.send(key, &script.by_hash(keys, args), until).await {
             Err(SendError::Failed(error)) if error::is_unknown_script(&error) => {
-                self.send_until(&script.by_text(keys, args), until).await
+                self.servers.send(key, &script.by_text(keys, args), until).await
             }
             sent => sent,
         }
-        .map_err(error::of_sent)
-    }
-
-    async fn send_until(&self, command: &Cmd, until: Instant) -> Result<Value, SendError> {
-        let handle = match self.pool.known() {
-            Some(handle) => handle,
-            None => timeout_at(until, self.pool.first())
-                .await
-                .map_err(|_| SendError::Unanswered(self.timeout))?,
-        };
-        let mut handle = handle.map_err(SendError::Not)?;
-        let (verdict, sent) = match timeout_at(until, handle.connection.send(command)).await {
-            Ok(Ok(answer)) => return Ok(answer),
-            Ok(Err(error)) => (error::judge(&error), SendError::Failed(error)),
-            Err(_) => (
-                error::ConnectionImpact::Suspect,
-                SendError::Unanswered(self.timeout),
-            ),
-        };
-        handle.link.report(verdict);
-        Err(sent)
+        .map_err(|failure| error::of_sent(failure, self.timeout))
     }
 }
 
@@ -210,7 +208,7 @@ impl RedisKeyValue {
 enum SendError {
     Not(KeyValueError),
     Failed(redis::RedisError),
-    Unanswered(Duration),
+    Unanswered,
 }
 
 fn bytes_of(answer: Value, command: &'static str) -> Result<Option<Bytes>, KeyValueError> {
@@ -227,7 +225,7 @@ impl RedisKeyValue {
         let key = Names::of(bucket)?.value(bucket, key)?;
         let mut get = redis::cmd("GET");
         get.arg(&key);
-        bytes_of(self.send(&get, key.len()).await?, "GET")
+        bytes_of(self.send(&get, &key, 0).await?, "GET")
     }
 
     async fn set(&self, bucket: &Bucket, key: &str, value: Bytes) -> Result<(), KeyValueError> {
@@ -241,7 +239,7 @@ impl RedisKeyValue {
             if self.has_ttl() {
                 set.arg("PX").arg(&self.ttl_ms);
             }
-            if self.send(&set, stored.len() + value.len()).await? != Value::Nil {
+            if self.send(&set, &stored, value.len()).await? != Value::Nil {
                 return Ok(());
             }
         }
@@ -265,7 +263,7 @@ impl RedisKeyValue {
         let key = Names::of(bucket)?.value(bucket, key)?;
         let mut exists = redis::cmd("EXISTS");
         exists.arg(&key);
-        match self.send(&exists, key.len()).await? {
+        match self.send(&exists, &key, 0).await? {
             Value::Int(count) => Ok(count > 0),
             _ => Err(unexpected("EXISTS")),
         }
@@ -284,7 +282,7 @@ impl RedisKeyValue {
         range.arg(&index).arg(after).arg("+");
         // One more than requested, to know whether there are more.
         range.arg("LIMIT").arg(0).arg(limit + 1);
-        let Value::Array(found) = self.send(&range, index.len()).await? else {
+        let Value::Array(found) = self.send(&range, &index, 0).await? else {
             return Err(unexpected("ZRANGEBYLEX"));
         };
         let mut page = Page::default();
@@ -330,14 +328,15 @@ impl RedisKeyValue {
     }
 
     async fn buckets(&self, scope: Option<(&str, &str)>) -> Result<Vec<Bucket>, KeyValueError> {
-        if self.is_cluster {
-            let why = "each server of a cluster only knows its own keys";
-            return Err(KeyValueError::Unavailable(format!(
-                "{CANNOT_LIST_BUCKETS}: {why}"
-            )));
-        }
         let limit = self.timeout.saturating_mul(LISTING_TIMEOUTS);
-        timeout(limit, self.scan(scope)).await.unwrap_or_else(|_| {
+        let all = async {
+            let mut buckets = HashSet::new();
+            for server in self.servers.primaries().await? {
+                self.scan(&server, scope, &mut buckets).await?;
+            }
+            Ok(buckets.into_iter().collect())
+        };
+        timeout(limit, all).await.unwrap_or_else(|_| {
             let late = format!(
                 "listing its buckets took longer than {limit:?}, which is {LISTING_TIMEOUTS} times the timeout of an \
                  operation: raise that"
@@ -346,16 +345,20 @@ impl RedisKeyValue {
         })
     }
 
-    /// Finds the buckets of a scope among all keys of the server.
-    async fn scan(&self, scope: Option<(&str, &str)>) -> Result<Vec<Bucket>, KeyValueError> {
+    /// Finds the buckets of a scope among all keys of a server.
+    async fn scan(
+        &self,
+        server: &ConnectionPool,
+        scope: Option<(&str, &str)>,
+        buckets: &mut HashSet<Bucket>,
+    ) -> Result<(), KeyValueError> {
         let pattern = key::pattern(scope)?;
-        let mut buckets = HashSet::new();
         let mut cursor = b"0".to_vec();
         loop {
             let mut scan = redis::cmd("SCAN");
             scan.arg(&cursor).arg("MATCH").arg(&pattern);
             scan.arg("COUNT").arg(SCAN_LEN).arg("TYPE").arg("zset");
-            let Value::Array(answer) = self.send(&scan, pattern.len()).await? else {
+            let Value::Array(answer) = self.ask(server, &scan).await? else {
                 return Err(unexpected("SCAN"));
             };
             let [Value::BulkString(next), Value::Array(found)] = &answer[..] else {
@@ -369,7 +372,7 @@ impl RedisKeyValue {
             }
             check_buckets(buckets.len())?;
             if next == b"0" {
-                return Ok(buckets.into_iter().collect());
+                return Ok(());
             }
             cursor.clone_from(next);
         }
@@ -559,13 +562,42 @@ impl KeyValue for RedisKeyValue {
         self.watch(bucket, watch).boxed()
     }
 
+    fn check_health<'a>(&'a self, bucket: &'a Bucket) -> BoxFuture<'a, Result<(), KeyValueError>> {
+        async move {
+            let Servers::Cluster(cluster) = &*self.servers else {
+                return self.exists(bucket, "health").await.map(drop);
+            };
+            let mut exists = redis::cmd("EXISTS");
+            exists.arg(Names::of(bucket)?.value(bucket, "health")?);
+            let (primaries, until) = (cluster.primaries().await?, Instant::now() + self.timeout);
+            let answers = primaries.iter().map(|server| {
+                // A node that sends the client to another one works.
+                let judge = |sent| match sent {
+                    Err(SendError::Failed(error)) if redis::RedisError::redirect_node(&error).is_some() => {
+                        Ok(())
+                    }
+                    sent => Result::map(sent, drop).map_err(|failure| error::of_sent(failure, self.timeout)),
+                };
+                server.send(&exists, false, until).map(judge).boxed()
+            });
+            let answers: Vec<_> = answers.collect();
+            if answers.is_empty() {
+                return Err(KeyValueError::Unavailable(
+                    "the cluster has no primary".to_owned(),
+                ));
+            }
+            select_ok(answers).await.map(drop)
+        }
+        .boxed()
+    }
+
     fn usage(&self) -> BoxFuture<'_, Option<Usage>> {
         async move {
             // A cluster has a limit on each node.
-            if self.is_cluster {
+            let Servers::One(server) = &*self.servers else {
                 return None;
-            }
-            let info = self.send(redis::cmd("INFO").arg("memory"), 0).await.ok()?;
+            };
+            let info = self.ask(server, redis::cmd("INFO").arg("memory")).await.ok()?;
             let info: redis::InfoDict = redis::from_redis_value(info).ok()?;
             // A cache is meant to be full.
             let evicts = info
@@ -584,10 +616,10 @@ impl KeyValue for RedisKeyValue {
             self.watching.cancel();
             self.watches.close();
             self.watches.wait().await;
-            self.pool.refuse();
+            self.servers.refuse();
             // Waits for the operations in flight, which end by their timeout.
             self.in_flight.drained().await;
-            self.pool.close();
+            self.servers.close();
         }
         .boxed()
     }

@@ -9,12 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use redis::aio::{ConnectionLike, MultiplexedConnection, PubSub};
-use redis::cluster::{ClusterClient, ClusterClientBuilder};
-use redis::cluster_async::ClusterConnection;
 use redis::sentinel::{SentinelClient, SentinelClientBuilder, SentinelServerType};
 use redis::{
-    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisError,
-    RedisResult, TlsCertificates, TlsMode, Value,
+    AsyncConnectionConfig, Client, ClientTlsConfig, Cmd, ConnectionAddr, ConnectionInfo, IntoConnectionInfo,
+    RedisError, RedisResult, TlsCertificates, TlsMode, Value,
 };
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -30,35 +28,34 @@ const CONNECT_WAIT: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest wait for the answer to that check.
 const CHECK_WAIT: Duration = Duration::from_secs(1);
-/// Retries of the cluster client when a slot moves, or when it looks for the server that took over.
-const CLUSTER_TRIES: u32 = 3;
 
 /// A connection. Cheap to clone; all clones share one socket.
 #[derive(Clone)]
-pub(crate) enum Connection {
-    Server(MultiplexedConnection),
-    Cluster(ClusterConnection),
-}
+pub(crate) struct Connection(MultiplexedConnection);
 
 impl Connection {
     pub(crate) async fn send(&mut self, command: &Cmd) -> RedisResult<Value> {
-        let answer = match self {
-            Self::Server(connection) => connection.req_packed_command(command).await?,
-            Self::Cluster(connection) => connection.req_packed_command(command).await?,
-        };
-        answer.extract_error()
+        self.0.req_packed_command(command).await?.extract_error()
+    }
+
+    /// Sends a command to a node that is importing the slot of its keys.
+    pub(crate) async fn send_asking(&mut self, command: &Cmd) -> RedisResult<Value> {
+        let mut both = redis::pipe();
+        both.cmd("ASKING").add_command(command.clone());
+        let answers = self.0.req_packed_commands(&both, 0, 2).await?;
+        answers.into_iter().last().unwrap_or(Value::Nil).extract_error()
     }
 }
 
 /// Why there is no usable connection.
 #[derive(Clone, PartialEq, Eq)]
-enum Reason {
+pub(crate) enum Reason {
     Denied,
     Away(Arc<str>),
 }
 
 impl Reason {
-    fn of(error: RedisError) -> Self {
+    pub(crate) fn of(error: RedisError) -> Self {
         match error::of_command(error) {
             KeyValueError::AccessDenied => Self::Denied,
             KeyValueError::Unavailable(message) => Self::Away(message.into()),
@@ -76,7 +73,7 @@ impl fmt::Display for Reason {
     }
 }
 
-fn error_of(none: NoConnection<Reason>) -> KeyValueError {
+pub(crate) fn error_of(none: NoConnection<Reason>) -> KeyValueError {
     match none {
         NoConnection::Down(Reason::Denied) => KeyValueError::AccessDenied,
         NoConnection::Down(Reason::Away(message)) => KeyValueError::Unavailable(message.to_string()),
@@ -109,14 +106,13 @@ impl Connect for Connector {
     const SERVER: &'static str = "Redis";
 
     async fn run(&mut self, mut connected: Connected<'_, Connection, Reason>) -> Reason {
-        match timeout(CONNECT_WAIT, self.source.connect()).await {
-            Ok(Ok(connection)) => {
+        match self.source.connect().await {
+            Ok(connection) => {
                 self.signal.replace.store(false, Ordering::Release);
                 connected.publish(connection.clone());
                 watch_over(connection, &self.signal).await
             }
-            Ok(Err(error)) => Reason::of(error),
-            Err(_) => Reason::Away(format!("it did not answer within {CONNECT_WAIT:?}").into()),
+            Err(reason) => reason,
         }
     }
 }
@@ -195,13 +191,15 @@ async fn watch_over(mut connection: Connection, signal: &CheckSignal) -> Reason 
 }
 
 /// The validated settings for new connections.
+#[derive(Clone)]
 pub(crate) struct Settings {
     infos: Vec<ConnectionInfo>,
     first: ConnectionInfo,
     tls: bool,
     certificates: TlsCertificates,
     deployment: Deployment,
-    timeout: Duration,
+    sentinel_user: Option<String>,
+    sentinel_password: Option<String>,
 }
 
 impl Settings {
@@ -226,6 +224,14 @@ impl Settings {
         }
         let ca_file = options.ca_file.as_deref().filter(|_| tls);
         let root_cert = ca_file.map(weft_tls::read_pem).transpose()?;
+        if options.identity.is_some() && !tls {
+            return Err(OpenError::IdentityWithoutTls);
+        }
+        let identity = options
+            .identity
+            .as_ref()
+            .map(weft_tls::Identity::read_pem)
+            .transpose()?;
         if tls {
             // The client uses the process-wide TLS provider. One that is already installed stays.
             rustls::crypto::ring::default_provider().install_default().ok();
@@ -235,19 +241,60 @@ impl Settings {
             first,
             tls,
             certificates: TlsCertificates {
-                client_tls: None,
+                client_tls: identity.map(|(client_cert, client_key)| ClientTlsConfig {
+                    client_cert,
+                    client_key,
+                }),
                 root_cert,
             },
             deployment: options.deployment.clone(),
-            timeout: options.timeout,
+            sentinel_user: options.sentinel_user.clone(),
+            sentinel_password: options.sentinel_password.clone(),
         })
+    }
+
+    /// The hosts and ports of the addresses.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = (String, u16)> {
+        self.infos.iter().filter_map(|info| match info.addr() {
+            ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
+                Some((host.clone(), *port))
+            }
+            _ => None,
+        })
+    }
+
+    /// The same settings for one node of a cluster.
+    pub(crate) fn of_node(&self, (host, port): (String, u16)) -> Self {
+        let address = match self.first.addr().clone() {
+            ConnectionAddr::TcpTls {
+                insecure, tls_params, ..
+            } => ConnectionAddr::TcpTls {
+                host,
+                port,
+                insecure,
+                tls_params,
+            },
+            _ => ConnectionAddr::Tcp(host, port),
+        };
+        Self {
+            first: self.first.clone().set_addr(address),
+            ..self.clone()
+        }
+    }
+
+    /// A connection that is not kept up.
+    pub(crate) async fn connect(&self) -> Result<Connection, Reason> {
+        let mut source = self
+            .source()
+            .map_err(|error| Reason::Away(error_chain(&error).into()))?;
+        source.connect().await
     }
 
     pub(crate) fn database(&self) -> i64 {
         self.first.redis_settings().db()
     }
 
-    /// A separate connection for notifications, to the server that accepts writes. Clusters are not supported.
+    /// A separate connection for notifications, to the server that accepts writes.
     pub(crate) async fn listen(&self) -> RedisResult<PubSub> {
         let source = self.source().map_err(|error| match error {
             OpenError::Client(error) => error,
@@ -256,7 +303,6 @@ impl Settings {
         match source {
             Source::Server(client) => client.get_async_pubsub().await,
             Source::Sentinel(mut client) => client.async_get_client().await?.get_async_pubsub().await,
-            Source::Cluster(_) => Err(std::io::Error::other("a cluster has no one server that tells").into()),
         }
     }
 
@@ -267,9 +313,13 @@ impl Settings {
         let certificates = self.certificates.clone();
         let settings = first.redis_settings().clone();
         match &self.deployment {
-            Deployment::Server if *tls => Client::build_with_tls(first.clone(), certificates)
-                .map(|client| Source::Server(Box::new(client))),
-            Deployment::Server => Client::open(first.clone()).map(|client| Source::Server(Box::new(client))),
+            Deployment::Server | Deployment::Cluster if *tls => {
+                Client::build_with_tls(first.clone(), certificates)
+                    .map(|client| Source::Server(Box::new(client)))
+            }
+            Deployment::Server | Deployment::Cluster => {
+                Client::open(first.clone()).map(|client| Source::Server(Box::new(client)))
+            }
             Deployment::Sentinel { service } => {
                 let addresses = infos.iter().map(|info| info.addr().clone());
                 let mut builder =
@@ -282,6 +332,12 @@ impl Settings {
                 if let Some(password) = settings.password() {
                     builder = builder.set_client_to_redis_password(password);
                 }
+                if let Some(user) = &self.sentinel_user {
+                    builder = builder.set_client_to_sentinel_username(user);
+                }
+                if let Some(password) = &self.sentinel_password {
+                    builder = builder.set_client_to_sentinel_password(password);
+                }
                 if *tls {
                     builder = builder
                         .set_client_to_redis_tls_mode(TlsMode::Secure)
@@ -290,16 +346,6 @@ impl Settings {
                         .set_client_to_sentinel_certificates(certificates);
                 }
                 builder.build().map(|client| Source::Sentinel(Box::new(client)))
-            }
-            Deployment::Cluster => {
-                let mut builder = ClusterClientBuilder::new(infos.clone())
-                    .retries(CLUSTER_TRIES)
-                    .connection_timeout(CONNECT_WAIT)
-                    .response_timeout(self.timeout);
-                if *tls {
-                    builder = builder.certs(certificates);
-                }
-                builder.build().map(|client| Source::Cluster(Box::new(client)))
             }
         }
         .map_err(OpenError::Client)
@@ -310,27 +356,25 @@ impl Settings {
 enum Source {
     Server(Box<Client>),
     Sentinel(Box<SentinelClient>),
-    Cluster(Box<ClusterClient>),
 }
 
 impl Source {
-    async fn connect(&mut self) -> RedisResult<Connection> {
+    async fn connect(&mut self) -> Result<Connection, Reason> {
         // Callers have their own timeouts.
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(CONNECT_WAIT))
             .set_response_timeout(None);
-        match self {
-            Self::Server(client) => {
-                let connection = client
-                    .get_multiplexed_async_connection_with_config(&config)
-                    .await?;
-                Ok(Connection::Server(connection))
+        let connected = async {
+            match self {
+                Self::Server(client) => client.get_multiplexed_async_connection_with_config(&config).await,
+                Self::Sentinel(client) => client.get_async_connection_with_config(&config).await,
             }
-            Self::Sentinel(client) => {
-                let connection = client.get_async_connection_with_config(&config).await?;
-                Ok(Connection::Server(connection))
-            }
-            Self::Cluster(client) => Ok(Connection::Cluster(client.get_async_connection().await?)),
+        };
+        match timeout(CONNECT_WAIT, connected).await {
+            Ok(connected) => connected.map(Connection).map_err(Reason::of),
+            Err(_) => Err(Reason::Away(
+                format!("it did not answer within {CONNECT_WAIT:?}").into(),
+            )),
         }
     }
 }

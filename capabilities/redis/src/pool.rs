@@ -6,16 +6,17 @@
 
 use std::sync::{Arc, PoisonError, RwLock};
 
-use redis::RedisResult;
 use redis::aio::PubSub;
+use redis::{Cmd, RedisResult, Value};
 use tokio::runtime::{Handle, Id};
+use tokio::time::{Instant, timeout_at};
 use weft_capabilities::KeyValueError;
 
-use crate::RedisOptions;
-use crate::error::OpenError;
+use crate::SendError;
+use crate::error::{self, ConnectionImpact, OpenError};
 use crate::link::{Connection, Link, Settings};
 
-/// The connections of one store.
+/// The connections to one server.
 pub(crate) struct ConnectionPool {
     settings: Settings,
     first: PooledConnection,
@@ -31,19 +32,18 @@ struct PooledConnection {
 }
 
 /// A connection, and the link to report its errors to.
-pub(crate) struct ConnectionHandle {
-    pub(crate) connection: Connection,
-    pub(crate) link: Arc<Link>,
+struct ConnectionHandle {
+    connection: Connection,
+    link: Arc<Link>,
 }
 
 impl ConnectionPool {
     /// Starts to connect, on the runtime of this call.
-    pub(crate) fn start(options: &RedisOptions) -> Result<Self, OpenError> {
-        let settings = Settings::read(options)?;
+    pub(crate) fn start(settings: Settings, connections: usize) -> Result<Self, OpenError> {
         Ok(Self {
             first: PooledConnection::start(&settings, true)?,
             settings,
-            others_max: options.connections.saturating_sub(1),
+            others_max: connections.saturating_sub(1),
             others: RwLock::new(Some(Vec::new())),
         })
     }
@@ -58,8 +58,37 @@ impl ConnectionPool {
         self.settings.listen().await
     }
 
+    /// Sends a command on the caller's connection. With `is_asking`, for a slot that the server is importing.
+    pub(crate) async fn send(
+        &self,
+        command: &Cmd,
+        is_asking: bool,
+        until: Instant,
+    ) -> Result<Value, SendError> {
+        let handle = match self.known() {
+            Some(handle) => handle,
+            None => timeout_at(until, self.first())
+                .await
+                .map_err(|_| SendError::Unanswered)?,
+        };
+        let ConnectionHandle { mut connection, link } = handle.map_err(SendError::Not)?;
+        let answer = async {
+            match is_asking {
+                true => Box::pin(connection.send_asking(command)).await,
+                false => connection.send(command).await,
+            }
+        };
+        let (impact, failure) = match timeout_at(until, answer).await {
+            Ok(Ok(answer)) => return Ok(answer),
+            Ok(Err(error)) => (error::judge(&error), SendError::Failed(error)),
+            Err(_) => (ConnectionImpact::Suspect, SendError::Unanswered),
+        };
+        link.report(impact);
+        Err(failure)
+    }
+
     /// The caller's connection, or why there is none; `None` until the first attempt to connect has ended.
-    pub(crate) fn known(&self) -> Option<Result<ConnectionHandle, KeyValueError>> {
+    fn known(&self) -> Option<Result<ConnectionHandle, KeyValueError>> {
         let here = Handle::current().id();
         if here != self.first.runtime
             && let Some(handle) = self.own(here)
@@ -71,7 +100,7 @@ impl ConnectionPool {
     }
 
     /// The first connection. Waits for the first attempt to connect.
-    pub(crate) async fn first(&self) -> Result<ConnectionHandle, KeyValueError> {
+    async fn first(&self) -> Result<ConnectionHandle, KeyValueError> {
         let connection = self.first.link.connection().await?;
         Ok(self.first.handle(connection))
     }

@@ -7,13 +7,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt};
 use redis::aio::{PubSubSink, PubSubStream};
 use redis::{Msg, Value};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use weft_capabilities::key_value::watch::{CHANGES_LEN_MAX, Watcher, changes};
 use weft_capabilities::{Bucket, Change, Changes, KeyValueError, Watch, error_chain};
@@ -21,6 +20,7 @@ use weft_capabilities::{Bucket, Change, Changes, KeyValueError, Watch, error_cha
 use crate::error::unexpected;
 use crate::key::{Names, escaped};
 use crate::pool::ConnectionPool;
+use crate::servers::Servers;
 use crate::{RedisKeyValue, SendError, bytes_of, error};
 
 /// The most watches of one store: each has its own connection.
@@ -39,27 +39,30 @@ const SETTING: &str = "notify-keyspace-events";
 const NEEDED: &str = "Kg$xe";
 /// The flag that includes all of these but the first.
 const ALL_KINDS: char = 'A';
+/// What a server with these flags tells of a value that is set, gets a time to live, and expires.
+const PROBE_EVENTS: [&str; 3] = ["set", "expire", "expired"];
+/// How long the server has to tell them.
+const PROBE_WAIT: Duration = Duration::from_secs(1);
+/// Events that change no value, or that come with another one.
+const IGNORED_EVENTS: [&[u8]; 5] = [b"expire", b"persist", b"new", b"overwritten", b"type_changed"];
 
 impl RedisKeyValue {
     pub(crate) async fn watch(&self, bucket: &Bucket, watch: Watch) -> Result<Changes, KeyValueError> {
         let names = Names::of(bucket)?;
-        if self.is_cluster {
-            let cannot = "a cluster can't be watched, as each server only notifies of its own keys";
-            return Err(KeyValueError::Unavailable(cannot.to_owned()));
-        }
         if self.watching.is_cancelled() {
             return Err(KeyValueError::Closed);
         }
         let slot = self.watch_slots.take()?;
-        self.enable_notifications().await?;
-        let channel = format!("__keyspace@{}__:{}", self.pool.database(), names.values());
-        let listening = timeout(LISTEN_WAIT, self.listen(&channel, &watch.prefix)).await;
-        let late = || KeyValueError::Unavailable(format!("there was no answer within {LISTEN_WAIT:?}"));
-        let (sink, stream) = listening.map_err(|_| late())??;
+        let server = self.servers.primary(&names.index()).await?;
+        self.enable_notifications(&server, &names).await?;
+        let channel = channel_of(&server, &names.values());
+        let pattern = format!("{}{}*", escaped(&channel), escaped(&watch.prefix));
+        let (sink, stream) = listen(&server, &pattern).await?;
         let (watcher, changes) = changes();
         let stop = self.watching.child_token();
         let running = RunningWatch {
-            pool: self.pool.clone(),
+            servers: self.servers.clone(),
+            server,
             timeout: self.timeout,
             names,
             bucket: bucket.clone(),
@@ -75,41 +78,73 @@ impl RedisKeyValue {
         Ok(changes.until(stop.drop_guard()))
     }
 
-    /// Subscribes on a separate connection.
-    async fn listen(&self, channel: &str, prefix: &str) -> Result<(PubSubSink, PubSubStream), KeyValueError> {
-        let connected = self.pool.listening().await;
-        let (mut sink, stream) = connected.map_err(error::of_command)?.split();
-        let pattern = format!("{}{}*", escaped(channel), escaped(prefix));
-        sink.psubscribe(pattern).await.map_err(error::of_command)?;
-        Ok((sink, stream))
-    }
-
-    /// Adds the missing flags to the server's setting.
-    async fn enable_notifications(&self) -> Result<(), KeyValueError> {
-        let mut get = redis::cmd("CONFIG");
-        get.arg("GET").arg(SETTING);
-        let current = self.setting(&get).await.and_then(setting_of)?;
-        let Some(wanted) = with_needed(&current) else {
-            return Ok(());
+    /// Adds the flags that the server's setting lacks. Managed servers allow no `CONFIG`: it is enough if they notify.
+    async fn enable_notifications(
+        &self,
+        server: &ConnectionPool,
+        names: &Names,
+    ) -> Result<(), KeyValueError> {
+        let send =
+            async |command: &redis::Cmd| server.send(command, false, Instant::now() + self.timeout).await;
+        let enabled = match send(redis::cmd("CONFIG").arg("GET").arg(SETTING)).await {
+            Ok(answer) => match with_needed(&setting_of(answer).unwrap_or_default()) {
+                Some(wanted) => send(redis::cmd("CONFIG").arg("SET").arg(SETTING).arg(wanted)).await,
+                None => return Ok(()),
+            },
+            failed => failed,
         };
-        let mut set = redis::cmd("CONFIG");
-        set.arg("SET").arg(SETTING).arg(wanted);
-        self.setting(&set).await.map(drop)
+        match enabled {
+            Ok(_) => Ok(()),
+            Err(SendError::Failed(refused)) if matches!(refused.code(), Some("NOPERM" | "ERR")) => {
+                let off = || {
+                    KeyValueError::Unavailable(format!(
+                        "the server does not notify of changes, and this user can't enable that: set {SETTING} to \"{NEEDED}\" in \
+                         its configuration ({refused})"
+                    ))
+                };
+                self.notifies(server, names).await?.then_some(()).ok_or_else(off)
+            }
+            Err(failure) => Err(error::of_sent(failure, self.timeout)),
+        }
     }
 
-    /// Reads or changes the setting. Not all servers allow this to clients.
-    async fn setting(&self, command: &redis::Cmd) -> Result<Value, KeyValueError> {
-        let until = Instant::now() + self.timeout;
-        self.send_until(command, until).await.map_err(|sent| match sent {
-            SendError::Failed(refused) if matches!(refused.code(), Some("NOPERM" | "ERR")) => {
-                KeyValueError::Unavailable(format!(
-                    "the server does not let this user enable notifications of changes: set {SETTING} to \"{NEEDED}\" in \
-                     its configuration, and let the user do CONFIG GET ({refused})"
-                ))
+    /// Whether the server tells of a value beside those of the bucket, which expires at once.
+    async fn notifies(&self, server: &ConnectionPool, names: &Names) -> Result<bool, KeyValueError> {
+        let probe = names.probe();
+        let (_sink, mut stream) = listen(server, &escaped(&channel_of(server, &probe))).await?;
+        self.ask(server, redis::cmd("SET").arg(&probe).arg("").arg("PX").arg(1))
+            .await?;
+        sleep(Duration::from_millis(5)).await;
+        // A server may notice an expiry only when the key is read.
+        self.ask(server, redis::cmd("EXISTS").arg(&probe)).await?;
+        let mut missing = PROBE_EVENTS.to_vec();
+        let told = async {
+            while !missing.is_empty()
+                && let Some(event) = stream.next().await
+            {
+                missing.retain(|name| name.as_bytes() != event.get_payload_bytes());
             }
-            sent => error::of_sent(sent),
-        })
+        };
+        let _ = timeout(PROBE_WAIT, told).await;
+        Ok(missing.is_empty())
     }
+}
+
+/// The channel with the events of a key.
+fn channel_of(server: &ConnectionPool, key: &str) -> String {
+    format!("__keyspace@{}__:{key}", server.database())
+}
+
+/// Subscribes on a separate connection.
+async fn listen(server: &ConnectionPool, pattern: &str) -> Result<(PubSubSink, PubSubStream), KeyValueError> {
+    let listening = async {
+        let (mut sink, stream) = server.listening().await?.split();
+        sink.psubscribe(pattern).await?;
+        Ok((sink, stream))
+    };
+    let listening = timeout(LISTEN_WAIT, listening).await;
+    let late = |_| error::of_sent(SendError::Unanswered, LISTEN_WAIT);
+    listening.map_err(late)?.map_err(error::of_command)
 }
 
 /// The value in the answer to `CONFIG GET`.
@@ -135,7 +170,9 @@ fn with_needed(current: &str) -> Option<String> {
 
 /// A running watch.
 struct RunningWatch {
-    pool: Arc<ConnectionPool>,
+    servers: Arc<Servers>,
+    /// The one that had the bucket when the watch began.
+    server: Arc<ConnectionPool>,
     timeout: Duration,
     names: Names,
     bucket: Bucket,
@@ -148,7 +185,8 @@ struct RunningWatch {
 type Reading<'e> = FuturesOrdered<BoxFuture<'e, Result<Change, KeyValueError>>>;
 
 impl RunningWatch {
-    /// Forwards changes until the watch is dropped or stopped, the connection is lost, or a value can't be read.
+    /// Forwards changes until the watch is dropped or stopped, the connection is lost, the bucket moves to another node, or a
+    /// value can't be read.
     async fn forward(self, mut sink: PubSubSink, mut stream: PubSubStream, stop: CancellationToken) {
         let mut check = interval(CHECK_INTERVAL);
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -185,31 +223,35 @@ impl RunningWatch {
                     }
                 },
                 _ = check.tick() => match timeout(CHECK_WAIT, sink.ping::<Value>()).await {
-                    Ok(Ok(_)) => {}
+                    Ok(Ok(_)) if self.is_at_its_server().await => {}
                     _ => return,
                 },
             }
         }
     }
 
+    async fn is_at_its_server(&self) -> bool {
+        let current = self.servers.primary(&self.names.index()).await;
+        current.is_ok_and(|current| Arc::ptr_eq(&current, &self.server))
+    }
+
     /// The key of a notification, if this watch covers it.
     fn key(&self, notified: &Msg) -> Option<String> {
         let key = notified.get_channel_name().strip_prefix(&self.channel)?;
         let is_watched = key.starts_with(&self.watch.prefix) && (self.watch.takes)(key);
-        is_watched.then(|| key.to_owned())
+        (is_watched && !IGNORED_EVENTS.contains(&notified.get_payload_bytes())).then(|| key.to_owned())
     }
 
     async fn read(&self, key: String) -> Result<Change, KeyValueError> {
-        let mut get = redis::cmd("GET");
-        get.arg(self.names.value(&self.bucket, &key)?);
-        let until = Instant::now() + self.timeout;
-        let read = async {
-            let mut handle = self.pool.first().await?;
-            handle.connection.send(&get).await.map_err(error::of_command)
-        };
-        let late = || Err(error::of_sent(SendError::Unanswered(self.timeout)));
-        let value: Option<Bytes> =
-            bytes_of(timeout_at(until, read).await.unwrap_or_else(|_| late())?, "GET")?;
+        let (mut get, stored) = (redis::cmd("GET"), self.names.value(&self.bucket, &key)?);
+        let read = self
+            .servers
+            .send(&stored, get.arg(&stored), Instant::now() + self.timeout)
+            .await;
+        let value = bytes_of(
+            read.map_err(|failure| error::of_sent(failure, self.timeout))?,
+            "GET",
+        )?;
         Ok(Change::once(key, value))
     }
 }

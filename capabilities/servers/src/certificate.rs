@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType, date_time_ymd,
+};
 
 /// The paths of the certificate's PEM files.
 #[derive(Debug, Clone)]
@@ -12,7 +14,7 @@ pub struct Certificate {
     renewed: String,
     /// The authority's certificate, for clients.
     pub authority: PathBuf,
-    /// The server's certificate, for `localhost` and 127.0.0.1.
+    /// The server's certificate, for `localhost` and 127.0.0.1. Clients can present it too.
     pub certificate: PathBuf,
     /// The server's private key.
     pub key: PathBuf,
@@ -22,6 +24,13 @@ impl Certificate {
     /// Writes new files into `folder`.
     pub fn make(folder: &Path) -> Self {
         Self::make_with(folder, |_| {})
+    }
+
+    /// Writes new files into `folder`, with a server certificate for one DNS name alone.
+    pub fn for_name(folder: &Path, name: &str) -> Self {
+        Self::make_with(folder, |params| {
+            params.subject_alt_names = vec![SanType::DnsName(name.try_into().unwrap())];
+        })
     }
 
     /// Writes new files into `folder`, with a server certificate that expired in 2021.
@@ -40,6 +49,8 @@ impl Certificate {
 
     fn make_with(folder: &Path, change: impl FnOnce(&mut CertificateParams)) -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
+        // OpenSSL takes a certificate with the name of its issuer for a self-signed one.
+        params.distinguished_name.push(DnType::CommonName, "authority");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let key = KeyPair::generate().unwrap();

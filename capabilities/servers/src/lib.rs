@@ -12,18 +12,20 @@ mod azure;
 mod browser;
 mod certificate;
 mod nats;
+mod pgbouncer;
 mod postgres;
 mod prometheus;
 mod proxy;
 mod redis;
 mod registry;
 mod s3;
+mod tinyproxy;
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -34,12 +36,14 @@ pub use crate::azure::Azure;
 pub use crate::browser::chromium;
 pub use crate::certificate::Certificate;
 pub use crate::nats::Nats;
+pub use crate::pgbouncer::PgBouncer;
 pub use crate::postgres::Postgres;
 pub use crate::prometheus::Prometheus;
 pub use crate::proxy::Proxy;
 pub use crate::redis::Redis;
 pub use crate::registry::Registry;
 pub use crate::s3::{S3, S3At};
+pub use crate::tinyproxy::Tinyproxy;
 
 /// The longest that a server may take to start or stop on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -99,6 +103,26 @@ impl Process {
     fn start(command: &mut Command) -> Self {
         let started = command.spawn();
         Self(started.unwrap_or_else(|error| panic!("failed to start {command:?}: {error}")))
+    }
+
+    /// Starts a server with its output in the file `log` of `folder`, and waits until it listens on `port`.
+    fn listening(command: &mut Command, folder: &std::path::Path, port: u16) -> Self {
+        let log = fs::File::options()
+            .create(true)
+            .append(true)
+            .open(folder.join("log"))
+            .unwrap();
+        let mut process = Self::start(
+            command
+                .stdin(Stdio::null())
+                .stdout(log.try_clone().unwrap())
+                .stderr(log),
+        );
+        wait_for(&format!("{command:?} listens"), || {
+            assert!(!process.is_over(), "{command:?} ended: {}", log_of(folder));
+            TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
+        });
+        process
     }
 
     fn is_over(&mut self) -> bool {

@@ -37,6 +37,47 @@ impl Nats {
         Self::start_in(folder, &jetstream)
     }
 
+    /// Starts `N` servers of one cluster with these lines in their configuration, and waits until they know each other.
+    ///
+    /// # Panics
+    /// Same as [`Nats::start`].
+    pub fn start_cluster<const N: usize>(config: &str) -> [Self; N] {
+        let ports = [(); N].map(|()| free_port());
+        let routes = ports
+            .map(|port| format!("\"nats://127.0.0.1:{port}\""))
+            .join(", ");
+        let servers = ports.map(|port| {
+            let cluster = format!("name: one, listen: \"127.0.0.1:{port}\", routes: [{routes}]");
+            Self::start(&format!("debug: true\ncluster {{ {cluster} }}\n{config}"))
+        });
+        for server in &servers {
+            wait_for("the servers know each other", || {
+                let log = server.log();
+                let known = log
+                    .lines()
+                    .filter_map(|line| line.split_once("Registering remote route "));
+                known
+                    .map(|(_, id)| id)
+                    .collect::<std::collections::HashSet<_>>()
+                    .len()
+                    >= N - 1
+            });
+        }
+        servers
+    }
+
+    /// Has the server announce that it shuts down.
+    pub fn enter_lame_duck_mode(&self) {
+        if let Some(process) = &self.process {
+            process.signal(Signal::USR2);
+        }
+    }
+
+    /// Whether the server has ended.
+    pub fn is_over(&mut self) -> bool {
+        self.process.as_mut().is_none_or(Process::is_over)
+    }
+
     fn start_in(folder: TempDir, config: &str) -> Self {
         let port = free_port();
         let text = format!("listen: \"127.0.0.1:{port}\"\n{config}\n");

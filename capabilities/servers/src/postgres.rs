@@ -64,6 +64,24 @@ impl Postgres {
         server
     }
 
+    /// Starts a server that accepts only TLS, and only clients with a certificate of the same authority.
+    pub fn start_with_client_certificates(certificate: &crate::Certificate) -> Self {
+        let mut server = Self::start_with_tls(certificate);
+        let (authority, rules) = (
+            server.folder.path().join("ca.pem"),
+            server.folder.path().join("data/pg_hba.conf"),
+        );
+        fs::copy(&certificate.authority, &authority).unwrap();
+        fs::write(
+            rules,
+            "hostssl all all 127.0.0.1/32 scram-sha-256 clientcert=verify-ca\n",
+        )
+        .unwrap();
+        server.args.push(format!("ssl_ca_file={}", authority.display()));
+        server.restart();
+        server
+    }
+
     /// Copies a certificate to the server's folder, for its next start. Returns the settings that refer to it.
     pub fn take(&self, certificate: &crate::Certificate) -> Vec<(&'static str, PathBuf)> {
         let files = [

@@ -43,14 +43,15 @@ impl Redis {
         ])
     }
 
-    /// Starts a sentinel for the server at `port`, as `name`, with a failover after half a second.
-    pub fn start_sentinel(name: &str, port: u16) -> Self {
+    /// Starts a sentinel for the server at `port`, as `name`, with a failover after half a second and further lines of
+    /// configuration.
+    pub fn start_sentinel(name: &str, port: u16, more: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let config = folder.path().join("sentinel.conf");
         let text = format!(
             "sentinel monitor {name} 127.0.0.1 {port} 1\n\
              sentinel down-after-milliseconds {name} 500\n\
-             sentinel failover-timeout {name} 5000\n"
+             sentinel failover-timeout {name} 5000\n{more}\n"
         );
         fs::write(&config, text).unwrap();
         let config = config.to_str().unwrap().to_owned();
@@ -87,7 +88,12 @@ impl Redis {
 
     /// Starts a cluster of three servers. Each has a third of the slots.
     pub fn start_cluster() -> Vec<Self> {
-        let servers: Vec<_> = (0..3)
+        Self::start_cluster_with(0)
+    }
+
+    /// The same with `replicas` for each, which follow the three in the list.
+    pub fn start_cluster_with(replicas: usize) -> Vec<Self> {
+        let servers: Vec<_> = (0..3 * (1 + replicas))
             .map(|_| {
                 let bus = free_port().to_string();
                 Self::start_with(&[
@@ -97,13 +103,20 @@ impl Redis {
                     &bus,
                     "--cluster-node-timeout",
                     "2000",
+                    "--cluster-require-full-coverage",
+                    "no",
+                    "--repl-diskless-sync-delay",
+                    "0",
                 ])
             })
             .collect();
         let mut create = Command::new(find("redis-cli", &[cache().join("redis")]));
         create.args(["--cluster", "create"]);
         create.args(servers.iter().map(|server| format!("127.0.0.1:{}", server.port)));
-        let output = create.arg("--cluster-yes").output().unwrap();
+        let output = create
+            .args(["--cluster-yes", "--cluster-replicas", &replicas.to_string()])
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{output:?}");
         for server in &servers {
             wait_for("the cluster agrees", || {

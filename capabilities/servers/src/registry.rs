@@ -1,13 +1,12 @@
 //! An OCI registry: Docker's, with its data in a folder.
 
-use std::fs::{self, File};
-use std::net::TcpStream;
+use std::fs;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::{Process, cache, find, free_port, log_of, wait_for};
+use crate::{Process, cache, find, free_port};
 
 /// A running `docker-registry`.
 pub struct Registry {
@@ -19,15 +18,21 @@ pub struct Registry {
 impl Registry {
     /// Starts a registry that needs no login.
     pub fn start() -> Self {
-        Self::start_with("")
+        Self::start_with("", "")
     }
 
     /// Starts a registry for one user. `line` is from an htpasswd file with bcrypt.
     pub fn start_for(line: &str) -> Self {
-        Self::start_with(line)
+        Self::start_with(line, "")
     }
 
-    fn start_with(user: &str) -> Self {
+    /// Starts a registry that speaks only TLS.
+    pub fn start_with_tls(certificate: &crate::Certificate) -> Self {
+        let (file, key) = (certificate.certificate.display(), certificate.key.display());
+        Self::start_with("", &format!(", tls: {{ certificate: {file}, key: {key} }}"))
+    }
+
+    fn start_with(user: &str, tls: &str) -> Self {
         let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
         let at = |name: &str| folder.path().join(name).display().to_string();
         let auth = if user.is_empty() {
@@ -37,26 +42,12 @@ impl Registry {
             format!("auth:\n  htpasswd: {{ realm: test, path: {} }}\n", at("users"))
         };
         let config = format!(
-            "version: 0.1\nlog: {{ level: warn }}\nstorage:\n  filesystem: {{ rootdirectory: {} }}\n{auth}http: {{ addr: \"127.0.0.1:{port}\" }}\n",
+            "version: 0.1\nlog: {{ level: warn }}\nstorage:\n  filesystem: {{ rootdirectory: {} }}\n{auth}http: {{ addr: \"127.0.0.1:{port}\"{tls} }}\n",
             at("data")
         );
         fs::write(at("config.yml"), config).unwrap();
-        let log = File::create(at("log")).unwrap();
         let mut command = Command::new(find("docker-registry", &[cache().join("docker-registry")]));
-        command.args(["serve", &at("config.yml")]);
-        command
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log);
-        let mut process = Process::start(&mut command);
-        wait_for("docker-registry listens", || {
-            assert!(
-                !process.is_over(),
-                "docker-registry ended: {}",
-                log_of(folder.path())
-            );
-            TcpStream::connect(("127.0.0.1", port)).is_ok()
-        });
+        let process = Process::listening(command.args(["serve", &at("config.yml")]), folder.path(), port);
         Self {
             _process: process,
             folder,

@@ -1,13 +1,12 @@
 //! `s3s-fs`: a server for S3's protocol, with its data in a folder.
 
-use std::fs::{self, File};
-use std::net::TcpStream;
+use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::{Process, cache, find, free_port, log_of, wait_for};
+use crate::{Process, cache, find, free_port};
 
 /// The version that `cargo xtask setup servers` installs.
 const VERSION: &str = "0.14.1";
@@ -58,7 +57,7 @@ impl S3 {
         }
     }
 
-    /// `http://127.0.0.1:PORT`.
+    /// `http://127.0.0.1:PORT`. Below the name `s3.localhost`, buckets are virtual hosts.
     pub fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
     }
@@ -74,11 +73,6 @@ fn serve(folder: &Path, port: u16, with_key: bool) -> Process {
         "s3s-fs",
         &[cache().join(format!("tools/s3s-fs-{VERSION}-hashes/bin"))],
     );
-    let log = File::options()
-        .create(true)
-        .append(true)
-        .open(folder.join("log"))
-        .unwrap();
     let mut command = Command::new(program);
     command
         .args(["--host", "127.0.0.1", "--port", &port.to_string()])
@@ -88,14 +82,7 @@ fn serve(folder: &Path, port: u16, with_key: bool) -> Process {
                 .into_iter()
                 .flatten(),
         )
-        .arg(folder.join("data"))
-        .stdin(Stdio::null())
-        .stdout(log.try_clone().unwrap())
-        .stderr(log);
-    let mut process = Process::start(&mut command);
-    wait_for("the S3 server listens", || {
-        assert!(!process.is_over(), "the S3 server ended: {}", log_of(folder));
-        TcpStream::connect(("127.0.0.1", port)).is_ok()
-    });
-    process
+        .args(["--domain", &format!("s3.localhost:{port}")])
+        .arg(folder.join("data"));
+    Process::listening(&mut command, folder, port)
 }

@@ -176,6 +176,12 @@ impl Connection {
         done.map(drop)
     }
 
+    /// Sets `last_insert_rowid()` to 0, as on a new connection.
+    pub(crate) fn forget_last_row(&self) {
+        // SAFETY: the handle is valid while `self.sqlite` lives, and only this thread uses it, as it is not `Sync`.
+        unsafe { rusqlite::ffi::sqlite3_set_last_insert_rowid(self.sqlite.handle(), 0) }
+    }
+
     /// Allows what an operator's script may do beyond actors, for the rest of the connection's life.
     pub(crate) fn allow_scripts(&self) -> Result<()> {
         self.rules.is_script.store(true, Ordering::Relaxed);

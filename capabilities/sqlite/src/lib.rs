@@ -35,6 +35,7 @@ use futures::future::BoxFuture;
 use weft_capabilities::sql::execution::{Effect, deadline_of};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::first_word;
+use weft_capabilities::sql::tables::{calls, verb};
 use weft_capabilities::sql::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue, check_statement};
 
 use crate::connection::{Connection, Role};
@@ -110,6 +111,14 @@ impl Connections {
         deadline: Option<Instant>,
     ) -> Result<Rows, SqlError> {
         check_statement(statement, &params)?;
+        // Reads run on other connections than writes, where it is always 0.
+        if calls(statement, "last_insert_rowid") && matches!(&*verb(statement), "SELECT" | "VALUES") {
+            let what =
+                "`last_insert_rowid()` outside of the transaction of its INSERT (use `INSERT ... RETURNING`)";
+            return Err(SqlError::Denied {
+                what: what.to_owned(),
+            });
+        }
         let inline = self.readers.try_inline(statement, &params, deadline);
         let queue = match inline {
             Inline::Done(rows) => return rows,

@@ -81,6 +81,7 @@ pub(crate) fn serve(
         drop(reply.send(Err(statement::Failed::Sqlite(failed).explain(stop))));
         return;
     }
+    connection.forget_last_row();
     let (steps, receiver) = sync_channel(STEPS_MAX);
     let ended = EndReason::default();
     let handle = Transaction {

@@ -210,3 +210,35 @@ fn says_what_is_wrong_with_a_file() {
         Err(OpenError::Sqlite { .. })
     ));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn last_row_id_is_that_of_the_transaction_and_an_error_outside() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = open(&folder.path().join("db")).unwrap();
+    for statement in [
+        "CREATE TABLE t (n)",
+        "INSERT INTO t VALUES ('last_insert_rowid()')",
+    ] {
+        database.execute(statement, Vec::new(), None).await.unwrap();
+    }
+    for read in [
+        "SELECT Last_Insert_RowId ()",
+        "WITH a AS (SELECT 'insert') SELECT last_insert_rowid() FROM a",
+    ] {
+        let error = database.query(read, Vec::new(), None).await.unwrap_err();
+        assert!(error.to_string().contains("RETURNING"), "{error}");
+    }
+    database
+        .query("SELECT 'last_insert_rowid()'", Vec::new(), None)
+        .await
+        .unwrap();
+    let mut transaction = database.begin(None).await.unwrap();
+    for (statement, id) in [("UPDATE t SET n = 1", 0), ("INSERT INTO t VALUES (2)", 2)] {
+        transaction.execute(statement, Vec::new()).await.unwrap();
+        let found = transaction
+            .query("SELECT last_insert_rowid()", Vec::new())
+            .await
+            .unwrap();
+        assert_eq!(found.rows, [[SqlValue::Integer(id)]]);
+    }
+}

@@ -10,12 +10,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::client::ResolvesClientCert;
+use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, SignatureScheme, WantsVerifier};
 
-use self::verifier::Verifier;
 pub use self::verifier::Verify;
+use self::verifier::{Roots, Verifier};
 
 /// Why a client can't use TLS as configured.
 #[derive(Debug, thiserror::Error)]
@@ -87,6 +90,11 @@ impl Trust {
         })
     }
 
+    /// Whether all of the system's certificates could be read, if those are the ones that it trusts.
+    pub fn is_complete(&self) -> bool {
+        self.error.is_none()
+    }
+
     /// Trusts nobody, for [`Verify::Nothing`].
     pub fn nobody() -> Self {
         Self {
@@ -121,28 +129,75 @@ impl Trust {
     /// # Errors
     /// [`TlsError`].
     pub fn config_with(self, verify: Verify, identity: Option<&Identity>) -> Result<ClientConfig, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let algorithms = provider.signature_verification_algorithms;
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(TlsError::Configuration)?;
+        let builder = builder()?;
         let builder = match verify {
             Verify::Full => builder.with_root_certificates(self.roots),
-            verify => builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(Verifier {
-                    roots: self.roots,
-                    verify,
-                    algorithms,
-                })),
+            verify => {
+                let verifier = Verifier::new(Roots::Fixed(Arc::new(self.roots)), verify);
+                builder.dangerous().with_custom_certificate_verifier(verifier)
+            }
         };
-        let Some(Identity { certificate, key }) = identity else {
-            return Ok(builder.with_no_client_auth());
-        };
-        let key = PrivateKeyDer::from_pem_file(key).map_err(|_| TlsError::Key(key.clone()))?;
-        builder
-            .with_client_auth_cert(read_certificates(certificate)?, key)
-            .map_err(|error| unusable(certificate, error))
+        Ok(match identity {
+            Some(identity) => {
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.read()?)))
+            }
+            None => builder.with_no_client_auth(),
+        })
+    }
+}
+
+/// The configuration of a client that reads its files for each connection, so that they can be renewed. Without
+/// `authorities`, it trusts those of the system.
+///
+/// # Errors
+/// [`TlsError`], if the files can't be used at this time.
+pub fn reloading_config(
+    authorities: &[PathBuf],
+    verify: Verify,
+    identity: Option<Identity>,
+) -> Result<ClientConfig, TlsError> {
+    authorities.iter().try_for_each(|path| read_pem(path).map(drop))?;
+    let verifier = Verifier::new(Roots::Files(authorities.to_vec()), verify);
+    let builder = builder()?.dangerous().with_custom_certificate_verifier(verifier);
+    Ok(match identity {
+        Some(identity) => {
+            identity.read()?;
+            builder.with_client_cert_resolver(Arc::new(identity))
+        }
+        None => builder.with_no_client_auth(),
+    })
+}
+
+fn builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, TlsError> {
+    ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(TlsError::Configuration)
+}
+
+impl Identity {
+    fn read(&self) -> Result<CertifiedKey, TlsError> {
+        let key = PrivateKeyDer::from_pem_file(&self.key).map_err(|_| TlsError::Key(self.key.clone()))?;
+        CertifiedKey::from_der(read_certificates(&self.certificate)?, key, &default_provider())
+            .map_err(|error| unusable(&self.certificate, error))
+    }
+
+    /// The certificate and the key, for a client that parses them itself.
+    ///
+    /// # Errors
+    /// [`TlsError`], also if they don't belong together.
+    pub fn read_pem(&self) -> Result<(Vec<u8>, Vec<u8>), TlsError> {
+        self.read()?;
+        Ok((read(&self.certificate)?, read(&self.key)?))
+    }
+}
+
+impl ResolvesClientCert for Identity {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.read().ok().map(Arc::new)
+    }
+
+    fn has_certs(&self) -> bool {
+        true
     }
 }
 

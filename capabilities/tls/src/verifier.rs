@@ -1,11 +1,16 @@
 //! Checks of a server's certificate that differ from the usual one. All of the cryptography is that of rustls.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+use crate::Trust;
 
 /// What a server's certificate must show.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,11 +25,46 @@ pub enum Verify {
     Nothing,
 }
 
+/// The trusted authorities.
+#[derive(Debug)]
+pub(crate) enum Roots {
+    Fixed(Arc<RootCertStore>),
+    /// Those that these files have at the time, or the system without any.
+    Files(Vec<PathBuf>),
+}
+
+impl Roots {
+    fn get(&self) -> Result<Arc<RootCertStore>, Error> {
+        match self {
+            Self::Fixed(roots) => Ok(roots.clone()),
+            Self::Files(files) if files.is_empty() => Ok(Arc::new(Trust::system().roots)),
+            Self::Files(files) => {
+                let mut all = RootCertStore::empty();
+                for file in files {
+                    let trust = Trust::only(file).map_err(|error| Error::General(error.to_string()))?;
+                    all.extend(trust.roots.roots);
+                }
+                Ok(Arc::new(all))
+            }
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Verifier {
-    pub(crate) roots: RootCertStore,
-    pub(crate) verify: Verify,
-    pub(crate) algorithms: WebPkiSupportedAlgorithms,
+    roots: Roots,
+    verify: Verify,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Verifier {
+    pub(crate) fn new(roots: Roots, verify: Verify) -> Arc<Self> {
+        Arc::new(Self {
+            roots,
+            verify,
+            algorithms: rustls::crypto::ring::default_provider().signature_verification_algorithms,
+        })
+    }
 }
 
 impl ServerCertVerifier for Verifier {
@@ -40,7 +80,7 @@ impl ServerCertVerifier for Verifier {
             let own = ParsedCertificate::try_from(own)?;
             verify_server_cert_signed_by_trust_anchor(
                 &own,
-                &self.roots,
+                &*self.roots.get()?,
                 intermediates,
                 now,
                 self.algorithms.all,

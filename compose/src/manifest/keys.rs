@@ -381,7 +381,7 @@ const TO_ACTOR: Key = required(
 );
 const TO_HTTP: Key = required(
     "allow",
-    "Allowed destinations, as `SCHEME://HOST[:PORT]`, with the scheme `http`, `https`, `*` (both), `tcp`, `udp`, `redis`, `rediss` or `postgres`. `*.NAME` matches all names below a domain. Private addresses are denied unless their address or range is listed.",
+    "Allowed destinations, as `SCHEME://HOST[:PORT]`, with the scheme `http`, `https`, `*` (both), `h2c` (HTTP/2 without TLS), `tcp`, `udp`, `redis`, `rediss` or `postgres`. `*.NAME` matches all names below a domain. Private addresses are denied unless their address or range is listed.",
     Shape::List(&Shape::Allow),
 );
 

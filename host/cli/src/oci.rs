@@ -9,6 +9,9 @@
 pub(crate) mod credentials;
 pub(crate) mod reference;
 mod registry;
+mod trust;
+
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -24,8 +27,14 @@ use self::registry::Registry;
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &str = "application/vnd.wasm.config.v0+json";
 const LAYER: &str = "application/wasm";
-/// The type of layers that tools wrote before the layout was standardized.
-const LEGACY_LAYER: &str = "application/vnd.wasm.content.layer.v1+wasm";
+/// The types of layers that tools wrote before the layout was standardized. The second is wasmCloud's.
+const LEGACY_LAYERS: [&str; 2] = [
+    "application/vnd.wasm.content.layer.v1+wasm",
+    "application/vnd.module.wasm.content.layer.v1+wasm",
+];
+/// What a tag may name besides a [`MANIFEST`].
+const OTHER_MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
+    application/vnd.docker.distribution.manifest.v2+json, application/vnd.docker.distribution.manifest.list.v2+json";
 /// The longest manifest; registries accept no longer ones.
 const MANIFEST_LEN_MAX: usize = 4 << 20;
 
@@ -36,6 +45,8 @@ pub(crate) struct Registries {
     pub credentials: Credentials,
     /// Registries that are used without TLS, besides those on this machine.
     pub plain: Vec<String>,
+    /// A PEM file with further certificate authorities.
+    pub ca_file: Option<PathBuf>,
 }
 
 /// A failed pull or push of a component. The message names the reference and the remedy.
@@ -57,6 +68,8 @@ enum Problem {
         "the registry can't be reached: {error}; if it speaks no TLS, add --plain-http {registry}, or set WEFT_PLAIN_HTTP={registry} for commands without that flag"
     )]
     NoTls { error: HttpError, registry: String },
+    #[error("{0}; if a private authority issued it, name that with --registry-ca or WEFT_REGISTRY_CA")]
+    Untrusted(HttpError),
     #[error("the registry answered {status}{said}; {remedy}")]
     Answer {
         status: http::StatusCode,
@@ -71,6 +84,10 @@ enum Problem {
         "it is not a component: {0}; expected one layer of the type {LAYER}, as `weft push --to` makes it"
     )]
     Layout(String),
+    #[error("it is an index with {0} manifests for Wasm: name one by its digest")]
+    Index(usize),
+    #[error(transparent)]
+    Tls(#[from] weft_tls::TlsError),
     #[error("it has {len} bytes, and a component may have {COMPONENT_LEN_MAX}")]
     TooLarge { len: u64 },
     #[error("the reference to push to has a digest, which follows from the content: name a tag only")]
@@ -86,6 +103,48 @@ struct Manifest {
     config: Option<Descriptor>,
     #[serde(default)]
     layers: Vec<Descriptor>,
+    /// Those of an index.
+    #[serde(default, skip_serializing)]
+    manifests: Vec<Listed>,
+}
+
+#[derive(Deserialize)]
+struct Listed {
+    digest: String,
+    #[serde(default)]
+    platform: serde_json::Value,
+}
+
+impl Manifest {
+    async fn fetch(registry: &Registry<'_>, tag: &str, digest: Option<&str>) -> Result<Self, Problem> {
+        let accept = format!("{MANIFEST}, {OTHER_MANIFESTS}");
+        let text = registry.manifest(digest.unwrap_or(tag), &accept).await?;
+        if let Some(wanted) = digest {
+            check(wanted, &text)?;
+        }
+        serde_json::from_slice(&text)
+            .map_err(|error| Problem::Unexpected(format!("its manifest can't be read ({error})")))
+    }
+
+    /// The digest of the manifest for Wasm in an index: the only one, or else the one for components.
+    fn chosen(&self) -> Result<String, Problem> {
+        let is_wasm =
+            |listed: &&Listed| listed.platform.is_null() || listed.platform["architecture"] == "wasm";
+        let all: Vec<_> = self.manifests.iter().filter(is_wasm).collect();
+        let for_components: Vec<_> = all
+            .iter()
+            .copied()
+            .filter(|listed| listed.platform["os"] == "wasip2")
+            .collect();
+        let (([listed], _) | (_, [listed])) = (&all[..], &for_components[..]) else {
+            return Err(Problem::Index(all.len()));
+        };
+        // The digest becomes a part of a URL.
+        let digest = listed.digest.parse::<Digest>();
+        digest
+            .map(|digest| digest.to_string())
+            .map_err(|error| Problem::Unexpected(error.to_string()))
+    }
 }
 
 #[derive(Deserialize, Serialize)]
@@ -120,14 +179,13 @@ pub(crate) async fn pull(reference: &Reference, registries: &Registries) -> Resu
 }
 
 async fn try_pull(reference: &Reference, registries: &Registries) -> Result<ComponentBytes, Problem> {
-    let registry = Registry::new(reference, registries, "pull");
-    let text = registry.manifest(MANIFEST, MANIFEST_LEN_MAX).await?;
-    if let Some(wanted) = &reference.digest {
-        check(wanted, &text)?;
+    let registry = Registry::new(reference, registries, "pull")?;
+    let mut manifest = Manifest::fetch(&registry, &reference.tag, reference.digest.as_deref()).await?;
+    if !manifest.manifests.is_empty() {
+        manifest = Manifest::fetch(&registry, "", Some(&manifest.chosen()?)).await?;
     }
-    let manifest: Manifest = serde_json::from_slice(&text)
-        .map_err(|error| Problem::Unexpected(format!("its manifest can't be read ({error})")))?;
-    let is_wasm = |layer: &&Descriptor| [LAYER, LEGACY_LAYER].contains(&layer.media_type.as_str());
+    let is_wasm =
+        |layer: &&Descriptor| layer.media_type == LAYER || LEGACY_LAYERS.contains(&layer.media_type.as_str());
     let wasm: Vec<_> = manifest.layers.iter().filter(is_wasm).collect();
     let [layer] = wasm[..] else {
         let types: Vec<_> = manifest
@@ -197,13 +255,14 @@ async fn try_push(
     if reference.digest.is_some() {
         return Err(Problem::Pinned);
     }
-    let registry = Registry::new(reference, registries, "pull,push");
+    let registry = Registry::new(reference, registries, "pull,push")?;
     let config = config(component).to_string().into_bytes();
     let manifest = Manifest {
         schema_version: 2,
         media_type: MANIFEST.to_owned(),
         config: Some(Descriptor::of(CONFIG, &config)),
         layers: vec![Descriptor::of(LAYER, &component.bytes)],
+        manifests: Vec::new(),
     };
     let manifest = serde_json::to_vec(&manifest)
         .map_err(|error| Problem::Unexpected(format!("the manifest can't be written ({error})")))?;
@@ -214,8 +273,8 @@ async fn try_push(
     Ok(digest)
 }
 
-/// The configuration of the layout, which describes the component. It has no timestamp, so that the same component
-/// always gives the same digest.
+/// The configuration of the layout, which describes the component. Readers require its time, which is fixed, so that
+/// the same component always gives the same digest.
 fn config(component: &ComponentBytes) -> serde_json::Value {
     let (imports, exports) = inspect(component).map_or_else(
         |_| (Vec::new(), Vec::new()),
@@ -227,6 +286,7 @@ fn config(component: &ComponentBytes) -> serde_json::Value {
         },
     );
     json!({
+        "created": "1970-01-01T00:00:00Z",
         "architecture": "wasm",
         "os": "wasip2",
         "layerDigests": [component.digest],

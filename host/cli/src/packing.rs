@@ -16,7 +16,9 @@ use crate::oci::Registries;
 use crate::registry::{self, is_reference};
 
 /// What has secrets or history, and is packed only if an entry names it.
-const PRIVATE: [&str; 4] = [".env", ".git", ".spin", ".weft"];
+fn is_private(name: &str) -> bool {
+    [".env", ".git", ".spin", ".weft"].contains(&name) || name.starts_with(".env.")
+}
 
 #[derive(Default)]
 struct Packer {
@@ -119,9 +121,18 @@ impl Packer {
             .max_depth(depth)
             .into_iter();
         let mut has_found = false;
-        for entry in walk
-            .filter_entry(|entry| entry.depth() == 0 || PRIVATE.iter().all(|name| entry.file_name() != *name))
+        for entry in
+            walk.filter_entry(|entry| entry.depth() == 0 || !is_private(&entry.file_name().to_string_lossy()))
         {
+            // Before errors: what is left out may have links to nothing.
+            let path = entry
+                .as_ref()
+                .map_or_else(walkdir::Error::path, |entry| Some(entry.path()));
+            let below = path.and_then(|path| path.strip_prefix(&root).ok());
+            if below.is_some_and(|below| self.excludes(&joined([base, &below.to_string_lossy()]))) {
+                has_found = true;
+                continue;
+            }
             let entry = entry.map_err(|error| error.to_string())?;
             let (file, shown) = (entry.path(), entry.path().display());
             let below = file
@@ -133,9 +144,6 @@ impl Packer {
                 continue;
             }
             has_found = true;
-            if self.excludes(&joined([base, below])) {
-                continue;
-            }
             if !real(file).map(|real| allowed.iter().any(|folder| real.starts_with(folder)))? {
                 return Err(format!(
                     "a link leads from {shown} out of the app's folder: list its target in `files`, or leave it out with `!`"

@@ -13,16 +13,20 @@ use crate::oci::{self, Credentials, Reference, Registries};
 /// The flags for OCI registries: the user, and registries without TLS.
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct RegistryArgs {
-    /// User of the OCI registry; WEFT_REGISTRY_PASSWORD sets the password. By default the user of `docker login`.
+    /// User of the OCI registry; WEFT_REGISTRY_PASSWORD sets the password. By default that of `docker login` or `podman login`.
     #[arg(long, value_name = "NAME", env = USER)]
     registry_user: Option<String>,
-    /// OCI registry to use without TLS; may be repeated. Registries on this machine are always used without TLS.
+    /// OCI registry to use without TLS; may be repeated. Registries on this machine are, unless they have a CA.
     #[arg(long = "plain-http", value_name = "HOST:PORT", env = PLAIN, value_delimiter = ',')]
     plain: Vec<String>,
+    /// PEM file with the certificate authority of a private OCI registry.
+    #[arg(long, value_name = "FILE", env = CA)]
+    registry_ca: Option<std::path::PathBuf>,
 }
 
 const USER: &str = "WEFT_REGISTRY_USER";
 const PASSWORD: &str = "WEFT_REGISTRY_PASSWORD";
+const CA: &str = "WEFT_REGISTRY_CA";
 const PLAIN: &str = "WEFT_PLAIN_HTTP";
 
 impl RegistryArgs {
@@ -31,6 +35,7 @@ impl RegistryArgs {
         let plain = std::env::var(PLAIN).unwrap_or_default();
         Self {
             registry_user: std::env::var(USER).ok(),
+            registry_ca: std::env::var_os(CA).map(Into::into),
             plain: plain
                 .split(',')
                 .filter(|name| !name.is_empty())
@@ -56,15 +61,13 @@ impl RegistryArgs {
         let names: Vec<_> = names.iter().map(String::as_str).collect();
         let credentials = match (&self.registry_user, &names[..]) {
             (_, []) => Credentials::default(),
-            (None, _) => {
-                Credentials::from_docker_config().map_err(|text| Failure::text(Exit::Input, text))?
-            }
+            (None, _) => Credentials::from_files().map_err(|text| Failure::text(Exit::Input, text))?,
             (Some(user), [name]) => {
                 let password = std::env::var(PASSWORD).map_err(|_| {
                     let text = format!("--registry-user {user} needs a password: set {PASSWORD}");
                     Failure::text(Exit::Usage, text)
                 })?;
-                Credentials::of(name, user.clone(), password)
+                Credentials::of(name, user, &password)
             }
             (Some(user), names) => {
                 let text = format!(
@@ -75,7 +78,11 @@ impl RegistryArgs {
             }
         };
         let plain = self.plain.iter().map(|name| name.to_ascii_lowercase()).collect();
-        Ok(Registries { credentials, plain })
+        Ok(Registries {
+            credentials,
+            plain,
+            ca_file: self.registry_ca.clone(),
+        })
     }
 }
 
@@ -155,6 +162,7 @@ mod tests {
         let args = RegistryArgs {
             registry_user: Some("me".to_owned()),
             plain: Vec::new(),
+            registry_ca: None,
         };
         let refused = |references: &[&str]| {
             let registries = args.registries(references.iter().copied());

@@ -38,6 +38,9 @@ pub(super) struct Serving {
     /// Network of proxies whose X-Forwarded-* headers are trusted; may be repeated.
     #[arg(long = "trusted-proxy", value_name = "CIDR")]
     trusted_proxies: Vec<IpNet>,
+    /// Send the requests of actors through HTTPS_PROXY and HTTP_PROXY too; they then reach only hosts that `allow` names.
+    #[arg(long)]
+    proxy_guests: bool,
     /// Network of clients that may choose the revision of a rollout by the header Weft-Revision; may be repeated.
     #[arg(long, value_name = "CIDR")]
     preview_from: Vec<IpNet>,
@@ -145,6 +148,7 @@ impl Serving {
             monitor: self.monitor,
             admin: self.admin,
             trusted_proxies: self.trusted_proxies,
+            proxy_guests: self.proxy_guests,
             preview_from: self.preview_from,
             capacity_target: self.capacity_target,
             ingress,

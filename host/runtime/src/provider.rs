@@ -207,13 +207,12 @@ impl Gate {
         interval: Option<Duration>,
     ) -> BoxFuture<'static, ()> {
         match self {
-            // Looks up a key that does not exist.
             Self::KeyValue(gate) => {
                 let bucket = Arc::new(Bucket::scoped(name.namespace(), name.app(), HEALTH_CHECK_BUCKET));
                 let gate = gate.clone();
                 let check = move || {
                     let (store, bucket) = (gate.store(), bucket.clone());
-                    async move { store.exists(&bucket, "health").await.map(drop) }
+                    async move { store.check_health(&bucket).await }
                 };
                 health.clone().monitor(interval, check).boxed()
             }
@@ -625,7 +624,16 @@ fn redis_options(record: &ProviderRecord) -> Result<RedisOptions, String> {
             ));
         }
     };
+    let owned = |key| text(record, key).map(str::to_owned);
+    (options.sentinel_user, options.sentinel_password) = (owned("sentinelUser"), owned("sentinelPassword"));
     options.ca_file = text(record, "caFile").map(PathBuf::from);
+    options.identity = match (text(record, "certFile"), text(record, "keyFile")) {
+        (None, Some(_)) => return Err("certFile is missing: set it to the certificate of keyFile".to_owned()),
+        (certificate, key) => certificate.map(|certificate| weft_redis::Identity {
+            certificate: certificate.into(),
+            key: key.unwrap_or(certificate).into(),
+        }),
+    };
     if let Some(ms) = number(record, "timeoutMs")? {
         options.timeout = Duration::from_millis(ms);
     }
@@ -672,16 +680,27 @@ fn cloud_options(record: &ProviderRecord) -> Result<CloudOptions, String> {
                 Some(id) => Some((id, needed("secretAccessKey")?)),
                 None => None,
             },
+            session_token: owned("sessionToken"),
+            is_virtual_hosted: is_second(record, "addressing", ["path", "virtual-host"])?,
         },
     };
     let mut options = CloudOptions::new(service, needed("bucket")?);
     options.endpoint = owned("endpoint");
     options.prefix = owned("prefix").unwrap_or_default();
+    options.is_plain = is_second(record, "layout", ["weft", "plain"])?;
     options.ca_file = owned("caFile").map(PathBuf::from);
     if let Some(bytes) = object_bytes(record)? {
         options.object_size_max = bytes;
     }
     Ok(options)
+}
+
+/// Whether an option has the second of its two values. The first is its default.
+fn is_second(record: &ProviderRecord, key: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
+    match text(record, key).unwrap_or(first) {
+        value if value == first || value == second => Ok(value == second),
+        other => Err(format!("{key} is `{other}`, expected {first} or {second}")),
+    }
 }
 
 fn object_bytes(record: &ProviderRecord) -> Result<Option<u64>, String> {

@@ -65,6 +65,8 @@ pub struct Config {
     pub admin: Option<SocketAddr>,
     /// Networks whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
+    /// Whether requests of guests go through the proxies of this process too.
+    pub proxy_guests: bool,
     /// Networks whose clients may name the revision that they get during a rollout.
     pub preview_from: Vec<IpNet>,
     /// The utilization that capacity is planned for, in percent.

@@ -17,6 +17,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use weft_control::Store;
+use weft_http::Proxies;
 use weft_lattice::control::{ControlStore, Index, Replica};
 use weft_observability::{HostMetrics, Telemetry};
 use weft_runtime::admission::PoolSlots;
@@ -278,6 +279,14 @@ impl Host {
             None => None,
         };
         let (reconciler, progress) = Reconciler::new(Parts {
+            http: weft_http::HttpClient::with(weft_http::Settings {
+                proxies: if config.proxy_guests {
+                    Proxies::from_env()
+                } else {
+                    Proxies::default()
+                },
+                ..Default::default()
+            }),
             control: control.clone(),
             components: components.clone(),
             metrics: metrics.clone(),

@@ -179,6 +179,8 @@ pub(crate) struct Reconciler {
 
 /// The dependencies of a reconciler.
 pub(crate) struct Parts {
+    /// The client of guests.
+    pub(crate) http: HttpClient,
     /// The control store with the desired state.
     pub control: Arc<dyn ControlStore>,
     /// The components of actors.
@@ -222,6 +224,7 @@ impl Reconciler {
             mesh,
             vault,
             invoker,
+            http,
         } = parts;
         let reconciler = Self {
             control,
@@ -230,7 +233,7 @@ impl Reconciler {
             pool_slots,
             reusable_slots,
             provider_folder,
-            http: HttpClient::new(Vec::new()),
+            http,
             state,
             progress,
             providers: HashMap::new(),

@@ -1,6 +1,6 @@
 //! The lattice over NATS.
 //!
-//! Owns everything that is specific to async-nats: connecting, its events, and its gaps. The client queues 2,048
+//! Owns the use of a [`Client`]: its events, and the gaps of async-nats. The client queues 2,048
 //! messages while there is no connection; here they are refused. Its sending can block for ever; here it has a timeout.
 //! Its requests leak if they get no reply; here replies have an inbox and a table of their own. It panics on line
 //! breaks in header values; here there are no headers.
@@ -18,7 +18,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use async_nats::connection::State;
 use async_nats::{Event, StatusCode};
 use bytes::Bytes;
 use futures::future::{self, BoxFuture};
@@ -26,6 +25,7 @@ use futures::{FutureExt, StreamExt};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
+use weft_nats_client::{Client, Subscriber};
 
 use self::batches::{Outbox, deliver_replies};
 pub use self::messages::{NatsMessage, NatsSubscription};
@@ -116,19 +116,11 @@ impl NatsTransport {
         let replies = Replies::default();
         let counters = Arc::<Counters>::default();
         let (events, role) = ((replies.clone(), counters.clone()), settings.role);
-        let options = settings.options().await?.event_callback(move |event| {
-            on_event(role, &events.0, &events.1, &event);
-            future::ready(())
-        });
-        let client = options
-            .connect(&settings.servers[..])
-            .await
-            .map_err(|source| NatsError::Connect {
-                servers: settings.shown_servers(),
-                source,
-            })?;
+        let on_event = move |event: &Event| on_event(role, &events.0, &events.1, event);
+        let client = Client::connect(settings.for_client()?, on_event).await;
+        let client = client.map_err(|error| settings.failure(error))?;
         let inbox = format!("{}.{:016x}", settings.inbox, rand::random::<u64>());
-        let replied = client.subscribe(format!("{inbox}.*")).await?;
+        let replied = client.subscribe(&format!("{inbox}.*"), None).await?;
         let sender = Sender {
             client,
             counters: counters.clone(),
@@ -152,7 +144,7 @@ impl NatsTransport {
 
     /// The version of the server that it is connected to.
     pub fn server_version(&self) -> String {
-        self.0.sender.client.server_info().version
+        self.0.sender.client.current().server_version()
     }
 
     /// Measures the round-trip time to the server.
@@ -187,16 +179,17 @@ impl NatsTransport {
 
     /// Whether there is a connection, as far as is known: a line that is cut silently is noticed late.
     pub fn is_connected(&self) -> bool {
-        self.0.sender.client.connection_state() == State::Connected
+        self.0.sender.client.is_connected()
     }
 
     /// Sends what is queued, and ends all that this connection serves and subscribes to.
     pub async fn close(&self) {
         self.0.answers.flush().await;
+        let connection = self.0.sender.client.current();
         // What the server does not accept within this time is lost.
-        let _ = tokio::time::timeout(SEND_WAIT, self.0.sender.client.flush()).await;
+        let _ = tokio::time::timeout(SEND_WAIT, connection.flush()).await;
         self.tasks().shutdown_now();
-        let _ = tokio::time::timeout(SEND_WAIT, self.0.sender.client.drain()).await;
+        let _ = tokio::time::timeout(SEND_WAIT, connection.drain()).await;
     }
 
     /// Waits until the server has processed everything that was sent before.
@@ -314,11 +307,9 @@ impl Path {
             may_have_started: false,
         };
         let reached = async {
-            self.sender
-                .client
-                .publish(subject, Bytes::new())
-                .await
-                .map_err(|_| TransportError::Disconnected)?;
+            let message = send::message(subject, None, Bytes::new());
+            let sent = self.sender.client.current().publish(message).await;
+            sent.map_err(|_| TransportError::Disconnected)?;
             waiting.await.map(drop)
         };
         tokio::time::timeout(BARRIER_WAIT, reached)
@@ -340,7 +331,7 @@ async fn measure_round_trips(path: Path) {
     }
 }
 
-async fn receive_replies(mut replied: async_nats::Subscriber, replies: Replies, counters: Arc<Counters>) {
+async fn receive_replies(mut replied: Subscriber, replies: Replies, counters: Arc<Counters>) {
     while let Some(message) = replied.next().await {
         let token = message
             .subject
@@ -385,7 +376,7 @@ impl Transport for NatsTransport {
             let answered = inner
                 .sender
                 .client
-                .subscribe(answers.below().as_str().to_owned())
+                .subscribe(answers.below().as_str(), None)
                 .await;
             let answered = answered.map_err(|_| TransportError::Disconnected)?;
             transport.barrier().await?;
@@ -436,11 +427,7 @@ impl Transport for NatsTransport {
         let transport = self.clone();
         async move {
             transport.check(&subject, &Bytes::new())?;
-            let requests = transport
-                .0
-                .sender
-                .client
-                .queue_subscribe(subject.as_str().to_owned(), QUEUE.to_owned());
+            let requests = transport.0.sender.client.subscribe(subject.as_str(), Some(QUEUE));
             let requests = requests.await.map_err(|_| TransportError::Disconnected)?;
             transport.barrier().await?;
             let (task, serving) = serve::begin(&transport, requests, serving, handler);
@@ -466,12 +453,7 @@ impl Transport for NatsTransport {
         let transport = self.clone();
         async move {
             transport.check(&subject, &Bytes::new())?;
-            let messages = transport
-                .0
-                .sender
-                .client
-                .subscribe(subject.as_str().to_owned())
-                .await;
+            let messages = transport.0.sender.client.subscribe(subject.as_str(), None).await;
             let mut messages = messages.map_err(|_| TransportError::Disconnected)?;
             transport.barrier().await?;
             let (subscriber, subscription) = subscription(queue_len);
@@ -493,6 +475,6 @@ impl Transport for NatsTransport {
     }
 
     fn payload_len_max(&self) -> usize {
-        self.0.sender.client.max_payload()
+        self.0.sender.client.payload_max()
     }
 }

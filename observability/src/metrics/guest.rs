@@ -5,6 +5,7 @@
 
 pub(crate) mod export;
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -29,7 +30,29 @@ static SERIES: AtomicUsize = AtomicUsize::new(0);
 pub struct SeriesKey {
     name: String,
     attributes: BTreeMap<String, String>,
-    unit: String,
+    unit: Unit,
+}
+
+/// A unit, which does not tell series apart: Prometheus does not show it.
+#[derive(Debug, Clone, Eq)]
+struct Unit(String);
+
+impl Ord for Unit {
+    fn cmp(&self, _: &Self) -> Ordering {
+        Ordering::Equal
+    }
+}
+
+impl PartialOrd for Unit {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Unit {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl SeriesKey {
@@ -55,9 +78,9 @@ impl SeriesKey {
         };
         match attributes.keys().all(is_free) {
             true => Ok(Self {
-                name: prometheus_word(name),
+                name: prometheus_word(name).trim_end_matches("_total").to_owned(),
                 attributes,
-                unit: unit.to_owned(),
+                unit: Unit(unit.to_owned()),
             }),
             false => Err("the name of an attribute begins with a letter, and is neither `le` nor `weft.*`"),
         }

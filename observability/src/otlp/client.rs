@@ -10,6 +10,8 @@ use flate2::write::GzEncoder;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::collector::logs::v1::logs_service_client::LogsServiceClient;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
@@ -23,7 +25,8 @@ use tonic::Code;
 use tonic::codec::CompressionEncoding;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
-use weft_http::{AllowAll, HttpClient};
+use weft_http::{AllowAll, HttpClient, Proxies, Settings};
+use weft_tls::Identity;
 
 use crate::environment::{Environment, Variable};
 use crate::{InitError, truncated};
@@ -94,17 +97,35 @@ impl Client {
         let uri = uri.ok_or_else(|| {
             endpoint.expected("the address of an OTLP receiver, such as http://localhost:4317")
         })?;
-        let certificate = get("CERTIFICATE");
+        let files = ["CERTIFICATE", "CLIENT_CERTIFICATE", "CLIENT_KEY"].map(get);
+        let [ca_file, certificate, key] = files
+            .each_ref()
+            .map(|file| file.as_ref().map(|file| Path::new(&file.value)));
+        // One file may have both.
+        let identity = certificate
+            .or(key)
+            .zip(key.or(certificate))
+            .map(|(certificate, key)| Identity {
+                certificate: certificate.to_owned(),
+                key: key.to_owned(),
+            });
         let transport = Transport::new(
             &uri,
             is_http,
-            certificate.as_ref().map(|file| Path::new(&file.value)),
+            ca_file,
+            identity,
+            Proxies::of_variables(environment.0),
         );
+        let names: Vec<_> = files.into_iter().flatten().map(|file| file.name).collect();
         Ok(Some(Self {
             signal,
             uri,
             transport: transport.map_err(|source| InitError::Tls {
-                variable: certificate.unwrap_or(endpoint).name,
+                variable: if names.is_empty() {
+                    endpoint.name
+                } else {
+                    names.join(", ")
+                },
                 source,
             })?,
             headers: get("HEADERS").map(headers).transpose()?.unwrap_or_default(),
@@ -217,18 +238,40 @@ impl Client {
 
 impl Transport {
     /// Trusts the certificate authorities of the system, and those in `ca_file`.
-    fn new(uri: &Uri, is_http: bool, ca_file: Option<&Path>) -> Result<Self, Box<dyn Error + Send + Sync>> {
+    fn new(
+        uri: &Uri,
+        is_http: bool,
+        ca_file: Option<&Path>,
+        identity: Option<Identity>,
+        proxies: Proxies,
+    ) -> Result<Self, Box<dyn Error + Send + Sync>> {
         let pem = ca_file.map(weft_tls::read_pem).transpose()?;
+        let own = identity.as_ref().map(Identity::read_pem).transpose()?;
         if is_http {
             let roots = ca_file.map(weft_tls::read_certificates).transpose()?;
-            return Ok(Self::Http(HttpClient::new(roots.unwrap_or_default())));
+            return Ok(Self::Http(HttpClient::with(Settings {
+                extra_roots: roots.unwrap_or_default(),
+                identity,
+                proxies,
+                resolver: None,
+            })));
         }
         let mut endpoint = Endpoint::from(uri.clone()).connect_timeout(CONNECT_TIMEOUT);
         if uri.scheme_str() == Some("https") {
-            let tls = ClientTlsConfig::new().with_enabled_roots();
+            let mut tls = ClientTlsConfig::new().with_enabled_roots();
+            if let Some((certificate, key)) = own {
+                tls = tls.identity(tonic::transport::Identity::from_pem(certificate, key));
+            }
             endpoint = endpoint.tls_config(tls.ca_certificates(pem.map(Certificate::from_pem)))?;
         }
-        Ok(Self::Grpc(endpoint.connect_lazy()))
+        let Some(proxy) = proxies.of(uri) else {
+            return Ok(Self::Grpc(endpoint.connect_lazy()));
+        };
+        let mut tunnel = Tunnel::new(proxy.uri, HttpConnector::new());
+        if let Some(authorization) = proxy.authorization {
+            tunnel = tunnel.with_auth(authorization);
+        }
+        Ok(Self::Grpc(endpoint.connect_with_connector_lazy(tunnel)))
     }
 }
 

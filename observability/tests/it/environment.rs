@@ -7,10 +7,26 @@ use crate::{request, start};
 const ENDPOINT: (&str, &str) = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1");
 
 #[tokio::test]
-async fn a_bad_variable_stops_the_start_with_an_error_that_names_it() {
+async fn bad_variable_of_weft_or_missing_file_stops_the_start_with_an_error_that_names_it() {
     for (variable, value) in [
         ("WEFT_LOG", "weft_host=loud"),
         ("WEFT_LOG", "[["),
+        ("WEFT_TRACE_SPANS", "99999999999"),
+        ("WEFT_TRACE_SLOW_MS", "long"),
+        ("OTEL_EXPORTER_OTLP_CERTIFICATE", "/nowhere/ca.pem"),
+        ("OTEL_EXPORTER_OTLP_CLIENT_KEY", "/nowhere/key.pem"),
+    ] {
+        let Err(error) = start(&[ENDPOINT, (variable, value)], LogFormat::Text) else {
+            panic!("{variable}={value} was accepted");
+        };
+        let text = format!("{error}: {:?}", std::error::Error::source(&error));
+        assert!(text.contains(variable) && text.contains(value), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn unknown_value_of_opentelemetry_is_ignored_with_one_warning() {
+    for (variable, value) in [
         ("OTEL_TRACES_SAMPLER", "sometimes"),
         ("OTEL_TRACES_EXPORTER", "jaeger"),
         ("OTEL_METRICS_EXPORTER", "prometheus"),
@@ -21,33 +37,30 @@ async fn a_bad_variable_stops_the_start_with_an_error_that_names_it() {
         ("OTEL_EXPORTER_OTLP_COMPRESSION", "brotli"),
         ("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE", "delta"),
         ("OTEL_BSP_MAX_QUEUE_SIZE", "0"),
-        ("WEFT_TRACE_SPANS", "99999999999"),
-        ("WEFT_TRACE_SLOW_MS", "long"),
         ("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/json"),
         ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "http://not a host"),
         ("OTEL_METRIC_EXPORT_INTERVAL", "often"),
     ] {
-        let Err(error) = start(&[ENDPOINT, (variable, value)], LogFormat::Text) else {
-            panic!("{variable}={value} was accepted");
-        };
-        assert!(error.to_string().contains(variable), "{error}");
-        assert!(error.to_string().contains(value), "{error}");
+        let (telemetry, _, lines) = start(&[ENDPOINT, (variable, value)], LogFormat::Text).unwrap();
+        let text = lines.text();
+        assert!(text.contains(variable) && text.contains(value), "{text}");
+        assert_eq!(text.matches("it is ignored").count(), 1, "{text}");
+        assert!(request(&telemetry, Some(TraceContext::root(true))).is_sampled());
     }
 }
 
 #[tokio::test]
-async fn error_about_headers_does_not_show_them() {
+async fn warning_about_headers_does_not_show_them() {
     for value in ["secret", "a b=secret", "a=secret%0a"] {
-        let error = start(
+        let (_, _, lines) = start(
             &[ENDPOINT, ("OTEL_EXPORTER_OTLP_HEADERS", value)],
             LogFormat::Text,
         )
-        .err()
-        .unwrap()
-        .to_string();
+        .unwrap();
+        let text = lines.text();
         assert!(
-            error.contains("OTEL_EXPORTER_OTLP_HEADERS") && !error.contains("secret"),
-            "{error}"
+            text.contains("OTEL_EXPORTER_OTLP_HEADERS") && !text.contains("secret"),
+            "{text}"
         );
     }
 }

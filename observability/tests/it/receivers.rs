@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::either::Either;
 use weft_observability::{LogFormat, Telemetry};
+use weft_servers::{Certificate, Tinyproxy};
 
 use crate::{request, start};
 
@@ -226,6 +227,47 @@ async fn ten_minutes_without_a_receiver_hold_a_bounded_number_and_count_the_rest
                 assert_ne!(count(&telemetry, "traces", "exported").unwrap(), 0, "{status}");
             }
             tokio::time::resume();
+        }
+    }
+}
+
+#[tokio::test]
+async fn receiver_behind_a_proxy_gets_the_client_certificate() {
+    let (folder, proxy) = (tempfile::tempdir().unwrap(), Tinyproxy::start());
+    let files = Certificate::for_name(folder.path(), Tinyproxy::TARGET);
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(weft_tls::read_certificates(&files.authority).unwrap());
+    let clients = rustls::server::WebPkiClientVerifier::builder(roots.into())
+        .build()
+        .unwrap();
+    let key = rustls::pki_types::pem::PemObject::from_pem_file(&files.key).unwrap();
+    let config = rustls::ServerConfig::builder().with_client_cert_verifier(clients);
+    let mut config = config
+        .with_single_cert(weft_tls::read_certificates(&files.certificate).unwrap(), key)
+        .unwrap();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let tls = TlsAcceptor::from(Arc::new(config));
+    let [authority, certificate, key] =
+        [&files.authority, &files.certificate, &files.key].map(|path| path.to_str().unwrap());
+    for protocol in ["grpc", "http/protobuf"] {
+        for (certificate, key, requests) in [(certificate, key, 1), ("", "", 0)] {
+            let receiver = Receiver::start(200, Some(tls.clone())).await;
+            let target = format!("{}:{}", Tinyproxy::TARGET, receiver.port);
+            let variables = [
+                (ENDPOINT, &*format!("https://{target}")),
+                (PROTOCOL, protocol),
+                ("HTTPS_PROXY", &proxy.url()),
+                ("OTEL_EXPORTER_OTLP_CERTIFICATE", authority),
+                ("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE", certificate),
+                ("OTEL_EXPORTER_OTLP_CLIENT_KEY", key),
+            ];
+            start(&variables, LogFormat::Text).unwrap().0.shutdown().await;
+            assert_eq!(receiver.requests.lock().unwrap().len(), requests, "{protocol}");
+            assert!(
+                proxy.log().contains(&format!("CONNECT {target} ")),
+                "{}",
+                proxy.log()
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Installs the servers that tests use: Redis, Postgres, Prometheus and an OCI registry from Debian packages if the
-//! machine has none, an S3 server compiled by cargo, and an Azure server from npm.
+//! Installs the servers that tests use: Redis, Postgres, PgBouncer, Prometheus, a proxy and an OCI registry from
+//! Debian packages if the machine has none, an S3 server compiled by cargo, and an Azure server from npm.
 //!
 //! `capabilities/servers` finds them again; it lists the paths where it looks.
 
@@ -47,17 +47,35 @@ const POSTGRES_PROGRAMS: [&str; 2] = ["initdb", "postgres"];
 #[derive(Clone, Copy)]
 pub(crate) enum Server {
     Azure,
+    PgBouncer,
     Postgres,
     Prometheus,
     Redis,
     Registry,
     S3,
+    Tinyproxy,
 }
 
 /// The path of the server's program; for Azure's, which runs in Node.js, of its folder.
 pub(crate) fn ensure(cache: &Cache, server: Server) -> anyhow::Result<PathBuf> {
     match server {
         Server::Azure => azure(cache).context("Azurite is missing"),
+        Server::PgBouncer => single(
+            cache,
+            "pgbouncer",
+            "usr/sbin/pgbouncer",
+            &[
+                "libcares2",
+                "libevent-2.1-7t64",
+                "libldap2",
+                "libpam0g",
+                "libssl3t64",
+                "libsystemd0",
+            ],
+        )
+        .context("PgBouncer is missing. Install it (Debian: apt-get install pgbouncer)"),
+        Server::Tinyproxy => single(cache, "tinyproxy-bin", "usr/bin/tinyproxy", &["libc6"])
+            .context("Tinyproxy is missing. Install it (Debian: apt-get install tinyproxy-bin)"),
         Server::Postgres => {
             postgres(cache).context("Postgres is missing. Install it (Debian: apt-get install postgresql)")
         }
@@ -67,7 +85,7 @@ pub(crate) fn ensure(cache: &Cache, server: Server) -> anyhow::Result<PathBuf> {
         Server::Redis => {
             redis(cache).context("Redis is missing. Install it (Debian: apt-get install redis-server)")
         }
-        Server::Registry => registry(cache)
+        Server::Registry => single(cache, "docker-registry", "usr/bin/docker-registry", &["libc6"])
             .context("docker-registry is missing. Install it (Debian: apt-get install docker-registry)"),
         Server::S3 => {
             s3(cache).context("s3s-fs is missing. Install it (cargo install s3s-fs --features binary)")
@@ -161,25 +179,21 @@ fn prometheus(cache: &Cache) -> anyhow::Result<PathBuf> {
     Ok(folder.join("prometheus"))
 }
 
-fn registry(cache: &Cache) -> anyhow::Result<PathBuf> {
-    if let Some(program) = sh::which("docker-registry") {
+/// The program at `path` in `package`. It needs only `libraries`; the package's other dependencies are for a system service.
+fn single(cache: &Cache, package: &str, path: &str, libraries: &[&str]) -> anyhow::Result<PathBuf> {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    if let Some(program) = sh::which(name) {
         return Ok(program);
     }
     let packages = Packages {
-        with_dependencies: &["libc6"],
-        // The program needs no other package; the remaining dependencies are for a system service.
-        alone: &["docker-registry"],
+        with_dependencies: libraries,
+        alone: &[package],
     };
-    let folder = cache.entry("docker-registry", |folder| {
-        debian::unpack(
-            "docker-registry",
-            &packages,
-            &cache.path("apt"),
-            &folder.join("root"),
-        )?;
-        debian::write_starter(&folder.join("docker-registry"), "root", "usr/bin/docker-registry")
+    let folder = cache.entry(name, |folder| {
+        debian::unpack(name, &packages, &cache.path("apt"), &folder.join("root"))?;
+        debian::write_starter(&folder.join(name), "root", path)
     })?;
-    Ok(folder.join("docker-registry"))
+    Ok(folder.join(name))
 }
 
 fn postgres(cache: &Cache) -> anyhow::Result<PathBuf> {

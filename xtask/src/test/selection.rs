@@ -27,12 +27,14 @@ const SERVERS_IMPORT: &str = "weft_servers::";
 const SERVER_TYPES: &[(&str, What)] = &[
     ("Azure", What::Azure),
     ("Nats", What::Nats),
+    ("PgBouncer", What::Pgbouncer),
     ("Postgres", What::Postgres),
     ("Prometheus", What::Prometheus),
     ("Redis", What::Redis),
     ("Registry", What::Registry),
     ("S3", What::S3),
     ("S3At", What::S3),
+    ("Tinyproxy", What::Tinyproxy),
     ("chromium", What::Console),
 ];
 /// Helpers that look for a program by themselves name the command that installs it.

@@ -13,6 +13,59 @@ const PART_LEN_MAX: usize = 200;
 const CONTINUED: char = '+';
 const OBJECTS: &str = "/o/";
 
+/// How names become keys.
+pub(super) struct Layout {
+    pub(super) prefix: String,
+    /// Whether shared containers are folders whose objects have their names as keys, as other programs write them.
+    pub(super) has_plain_keys: bool,
+}
+
+impl Layout {
+    pub(super) fn is_plain(&self, container: &Container) -> bool {
+        self.has_plain_keys && container.scope().is_none()
+    }
+
+    /// The prefix of the keys of a container's objects. The plain container `/` is the store's prefix itself.
+    pub(super) fn folder(&self, container: &Container) -> Result<String, BlobError> {
+        match self.is_plain(container) {
+            true => Ok(self.prefix.clone() + &prefix(container.name())),
+            false => folder(&self.prefix, container),
+        }
+    }
+
+    /// The key of an object.
+    pub(super) fn key(&self, of: &Object) -> Result<Path, BlobError> {
+        if !self.is_plain(of.container()) {
+            return object(&self.prefix, of);
+        }
+        let key = self.folder(of.container())? + of.name();
+        let path = path(key.clone())?;
+        // The library would take the name of another object for it.
+        match path.as_ref() == key {
+            true => Ok(path),
+            false => Err(BlobError::Backend(
+                "a plain key can't begin or end with a slash".into(),
+            )),
+        }
+    }
+
+    /// A key prefix that covers all objects whose names begin with `prefix`, and possibly others.
+    pub(super) fn listed(&self, container: &Container, folder: &str, prefix: &str) -> String {
+        match self.is_plain(container) {
+            true => format!("{folder}{prefix}"),
+            false => listed(folder, prefix),
+        }
+    }
+
+    /// The name of the object with `key`; `None` if it is none of the container.
+    pub(super) fn name(&self, container: &Container, folder: &str, key: &str) -> Option<String> {
+        match self.is_plain(container) {
+            true => key.strip_prefix(folder).map(str::to_owned),
+            false => name(folder, key),
+        }
+    }
+}
+
 /// The common prefix of all keys, from the configured one.
 pub(super) fn prefix(set: &str) -> String {
     match set.trim_matches('/') {
@@ -80,18 +133,18 @@ pub(super) fn marker(prefix: &str, container: &Container) -> Result<Path, BlobEr
 }
 
 /// The prefix of the keys of a container's objects.
-pub(super) fn folder(prefix: &str, container: &Container) -> Result<String, BlobError> {
+fn folder(prefix: &str, container: &Container) -> Result<String, BlobError> {
     let folder = base(prefix, container) + OBJECTS;
     path(folder.clone()).map(|_| folder)
 }
 
 /// The key of an object.
-pub(super) fn object(prefix: &str, object: &Object) -> Result<Path, BlobError> {
+fn object(prefix: &str, object: &Object) -> Result<Path, BlobError> {
     path(base(prefix, object.container()) + OBJECTS + &parts(object.name()))
 }
 
 /// A key prefix that covers all objects whose names begin with `prefix`, and possibly others.
-pub(super) fn listed(folder: &str, prefix: &str) -> String {
+fn listed(folder: &str, prefix: &str) -> String {
     let mut encoded = parts(prefix);
     if let Some(end) = encoded.find(CONTINUED) {
         encoded.truncate(end);
@@ -100,7 +153,7 @@ pub(super) fn listed(folder: &str, prefix: &str) -> String {
 }
 
 /// The name of an object from its key, or of a container from its folder.
-pub(super) fn name(folder: &str, key: &str) -> Option<String> {
+fn name(folder: &str, key: &str) -> Option<String> {
     let parts = key.strip_prefix(folder)?;
     decode(&parts.replace(&format!("{CONTINUED}/"), ""))
 }

@@ -1,12 +1,13 @@
 //! Configuration of a store in the cloud.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use object_store::aws::AmazonS3Builder;
-use object_store::azure::MicrosoftAzureBuilder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3Key};
+use object_store::azure::{AzureConfigKey as AzureKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{BackoffConfig, RetryConfig};
 use weft_capabilities::blob_store::OBJECT_SIZE_MAX;
@@ -22,7 +23,41 @@ const RETRY_FOR: Duration = Duration::from_secs(20);
 /// The pauses between attempts.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 
-/// The cloud service and its credentials. Without a key, the machine's own role is used, if the cloud provides one.
+/// The variables by which ECS, EKS and other platforms give a process its identity.
+const S3_IDENTITY: [(&str, S3Key); 11] = [
+    ("AWS_ACCESS_KEY_ID", S3Key::AccessKeyId),
+    ("AWS_SECRET_ACCESS_KEY", S3Key::SecretAccessKey),
+    ("AWS_SESSION_TOKEN", S3Key::Token),
+    ("AWS_WEB_IDENTITY_TOKEN_FILE", S3Key::WebIdentityTokenFile),
+    ("AWS_ROLE_ARN", S3Key::RoleArn),
+    ("AWS_ROLE_SESSION_NAME", S3Key::RoleSessionName),
+    ("AWS_ENDPOINT_URL_STS", S3Key::StsEndpoint),
+    (
+        "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+        S3Key::ContainerCredentialsRelativeUri,
+    ),
+    (
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+        S3Key::ContainerCredentialsFullUri,
+    ),
+    (
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+        S3Key::ContainerAuthorizationTokenFile,
+    ),
+    ("AWS_EC2_METADATA_SERVICE_ENDPOINT", S3Key::MetadataEndpoint),
+];
+/// The same for Azure.
+const AZURE_IDENTITY: [(&str, AzureKey); 6] = [
+    ("AZURE_CLIENT_ID", AzureKey::ClientId),
+    ("AZURE_CLIENT_SECRET", AzureKey::ClientSecret),
+    ("AZURE_TENANT_ID", AzureKey::AuthorityId),
+    ("AZURE_AUTHORITY_HOST", AzureKey::AuthorityHost),
+    ("AZURE_FEDERATED_TOKEN_FILE", AzureKey::FederatedTokenFile),
+    ("IDENTITY_ENDPOINT", AzureKey::MsiEndpoint),
+];
+
+/// The cloud service and its credentials. Without a key, the identity that the platform gives is used: that of the
+/// container, or else of the machine.
 #[derive(Clone)]
 pub enum Service {
     /// S3, or a server with its protocol.
@@ -31,6 +66,10 @@ pub enum Service {
         region: String,
         /// The id and the secret of an access key.
         access: Option<(String, String)>,
+        /// The token of a temporary key.
+        session_token: Option<String>,
+        /// Whether the bucket is a part of the host's name, and not of the path.
+        is_virtual_hosted: bool,
     },
     /// Google Cloud Storage.
     Google {
@@ -57,6 +96,10 @@ pub struct CloudOptions {
     pub endpoint: Option<String>,
     /// The prefix of every key.
     pub prefix: String,
+    /// Whether shared containers are the folders below the prefix, and their objects have their names as keys.
+    pub is_plain: bool,
+    /// The environment variables that may name an identity.
+    pub environment: BTreeMap<String, String>,
     /// A PEM file of certificate authorities to trust in addition to the system's.
     pub ca_file: Option<PathBuf>,
     /// The largest object, in bytes. Values above [`OBJECT_SIZE_MAX`] count as that.
@@ -66,14 +109,32 @@ pub struct CloudOptions {
 impl CloudOptions {
     /// The default options for a bucket.
     pub fn new(service: Service, bucket: impl Into<String>) -> Self {
+        let names = S3_IDENTITY
+            .map(|(name, _)| name)
+            .into_iter()
+            .chain(AZURE_IDENTITY.map(|(name, _)| name));
+        let set = names.filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?)));
         Self {
             service,
             bucket: bucket.into(),
             endpoint: None,
             prefix: String::new(),
+            is_plain: false,
+            environment: set.collect(),
             ca_file: None,
             object_size_max: OBJECT_SIZE_MAX,
         }
+    }
+
+    /// The settings for those of `variables` that are set.
+    fn identity<K>(
+        &self,
+        variables: impl IntoIterator<Item = (&'static str, K)>,
+    ) -> impl Iterator<Item = (K, &str)> {
+        let set = variables
+            .into_iter()
+            .filter_map(|(name, key)| Some((key, self.environment.get(name)?.trim())));
+        set.filter(|(_, value)| !value.is_empty())
     }
 
     fn is_encrypted(&self) -> bool {
@@ -154,18 +215,34 @@ pub(super) fn cloud(options: &CloudOptions, connector: Connector) -> Result<Box<
     };
     let is_plain = !options.is_encrypted();
     Ok(match &options.service {
-        Service::S3 { region, access } => {
+        Service::S3 {
+            region,
+            access,
+            session_token,
+            is_virtual_hosted,
+        } => {
             let mut builder = AmazonS3Builder::new()
                 .with_bucket_name(&options.bucket)
                 .with_region(region)
                 .with_allow_http(is_plain)
                 .with_retry(retry)
                 .with_http_connector(connector);
-            if let Some((id, key)) = access {
-                builder = builder.with_access_key_id(id).with_secret_access_key(key);
+            builder = match access {
+                Some((id, key)) => builder.with_access_key_id(id).with_secret_access_key(key),
+                None => options
+                    .identity(S3_IDENTITY)
+                    .fold(builder, |builder, (key, value)| builder.with_config(key, value)),
+            };
+            if let Some(token) = session_token {
+                builder = builder.with_token(token);
             }
+            builder = builder.with_virtual_hosted_style_request(*is_virtual_hosted);
             if let Some(endpoint) = &options.endpoint {
-                builder = builder.with_endpoint(endpoint);
+                let own = format!("://{}.", options.bucket);
+                builder = builder.with_endpoint(match *is_virtual_hosted && !endpoint.contains(&own) {
+                    true => endpoint.trim_end_matches('/').replacen("://", &own, 1),
+                    false => endpoint.clone(),
+                });
             }
             Box::new(builder.build().map_err(refused)?)
         }
@@ -189,9 +266,22 @@ pub(super) fn cloud(options: &CloudOptions, connector: Connector) -> Result<Box<
                 .with_allow_http(is_plain)
                 .with_retry(retry)
                 .with_http_connector(connector);
-            if let Some(key) = access_key {
-                builder = builder.with_access_key(key);
-            }
+            builder = match access_key {
+                Some(key) => builder.with_access_key(key),
+                // Kubernetes names the authority with a slash at its end, and the library adds another one.
+                None => options
+                    .identity(AZURE_IDENTITY)
+                    .fold(builder, |builder, (key, value)| {
+                        builder.with_config(
+                            key,
+                            if key == AzureKey::AuthorityHost {
+                                value.trim_end_matches('/')
+                            } else {
+                                value
+                            },
+                        )
+                    }),
+            };
             if let Some(endpoint) = &options.endpoint {
                 builder = builder.with_endpoint(endpoint.clone());
             }

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use weft_capabilities::blob_store::check_chunk;
 use weft_capabilities::{BlobError, BlobWriter, Object, error_chain};
 
-use super::{Inner, blocking, error, key};
+use super::{Inner, blocking, error};
 use crate::staging::Staged;
 
 /// The size of a part in bytes: the minimum of S3. The largest object has 1,024 parts, of at most 10,000.
@@ -53,7 +53,7 @@ struct Upload {
 impl Upload {
     async fn start(inner: &Arc<Inner>, to: &Object) -> Result<Self, BlobError> {
         inner.container(to.container()).await?;
-        let key = key::object(&inner.prefix, to)?;
+        let key = inner.layout.key(to)?;
         let parts = inner.cloud.put_multipart(&key).await.map_err(error::of)?;
         Ok(Self {
             parts: Some(parts),
@@ -144,10 +144,7 @@ async fn commit(inner: Arc<Inner>, to: Object, sent: PreviousParts, last: Bytes)
     match sent {
         PreviousParts::Nothing => {
             inner.container(to.container()).await?;
-            let put = inner
-                .cloud
-                .put(&key::object(&inner.prefix, &to)?, last.into())
-                .await;
+            let put = inner.cloud.put(&inner.layout.key(&to)?, last.into()).await;
             put.map(drop).map_err(error::of)
         }
         PreviousParts::Parts(upload) if last.is_empty() => upload.complete().await,

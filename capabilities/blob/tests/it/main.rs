@@ -3,6 +3,7 @@
 
 mod azure;
 mod fs;
+mod identity;
 mod s3;
 
 use std::path::Path;

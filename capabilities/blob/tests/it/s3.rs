@@ -22,6 +22,8 @@ fn options_with(server: &S3, key: &str) -> CloudOptions {
     let service = Service::S3 {
         region: "us-east-1".to_owned(),
         access: Some((S3::ID.to_owned(), key.to_owned())),
+        session_token: None,
+        is_virtual_hosted: false,
     };
     CloudOptions {
         endpoint: Some(server.url()),
@@ -163,4 +165,77 @@ async fn a_ca_file_without_tls_is_refused_for_a_new_configuration_and_does_not_s
     let store = CloudBlobStore::open(&plain, folder.path()).unwrap();
     let container = Container::scoped("default", "shop", "pictures").unwrap();
     store.create_container(&container).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bucket_can_be_a_virtual_host() {
+    let (server, folder) = (S3::start(), TempDir::new().unwrap());
+    for (name, host) in [("a", "s3.localhost"), ("b", "weft.s3.localhost")] {
+        let mut options = options(&server);
+        options.endpoint = Some(server.url().replace("127.0.0.1", host));
+        if let Service::S3 {
+            is_virtual_hosted, ..
+        } = &mut options.service
+        {
+            *is_virtual_hosted = true;
+        }
+        let store = CloudBlobStore::open(&options, folder.path()).unwrap();
+        store
+            .create_container(&Container::shared(name).unwrap())
+            .await
+            .unwrap();
+        assert!(
+            server
+                .folder()
+                .join(format!("weft/shared/{name}/container"))
+                .exists()
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plain_layout_has_objects_of_other_programs_under_their_own_keys() {
+    let (server, folder) = (S3::start(), TempDir::new().unwrap());
+    let site = server.folder().join("weft/site");
+    std::fs::create_dir_all(site.join("photos/2024")).unwrap();
+    std::fs::write(site.join("photos/2024/Grüße 1.jpg"), "old").unwrap();
+    let options = CloudOptions {
+        prefix: "site".to_owned(),
+        is_plain: true,
+        ..options(&server)
+    };
+    let store = CloudBlobStore::open(&options, folder.path()).unwrap();
+    for (container, name) in [("photos", "2024/Grüße 1.jpg"), ("/", "photos/2024/Grüße 1.jpg")] {
+        let container = Container::shared(container).unwrap();
+        store.create_container(&container).await.unwrap();
+        let listing = Listing {
+            prefix: &name[..2],
+            cursor: None,
+            limit: 9,
+        };
+        assert_eq!(
+            store.list_objects(&container, listing).await.unwrap().names,
+            [name]
+        );
+        assert_eq!(
+            store
+                .object_info(&container.object(name).unwrap())
+                .await
+                .unwrap()
+                .size,
+            3
+        );
+    }
+    let photos = Container::shared("photos").unwrap();
+    let object = photos.object("new/a b.txt").unwrap();
+    let mut writer = store.write(Some(&object)).await.unwrap();
+    writer.write("new".into()).await.unwrap();
+    writer.commit(&object).await.unwrap();
+    assert_eq!(std::fs::read(site.join("photos/new/a b.txt")).unwrap(), b"new");
+    for outside in ["../../x", "new/a b.txt/", "new//a b.txt"] {
+        let found = async { store.object_info(&photos.object(outside)?).await };
+        assert!(found.await.is_err(), "{outside}");
+    }
+    let own = Container::scoped("default", "shop", "c").unwrap();
+    assert!(store.create_container(&own).await.is_err());
 }

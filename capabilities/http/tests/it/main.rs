@@ -23,7 +23,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use weft_http::{
-    AllowList, Allowed, HostPattern, HttpClient, HttpError, Options, Policy, Resolve, ResponseBody, Verdict,
+    AllowList, Allowed, HostPattern, HttpClient, HttpError, Options, Policy, Resolve, ResponseBody, Settings,
+    Verdict,
 };
 
 /// Resolves every name to the same addresses, and counts the lookups.
@@ -42,8 +43,16 @@ fn resolving_to(addresses: &[&str]) -> Arc<Fixed> {
     Arc::new(Fixed(addresses, AtomicU32::new(0)))
 }
 
+fn client_with(resolver: Arc<dyn Resolve>, extra_roots: Vec<CertificateDer<'static>>) -> HttpClient {
+    HttpClient::with(Settings {
+        extra_roots,
+        resolver: Some(resolver),
+        ..Settings::default()
+    })
+}
+
 fn client() -> HttpClient {
-    HttpClient::with_resolver(resolving_to(&["127.0.0.1"]), Vec::new())
+    client_with(resolving_to(&["127.0.0.1"]), Vec::new())
 }
 
 fn allow(host: HostPattern, private: bool) -> AllowList {
@@ -198,7 +207,7 @@ async fn client_sends_a_request_with_a_body_and_returns_the_response() {
 #[tokio::test]
 async fn destination_not_on_the_allow_list_is_denied_before_dns_resolution() {
     let resolver = resolving_to(&["127.0.0.1"]);
-    let client = HttpClient::with_resolver(resolver.clone(), Vec::new());
+    let client = client_with(resolver.clone(), Vec::new());
     let policy = allow(HostPattern::Name("shop.test".to_owned()), true);
     for uri in [
         "http://other.test/",
@@ -257,7 +266,7 @@ async fn client_connects_only_to_the_address_that_was_checked() {
     }
     let server = Server::answering(HELLO).await;
     let resolver = resolving_to(&["127.0.0.2", "127.0.0.1", "169.254.169.254"]);
-    let client = HttpClient::with_resolver(resolver.clone(), Vec::new());
+    let client = client_with(resolver.clone(), Vec::new());
     let good = Only("127.0.0.1".parse().unwrap());
     assert!(send(&client, &good, &server.uri("a.test")).await.is_ok());
     // One lookup serves both the check and the connection, so no second answer can replace the first.
@@ -353,7 +362,7 @@ async fn every_wait_for_a_server_has_a_timeout() {
             futures::future::pending().boxed()
         }
     }
-    let never = HttpClient::with_resolver(Arc::new(Never), Vec::new());
+    let never = client_with(Arc::new(Never), Vec::new());
     let error = get(&never, &anywhere(), "http://a.test/", short())
         .await
         .err()
@@ -415,7 +424,7 @@ async fn failures_of_servers_have_specific_errors() {
         .unwrap();
     assert!(matches!(error, HttpError::ConnectionRefused), "{error}");
 
-    let none = HttpClient::with_resolver(resolving_to(&[]), Vec::new());
+    let none = client_with(resolving_to(&[]), Vec::new());
     let error = send(&none, &anywhere(), "http://a.test/").await.err().unwrap();
     assert!(matches!(error, HttpError::DnsError(_)), "{error}");
 
@@ -611,7 +620,7 @@ async fn client_uses_tls_with_the_newest_http_version_of_the_server() {
         (&[], Version::HTTP_11),
     ] {
         let (server, root) = tls_server(versions).await;
-        let client = HttpClient::with_resolver(resolving_to(&["127.0.0.1"]), vec![root]);
+        let client = client_with(resolving_to(&["127.0.0.1"]), vec![root]);
         let uri = format!("https://name.test:{}/", server.address.port());
         for _ in 0..3 {
             let response = send(&client, &anywhere(), &uri).await.unwrap();
@@ -637,7 +646,7 @@ async fn server_without_a_valid_certificate_for_its_name_is_refused() {
         (root.clone(), "other.test"),
         (root, "127.0.0.1"),
     ] {
-        let client = HttpClient::with_resolver(resolving_to(&["127.0.0.1"]), vec![trusted]);
+        let client = client_with(resolving_to(&["127.0.0.1"]), vec![trusted]);
         let error = send(&client, &anywhere(), &format!("https://{host}:{port}/"))
             .await
             .err()
@@ -653,7 +662,7 @@ async fn server_without_a_valid_certificate_for_its_name_is_refused() {
         .cert
         .der()
         .clone();
-    let client = HttpClient::with_resolver(resolving_to(&["127.0.0.1"]), vec![root]);
+    let client = client_with(resolving_to(&["127.0.0.1"]), vec![root]);
     let uri = format!("https://name.test:{}/", plain.address.port());
     let error = get(&client, &anywhere(), &uri, short()).await.err().unwrap();
     assert!(

@@ -71,7 +71,7 @@ async fn request_refused_unprocessed_over_http2_is_retried_whatever_its_method()
             }
         })
         .await;
-        let client = HttpClient::with_resolver(resolving_to(&["127.0.0.1"]), vec![root]);
+        let client = client_with(resolving_to(&["127.0.0.1"]), vec![root]);
         let request = Request::post(format!("https://name.test:{}/", server.address.port()));
         let request = request.body(Full::<Bytes>::from("an order")).unwrap();
         let response = client.send(&anywhere(), request, Options::default()).await;
@@ -160,7 +160,7 @@ async fn unresponsive_address_does_not_delay_trying_the_next() {
         waiting.push(connected.unwrap());
         assert!(waiting.len() < 100, "its queue is never full");
     }
-    let client = HttpClient::with_resolver(resolving_to(&["127.0.0.2", "127.0.0.1"]), Vec::new());
+    let client = client_with(resolving_to(&["127.0.0.2", "127.0.0.1"]), Vec::new());
     let response = send(&client, &anywhere(), &server.uri("a.test")).await.unwrap();
     assert_eq!(text(response).await, "hello");
 }

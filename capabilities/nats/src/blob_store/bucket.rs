@@ -110,7 +110,7 @@ impl Bucket {
             "max_consumers": -1,
             "max_msgs": -1,
             "max_msgs_per_subject": -1,
-            "max_bytes": -1,
+            "max_bytes": jetstream::limit(options.bytes_max),
             "max_msg_size": -1,
             "allow_rollup_hdrs": true,
             "allow_direct": true,

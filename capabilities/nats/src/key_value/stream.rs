@@ -80,7 +80,7 @@ impl Stream {
                     "discard": "new",
                     "max_consumers": -1,
                     "max_msgs": -1,
-                    "max_bytes": -1,
+                    "max_bytes": jetstream::limit(bucket.bytes_max),
                     "max_msg_size": -1,
                     "max_age": bucket.ttl.map_or(0, nanos),
                     "allow_rollup_hdrs": true,

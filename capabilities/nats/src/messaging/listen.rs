@@ -30,7 +30,7 @@ pub(super) struct SubscriptionTarget {
 /// A subscription on one connection.
 pub(super) struct ActiveSubscription {
     pub(super) connection: Connection,
-    messages: async_nats::Subscriber,
+    messages: weft_nats_client::Subscriber,
 }
 
 impl SubscriptionTarget {

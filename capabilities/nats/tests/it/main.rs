@@ -1,6 +1,7 @@
 //! Tests against real servers.
 #![cfg(test)]
 
+mod accounts;
 mod blob_store;
 mod key_value;
 mod login;

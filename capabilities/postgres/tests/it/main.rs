@@ -58,6 +58,8 @@ async fn copies_tables_between_databases() {
     conformance::sql_tables(open, dialect).await;
 }
 
+mod addresses;
 mod faults;
+mod pooler;
 mod sessions;
 mod types;

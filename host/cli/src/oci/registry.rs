@@ -10,11 +10,13 @@ use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, LOCATION, WWW
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use serde::Deserialize;
+use tokio::sync::OnceCell;
 use url::Url;
-use weft_http::{AllowList, Allowed, HostPattern, HttpClient, HttpError, Options, ResponseBody};
+use weft_http::{AllowAll, HttpClient, HttpError, Options, ResponseBody};
 use weft_runtime::digest::Digest;
 
-use super::{MANIFEST_LEN_MAX, Problem, Reference, Registries};
+use super::credentials::Login;
+use super::{Credentials, MANIFEST_LEN_MAX, Problem, Reference, Registries, trust};
 
 /// Registries often redirect to the storage of their blobs, and seldom more than once.
 const REDIRECTS_MAX: usize = 5;
@@ -26,7 +28,9 @@ const SAID_LEN_MAX: usize = 300;
 pub(super) struct Registry<'r> {
     http: HttpClient,
     reference: &'r Reference,
-    basic: Option<String>,
+    credentials: &'r Credentials,
+    /// Looked up when the registry first asks for it.
+    login: OnceCell<Option<Login>>,
     /// The actions that a token has to allow, as its scope lists them: `pull` or `pull,push`.
     actions: &'static str,
     scheme: &'static str,
@@ -53,28 +57,40 @@ struct RegistryError {
 }
 
 impl<'r> Registry<'r> {
-    pub(super) fn new(reference: &'r Reference, registries: &Registries, actions: &'static str) -> Self {
-        let plain = reference.is_on_this_machine() || registries.plain.contains(&reference.registry);
-        Self {
-            http: HttpClient::new(Vec::new()),
+    pub(super) fn new(
+        reference: &'r Reference,
+        registries: &'r Registries,
+        actions: &'static str,
+    ) -> Result<Self, Problem> {
+        let authorities = trust::authorities(&reference.registry, registries.ca_file.as_deref())?;
+        let is_local = reference.is_on_this_machine() && authorities.is_empty();
+        let plain = is_local || registries.plain.contains(&reference.registry);
+        Ok(Self {
+            http: HttpClient::new(authorities),
             reference,
-            basic: registries.credentials.basic(&reference.registry),
+            credentials: &registries.credentials,
+            login: OnceCell::new(),
             actions,
             scheme: if plain { "http" } else { "https" },
             authorization: Mutex::default(),
-        }
+        })
     }
 
-    /// Fetches the manifest that the reference names.
-    pub(super) async fn manifest(&self, accept: &str, len_max: usize) -> Result<Vec<u8>, Problem> {
-        let reference = self.reference;
-        let name = reference.digest.as_ref().unwrap_or(&reference.tag);
+    async fn login(&self) -> Option<&Login> {
+        self.login
+            .get_or_init(|| self.credentials.login(self.reference))
+            .await
+            .as_ref()
+    }
+
+    /// Fetches the manifest with this tag or digest.
+    pub(super) async fn manifest(&self, name: &str, accept: &str) -> Result<Vec<u8>, Problem> {
         let url = self.url(&format!("manifests/{name}"))?;
         let mut headers = HeaderMap::new();
         headers.insert(ACCEPT, header(accept)?);
         let answer = self.send(Method::GET, url, headers, Bytes::new()).await?;
         let answer = self.expect(answer, StatusCode::OK).await?;
-        self.body(answer, len_max).await
+        self.body(answer, MANIFEST_LEN_MAX).await
     }
 
     /// Fetches the blob with this digest, at most `len_max` bytes. The caller has to check the digest.
@@ -181,13 +197,7 @@ impl<'r> Registry<'r> {
             .map_err(|error| Problem::Unexpected(format!("{url} can't be requested ({error})")))?;
         *request.headers_mut() = headers;
         // The user of the command may connect to any address. `check_scheme` limits what is sent without TLS.
-        let anywhere = AllowList(vec![Allowed {
-            scheme: None,
-            host: HostPattern::Any,
-            port: None,
-            private: true,
-        }]);
-        let answered = self.http.send(&anywhere, request, Options::default()).await;
+        let answered = self.http.send(&AllowAll, request, Options::default()).await;
         answered.map_err(|error| {
             let is_own = self.url("").is_ok_and(|own| own.origin() == url.origin());
             describe_failure(error, self.scheme, &self.reference.registry, is_own)
@@ -213,8 +223,8 @@ impl<'r> Registry<'r> {
         };
         let found = match (scheme("bearer"), scheme("basic")) {
             (Some(challenge), _) => Some(format!("Bearer {}", self.token(challenge).await?)),
-            (None, Some(_)) => self.basic.clone(),
-            (None, None) => None,
+            (None, Some(_)) if let Some(Login::Basic(basic)) = self.login().await => Some(basic.clone()),
+            (None, _) => None,
         };
         let is_new = found.is_some();
         *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = found;
@@ -239,18 +249,33 @@ impl<'r> Registry<'r> {
         let mut url = Url::parse(wanted("realm").ok_or_else(no_realm)?).map_err(|_| no_realm())?;
         self.check_scheme(&url)?;
         let scope = format!("repository:{}:{}", self.reference.repository, self.actions);
-        {
-            let mut query = url.query_pairs_mut();
-            if let Some(service) = wanted("service") {
-                query.append_pair("service", service);
-            }
-            query.append_pair("scope", wanted("scope").unwrap_or(&scope));
-        }
+        let mut fields: Vec<_> = wanted("service")
+            .map(|service| ("service", service))
+            .into_iter()
+            .collect();
+        fields.push(("scope", wanted("scope").unwrap_or(&scope)));
         let mut headers = HeaderMap::new();
-        if let Some(basic) = &self.basic {
-            headers.insert(AUTHORIZATION, header(basic)?);
-        }
-        let answer = self.exchange(Method::GET, &url, headers, Bytes::new()).await?;
+        let answer = match self.login().await {
+            Some(Login::IdentityToken(token)) => {
+                fields.extend([
+                    ("grant_type", "refresh_token"),
+                    ("refresh_token", token),
+                    ("client_id", "weft"),
+                ]);
+                let form = url::form_urlencoded::Serializer::new(String::new())
+                    .extend_pairs(fields)
+                    .finish();
+                headers.insert(CONTENT_TYPE, header("application/x-www-form-urlencoded")?);
+                self.exchange(Method::POST, &url, headers, form.into()).await?
+            }
+            login => {
+                url.query_pairs_mut().extend_pairs(fields);
+                if let Some(Login::Basic(basic)) = login {
+                    headers.insert(AUTHORIZATION, header(basic)?);
+                }
+                self.exchange(Method::GET, &url, headers, Bytes::new()).await?
+            }
+        };
         let answer = self.expect(answer, StatusCode::OK).await?;
         let text = self.body(answer, ANSWER_LEN_MAX).await?;
         let token: Option<Token> = serde_json::from_slice(&text).ok();
@@ -306,9 +331,7 @@ impl<'r> Registry<'r> {
                     .collect()
             });
         let remedy = match status.as_u16() {
-            401 => {
-                "name a user with --registry-user and WEFT_REGISTRY_PASSWORD, or `docker login` without a credential store"
-            }
+            401 => "run `docker login`, or name a user with --registry-user and WEFT_REGISTRY_PASSWORD",
             403 => "is this user allowed to do that in this repository?",
             404 => "are the repository and the tag right?",
             429 | 500.. => "try again later",
@@ -328,6 +351,7 @@ fn describe_failure(error: HttpError, scheme: &'static str, registry: &str, is_o
             let registry = registry.to_owned();
             Problem::NoTls { error, registry }
         }
+        HttpError::TlsCertificateError(_) => Problem::Untrusted(error),
         error => Problem::Http(error, scheme),
     }
 }

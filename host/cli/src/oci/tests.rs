@@ -32,6 +32,15 @@ async fn answer(State(fake): State<Fake>, request: Request) -> Response {
     fake.asked.lock().unwrap().push(line);
     let path = request.uri().path();
     if path == "/token" {
+        if request.method() == Method::POST {
+            let form = axum::body::to_bytes(request.into_body(), usize::MAX)
+                .await
+                .unwrap();
+            fake.asked
+                .lock()
+                .unwrap()
+                .push(String::from_utf8_lossy(&form).into_owned());
+        }
         return r#"{"access_token": "t0"}"#.into_response();
     }
     if path == "/elsewhere" {
@@ -95,8 +104,8 @@ fn layer(media_type: &str, size: u64) -> serde_json::Value {
 
 fn registries(fake: &Fake) -> Registries {
     Registries {
-        credentials: Credentials::of(&fake.own.to_string(), "me".to_owned(), "c".to_owned()),
-        plain: Vec::new(),
+        credentials: Credentials::of(&fake.own.to_string(), "me", "c"),
+        ..Registries::default()
     }
 }
 
@@ -120,6 +129,28 @@ async fn a_token_comes_from_the_named_service_and_goes_only_to_the_registry() {
             "/v2/a/b/manifests/x Bearer t0".to_owned(),
             format!("/v2/a/b/blobs/{digest} Bearer t0"),
             "/elsewhere -".to_owned(),
+        ]
+    );
+}
+
+/// As `az acr login` stores it.
+#[tokio::test]
+async fn identity_token_is_exchanged_by_oauth() {
+    let mut servers = JoinSet::new();
+    let fake = fake(&mut servers, &manifest(&json!([layer(LAYER, 8)]))).await;
+    let file = json!({ "auths": { fake.own.to_string(): { "auth": "MDA6", "identitytoken": "a+b" } } });
+    let registries = Registries {
+        credentials: Credentials::of_json(&file.to_string()),
+        ..Registries::default()
+    };
+    pull(&format!("oci://{}/a/b:x", fake.own).parse().unwrap(), &registries)
+        .await
+        .unwrap();
+    assert_eq!(
+        fake.asked.lock().unwrap()[1..3],
+        [
+            "/token -",
+            "service=s&scope=repository%3Aa%2Fb%3Apull&grant_type=refresh_token&refresh_token=a%2Bb&client_id=weft"
         ]
     );
 }

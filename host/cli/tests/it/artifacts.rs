@@ -15,7 +15,7 @@ use crate::support::guests::{self, ECHO, FAULT, HELLO};
 use crate::support::{AppFile, Weft, command, guest, weft};
 
 /// A line of an htpasswd file, for the user `me` with the password `secret:1`.
-const ME: &str = "me:$2y$04$C9SHuoXlqu3H2Lk/EU9vHOY2g9xGAntY9iIo.tPLRomYgOs3v4tCe";
+pub(crate) const ME: &str = "me:$2y$04$C9SHuoXlqu3H2Lk/EU9vHOY2g9xGAntY9iIo.tPLRomYgOs3v4tCe";
 
 /// The stdout of a command that has to succeed.
 fn done(output: &Output) -> String {

@@ -188,7 +188,8 @@ impl Weft {
         Self::spawn(command, data)
     }
 
-    fn spawn(mut command: Command, data: Arc<TempDir>) -> Self {
+    /// Runs a command that starts a host, and waits until that is ready.
+    pub(crate) fn spawn(mut command: Command, data: Arc<TempDir>) -> Self {
         command
             .args(["--output", "json", "--http", "127.0.0.1:0", "--data"])
             .arg(data.path());

@@ -97,6 +97,16 @@ impl Policy for HttpLink {
                 .iter()
                 .any(|scheme| self.may_reach(scheme, (address, port).into()))
     }
+
+    fn names_host(&self, scheme: &str, host: &str, port: u16) -> bool {
+        let mut named = self.allow.iter().filter(|pattern| !pattern.is_for_any_host());
+        named.any(|pattern| pattern.matches(scheme, host, port))
+    }
+
+    fn speaks_h2c(&self, host: &str, port: u16) -> bool {
+        let mut h2c = self.allow.iter().filter(|pattern| pattern.is_h2c());
+        h2c.any(|pattern| pattern.matches("http", host, port))
+    }
 }
 
 /// The behavior of `wasi:http` for one instance.

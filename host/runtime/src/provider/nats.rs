@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use weft_compose::record::ProviderRecord;
+use weft_compose::units::parse_size;
 use weft_nats::{Auth, BucketOptions, NatsOptions, ObjectOptions, Storage, StreamOptions};
 
 use super::{number, object_bytes, text, ttl, url};
@@ -20,6 +21,11 @@ pub(super) fn options(record: &ProviderRecord) -> Result<NatsOptions, String> {
         _ => return Err("creds, nkey and token are each a way to log in: set one of them".to_owned()),
     };
     options.ca_file = text(record, "caFile").map(PathBuf::from);
+    options.api_prefix = match ["domain", "apiPrefix"].map(|key| text(record, key)) {
+        [Some(domain), None] => Some(format!("$JS.{domain}.API")),
+        [None, prefix] => prefix.map(str::to_owned),
+        _ => return Err("domain and apiPrefix each say where JetStream is: set one of them".to_owned()),
+    };
     if let Some(ms) = number(record, "timeoutMs")? {
         options.timeout = Duration::from_millis(ms);
     }
@@ -37,6 +43,7 @@ pub(super) fn bucket(record: &ProviderRecord) -> Result<BucketOptions, String> {
     }
     bucket.storage = storage(record)?;
     bucket.ttl = ttl(record)?;
+    bucket.bytes_max = bytes_max(record)?;
     Ok(bucket)
 }
 
@@ -44,6 +51,7 @@ pub(super) fn bucket(record: &ProviderRecord) -> Result<BucketOptions, String> {
 pub(super) fn objects(record: &ProviderRecord) -> Result<ObjectOptions, String> {
     let mut objects = ObjectOptions {
         storage: storage(record)?,
+        bytes_max: bytes_max(record)?,
         ..ObjectOptions::default()
     };
     if let Some(prefix) = text(record, "prefix") {
@@ -86,6 +94,14 @@ pub(super) fn stream(record: &ProviderRecord) -> Result<StreamOptions, String> {
         stream.ack_wait = Duration::from_millis(ms);
     }
     Ok(stream)
+}
+
+fn bytes_max(record: &ProviderRecord) -> Result<Option<u64>, String> {
+    let size = |text: &str| {
+        let bytes = parse_size(text).ok().filter(|bytes| *bytes > 0);
+        bytes.ok_or_else(|| format!("maxBytes is `{text}`, expected a size such as 512MiB"))
+    };
+    text(record, "maxBytes").map(size).transpose()
 }
 
 fn storage(record: &ProviderRecord) -> Result<Storage, String> {

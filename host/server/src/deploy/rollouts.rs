@@ -7,8 +7,7 @@ use weft_api::RolloutAction;
 use weft_compose::deploy::{Change, Claims, CurrentApp, rollout};
 use weft_compose::migration::Step;
 use weft_compose::rollout::{Phase, RolloutRecord};
-use weft_compose::{AllowPattern, LinkTarget};
-use weft_compose::{AppName, Manifest, TriggerKind};
+use weft_compose::{AllowPattern, AppName, LinkTarget, Manifest, RouteRecord, TriggerKind};
 use weft_runtime::component::abi::Abi;
 use weft_runtime::component::lazy::LazyComponent;
 
@@ -212,11 +211,36 @@ fn compatibility_feature(
     let mut targets = actors()
         .flat_map(|actor| actor.links.values())
         .map(|link| &link.target.value);
+    let is_new = |route: &RouteRecord| route.exact || route.spin_headers || route.path.contains("/:");
+    let has_new_pattern = |target: &LinkTarget| matches!(target, LinkTarget::Http { allow } if !allow.iter().all(AllowPattern::is_one_http_port));
+    let mut options = manifest
+        .providers
+        .values()
+        .flat_map(|provider| provider.config.keys());
     let used = [
-        ("WASI 0.3", components.values().any(|component| component.description.abi == Abi::Async)),
-        ("`env`, `args` or `files`", actors().any(|actor| actor.env.len() + actor.args.len() + actor.files.len() > 0)),
-        ("routes with `exact`, `spinHeaders` or parameters", manifest.routes().any(|route| route.exact || route.spin_headers || route.path.contains("/:"))),
-        ("other schemes than HTTP or ranges of ports in `allow`", targets.any(|target| matches!(target, LinkTarget::Http { allow } if !allow.iter().all(AllowPattern::is_one_http_port)))),
+        (
+            "WASI 0.3",
+            components
+                .values()
+                .any(|component| component.description.abi == Abi::Async),
+        ),
+        (
+            "`env`, `args` or `files`",
+            actors().any(|actor| actor.env.len() + actor.args.len() + actor.files.len() > 0),
+        ),
+        (
+            "routes with `exact`, `spinHeaders` or parameters",
+            manifest.routes().any(is_new),
+        ),
+        (
+            "other schemes than HTTP or ranges of ports in `allow`",
+            targets.any(has_new_pattern),
+        ),
+        // Such a host would use other data.
+        (
+            "`domain`, `apiPrefix` or `layout` of providers",
+            options.any(|option| ["domain", "apiPrefix", "layout"].contains(&option.as_str())),
+        ),
     ];
     used.into_iter()
         .find_map(|(feature, is_used)| is_used.then_some(feature))

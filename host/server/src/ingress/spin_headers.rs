@@ -54,15 +54,13 @@ pub(super) fn set(head: &mut Parts, route: &Route, client: SocketAddr, is_secure
     } else {
         ("/...", path.get(matched_len..).unwrap_or_default())
     };
-    let matched = format!("{pattern}{wildcard}");
+    let matched = Some(format!("{pattern}{wildcard}")).filter(|matched| !matched.is_empty());
+    let matched = matched.as_deref().unwrap_or("/");
     set("full-url", &url);
     set("path-info", rest);
     set("base-path", "/");
     set("component-route", pattern);
-    set(
-        "raw-component-route",
-        if matched.is_empty() { "/" } else { &matched },
-    );
-    set("matched-route", &matched);
+    set("raw-component-route", matched);
+    set("matched-route", matched);
     set("client-addr", &client.to_string());
 }

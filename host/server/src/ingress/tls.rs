@@ -1,12 +1,13 @@
 //! TLS certificates: chooses one for each client, and reloads them without a restart.
 //!
-//! Owns the certificates. Each covers the DNS names that it lists; clients that ask for no name, or for one that no
-//! certificate covers, get the first one. The files are checked every [`CHECK_INTERVAL`]. If a pair can't be used, the
+//! Owns the certificates. Each covers the DNS names that it lists. Clients that ask for no name, as those do that connect
+//! to an address, get the first one with an address. All others get the first one. The files are checked every [`CHECK_INTERVAL`]. If a pair can't be used, the
 //! old one stays in use, and that is logged.
 
 use std::collections::HashMap;
 use std::fmt;
 use std::io;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -66,7 +67,7 @@ pub enum TlsError {
         #[source]
         source: rustls::pki_types::pem::Error,
     },
-    /// The certificate is invalid, or covers no DNS name.
+    /// The certificate is invalid, or covers no DNS name and no address.
     #[error("failed to use the certificate {}: {reason}", path.display())]
     Certificate {
         /// The file.
@@ -224,6 +225,20 @@ impl Loaded {
         }
     }
 
+    fn choose(&self, name: Option<&str>) -> Option<&Certificate> {
+        let has_address = |certificate: &&Certificate| {
+            certificate
+                .names
+                .iter()
+                .any(|name| name.parse::<IpAddr>().is_ok())
+        };
+        name.map_or_else(
+            || self.certificates.iter().find(has_address),
+            |name| self.find(name),
+        )
+        .or(self.certificates.first())
+    }
+
     fn find(&self, name: &str) -> Option<&Certificate> {
         let name = name.to_ascii_lowercase();
         let wildcard = || name.split_once('.').map(|(_, rest)| format!("*.{rest}"));
@@ -238,9 +253,8 @@ impl Loaded {
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let loaded = self.loaded.load();
-        let asked = hello.server_name().and_then(|name| loaded.find(name));
-        asked
-            .or_else(|| loaded.certificates.first())
+        loaded
+            .choose(hello.server_name())
             .map(|certificate| certificate.key.clone())
     }
 }
@@ -296,11 +310,22 @@ fn names_and_expiry(certificate: &CertificateDer<'_>) -> Result<(Vec<String>, Sy
         .flat_map(|names| &names.value.general_names)
         .filter_map(|name| match name {
             GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+            GeneralName::IPAddress(bytes) => {
+                let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+                Some(
+                    v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from))
+                        .ok()?
+                        .to_string(),
+                )
+            }
             _ => None,
         })
         .collect();
     if names.is_empty() {
-        return Err("it lists no DNS name (subjectAltName), so it can't be used for any client".to_owned());
+        return Err(
+            "it lists no DNS name and no address (subjectAltName), so it can't be used for any client"
+                .to_owned(),
+        );
     }
     let expires = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
     Ok((names, SystemTime::UNIX_EPOCH + Duration::from_secs(expires)))
@@ -326,12 +351,20 @@ mod tests {
 
     fn shown(certificates: &Certificates, name: &str) -> Vec<String> {
         let loaded = certificates.loaded.load();
-        loaded
-            .find(name)
-            .or_else(|| loaded.certificates.first())
-            .unwrap()
-            .names
-            .clone()
+        let name = Some(name).filter(|name| !name.is_empty());
+        loaded.choose(name).unwrap().names.clone()
+    }
+
+    #[test]
+    fn client_without_a_name_gets_the_certificate_for_addresses() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = vec![
+            write_pair(dir.path(), "a", &["a.example"]),
+            write_pair(dir.path(), "b", &["10.0.0.1", "::1"]),
+        ];
+        let certificates = Certificates::load(files, None).unwrap();
+        assert_eq!(shown(&certificates, ""), ["10.0.0.1", "::1"]);
+        assert_eq!(shown(&certificates, "other.example"), ["a.example"]);
     }
 
     #[test]

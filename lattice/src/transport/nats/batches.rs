@@ -11,10 +11,11 @@ use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use async_nats::{StatusCode, Subscriber};
+use async_nats::StatusCode;
 use bytes::Bytes;
 use futures::StreamExt;
 use tokio::sync::Notify;
+use weft_nats_client::Subscriber;
 
 use super::super::replies::{Replies, ReplyResult};
 use super::send::Sender;
@@ -102,7 +103,7 @@ impl Outbox {
 
     /// The last part may double the length of a batch, and the numbers of all parts take some hundred bytes.
     fn len_max(&self) -> usize {
-        LEN_MAX.min(self.sender.client.max_payload() / 4)
+        LEN_MAX.min(self.sender.client.payload_max() / 4)
     }
 
     /// Queues a message for `to`, or refuses it if too much is queued.
@@ -181,7 +182,7 @@ impl Outbox {
         let message = Batch { parts }.encode();
         let len = message.len();
         let sent = self.sender.send(to, reply, message).await;
-        sent.map_err(|unsent| unsent.of(subject, len, self.sender.client.max_payload()))?;
+        sent.map_err(|unsent| unsent.of(subject, len, self.sender.client.payload_max()))?;
         counters.batches.fetch_add(1, Relaxed);
         counters.batched.fetch_add(count, Relaxed);
         Ok(())

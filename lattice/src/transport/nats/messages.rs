@@ -25,7 +25,7 @@ pub struct NatsMessage {
 }
 
 /// A subscription, which ends when this is dropped.
-pub struct NatsSubscription(async_nats::Subscriber);
+pub struct NatsSubscription(weft_nats_client::Subscriber);
 
 impl NatsTransport {
     /// Publishes `payload` on `subject`. Replies, or that there are no subscribers, arrive on `reply`. Nothing is
@@ -55,11 +55,7 @@ impl NatsTransport {
         group: Option<&str>,
     ) -> Result<NatsSubscription, TransportError> {
         self.check(subject, &Bytes::new())?;
-        let (client, to) = (&self.0.sender.client, subject.as_str().to_owned());
-        let listening = match group {
-            Some(group) => client.queue_subscribe(to, group.to_owned()).await,
-            None => client.subscribe(to).await,
-        };
+        let listening = self.0.sender.client.subscribe(subject.as_str(), group).await;
         let listening = listening.map_err(|_| TransportError::Disconnected)?;
         self.barrier().await?;
         Ok(NatsSubscription(listening))

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use async_nats::connection::State;
-use async_nats::{Client, PublishErrorKind, ToSubject};
+use async_nats::message::OutboundMessage;
 use bytes::Bytes;
 use tokio::time::timeout;
+use weft_nats_client::{Client, Connection};
 
 use super::{Counters, SEND_WAIT, TransportError};
 use crate::subject::Subject;
@@ -53,7 +53,7 @@ impl Unsent {
 impl Sender {
     /// Whether there is a connection. If not, a message is counted as refused.
     pub(super) fn is_open(&self) -> bool {
-        let is_open = self.client.connection_state() == State::Connected;
+        let is_open = self.client.is_connected();
         if !is_open {
             self.counters.refused.fetch_add(1, Relaxed);
         }
@@ -61,30 +61,45 @@ impl Sender {
     }
 
     /// Hands a message to the client.
-    pub(super) async fn send(
+    pub(super) async fn send(&self, to: String, reply: Option<String>, payload: Bytes) -> Result<(), Unsent> {
+        self.send_on(self.client.current(), message(to, reply, payload))
+            .await
+    }
+
+    /// The same on a certain connection, unless that is gone.
+    pub(super) async fn send_on(
         &self,
-        to: impl ToSubject,
-        reply: Option<String>,
-        payload: Bytes,
+        mut connection: Arc<Connection>,
+        message: OutboundMessage,
     ) -> Result<(), Unsent> {
-        if !self.is_open() {
-            return Err(Unsent::Disconnected);
-        }
-        let sent = async {
-            match reply {
-                Some(reply) => self.client.publish_with_reply(to, reply, payload).await,
-                None => self.client.publish(to, payload).await,
+        if !connection.is_connected() {
+            if !self.is_open() {
+                return Err(Unsent::Disconnected);
             }
-        };
-        match timeout(SEND_WAIT, sent).await {
-            Ok(sent) => sent.map_err(|error| match error.kind() {
-                PublishErrorKind::MaxPayloadExceeded => Unsent::TooLarge,
-                _ => Unsent::Disconnected,
+            connection = self.client.current();
+        }
+        match timeout(SEND_WAIT, connection.publish(message)).await {
+            Ok(sent) => sent.map_err(|unsent| match unsent {
+                weft_nats_client::Unsent::TooLarge => Unsent::TooLarge,
+                weft_nats_client::Unsent::Closed => Unsent::Disconnected,
             }),
             Err(_) => {
                 self.counters.send_timeouts.fetch_add(1, Relaxed);
                 Err(Unsent::Late)
             }
         }
+    }
+}
+
+pub(super) fn message(
+    to: impl Into<async_nats::Subject>,
+    reply: Option<String>,
+    payload: Bytes,
+) -> OutboundMessage {
+    OutboundMessage {
+        subject: to.into(),
+        reply: reply.map(Into::into),
+        payload,
+        headers: None,
     }
 }

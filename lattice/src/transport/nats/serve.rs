@@ -6,18 +6,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
-use async_nats::{Message, Subject, Subscriber};
+use async_nats::{Message, Subject};
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
+use weft_nats_client::{Connection, Subscriber};
 
 use super::NatsTransport;
 use super::batches::Outbox;
-use super::send::{Sender, Unsent};
+use super::send::{Sender, Unsent, message};
 use crate::envelope::Batch;
 use crate::subject::Subject as To;
 use crate::transport::{Handler, Served, Serving};
@@ -43,8 +43,8 @@ struct Answers {
 
 /// Where to send one reply.
 enum ReplyTarget {
-    /// To an inbox.
-    Inbox(Subject),
+    /// To an inbox, on the connection of the request: the permission to reply may be that connection's alone.
+    Inbox(Subject, Arc<Connection>),
     /// To a host's subject for replies, with the number that this host gave the request.
     Host(To, u64),
 }
@@ -97,7 +97,7 @@ async fn run(
     {
         let (mut stopped, mut finished) = (pin!(tokens.stop.cancelled()), pin!(tokens.finish.cancelled()));
         let mut last = pin!(sleep(FINISH_WAIT));
-        let (mut finishing, mut draining, mut received) = (false, false, 0);
+        let (mut finishing, mut draining) = (false, false);
         loop {
             let request = tokio::select! {
                 biased;
@@ -112,7 +112,7 @@ async fn run(
                 () = &mut finished, if !finishing => {
                     finishing = true;
                     last.as_mut().reset(Instant::now() + FINISH_WAIT);
-                    if requests.unsubscribe_after(received + FINISH_REQUESTS_MAX).await.is_err() {
+                    if requests.unsubscribe_after(FINISH_REQUESTS_MAX).await.is_err() {
                         break;
                     }
                     continue;
@@ -124,13 +124,12 @@ async fn run(
                     }
                     continue;
                 }
-                request = requests.next() => request,
+                request = requests.next_with_connection() => request,
             };
-            received += 1;
-            let Some(message) = request else {
+            let Some((message, connection)) = request else {
                 break;
             };
-            runner.handle(message).await;
+            runner.handle(message, connection).await;
         }
     }
     drop(requests);
@@ -146,7 +145,7 @@ struct RequestRunner {
 }
 
 impl RequestRunner {
-    async fn handle(&mut self, message: Message) {
+    async fn handle(&mut self, message: Message, connection: Arc<Connection>) {
         // Done here and not when a request ends, which would wake this task each time.
         while self.running.try_join_next().is_some() {}
         let (subject, payload) = (message.subject, message.payload);
@@ -156,7 +155,8 @@ impl RequestRunner {
         };
         match message.reply {
             Some(reply) if reply.starts_with(INBOX) => {
-                self.run(&subject, ReplyTarget::Inbox(reply), payload).await;
+                self.run(&subject, ReplyTarget::Inbox(reply, connection), payload)
+                    .await;
             }
             Some(reply) if let Some((answers, batch)) = batch(&reply) => {
                 for (number, request) in batch.parts {
@@ -202,17 +202,23 @@ impl Answers {
     async fn send(&self, target: ReplyTarget, answer: Option<Bytes>) {
         let Some(answer) = answer else { return };
         let len = answer.len();
-        let reply = match target {
-            ReplyTarget::Inbox(reply) => reply,
+        let (reply, connection) = match target {
+            ReplyTarget::Inbox(reply, connection) => (reply, connection),
             ReplyTarget::Host(answers, number) if self.outbox.accepts(len) => {
                 // The caller notices a lost reply by its deadline.
                 let _ = self.outbox.enqueue(&answers, number, answer);
                 return;
             }
-            ReplyTarget::Host(answers, number) => format!("{answers}.{number}").into(),
+            ReplyTarget::Host(answers, number) => {
+                (format!("{answers}.{number}").into(), self.sender.client.current())
+            }
         };
         // The caller notices a missing reply by its deadline.
-        if let Err(Unsent::TooLarge) = self.sender.send(reply, None, answer).await {
+        if let Err(Unsent::TooLarge) = self
+            .sender
+            .send_on(connection, message(reply, None, answer))
+            .await
+        {
             warn!(len, "could not send a reply that is longer than a message may be");
         }
     }

@@ -1,9 +1,12 @@
 //! Settings of a connection to NATS.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::{ConnectOptions, ServerAddr};
+use async_nats::{ConnectErrorKind, ConnectOptions, ServerAddr};
+pub use weft_nats_client::{Auth, Tls};
+use weft_nats_client::{ConnectError, Settings};
 
 use super::super::TransportError;
 
@@ -16,40 +19,6 @@ pub enum Role {
     Calls,
     /// Streams and artifacts.
     Bulk,
-}
-
-/// The credentials of a connection.
-#[derive(Clone, Default)]
-pub enum Auth {
-    /// No credentials.
-    #[default]
-    None,
-    /// With a token.
-    Token(String),
-    /// With a name and a password.
-    Password {
-        /// The name.
-        user: String,
-        /// The password.
-        password: String,
-    },
-    /// With the seed of an nkey of the user kind (`SU...`).
-    Nkey(String),
-    /// With a credentials file: a user's JWT and its seed.
-    Credentials(PathBuf),
-}
-
-/// How the connection is encrypted.
-#[derive(Debug, Clone, Default)]
-pub struct Tls {
-    /// Whether TLS is required. A URL that begins with `tls://` requires it too.
-    pub required: bool,
-    /// Whether TLS begins before the server's first message, as some proxies need.
-    pub first: bool,
-    /// The authorities for the server's certificate, in PEM; if empty, the system's.
-    pub authorities: Vec<PathBuf>,
-    /// This side's certificate and key, in PEM, for servers that request one.
-    pub certificate: Option<(PathBuf, PathBuf)>,
 }
 
 /// Where and how to connect.
@@ -80,7 +49,7 @@ pub enum NatsError {
         /// The servers.
         servers: String,
         /// The cause.
-        source: async_nats::ConnectError,
+        source: ConnectError,
     },
     /// A file is missing, or has no credentials.
     #[error("failed to read the NATS credentials in {}", path.display())]
@@ -157,7 +126,7 @@ impl NatsSettings {
     }
 
     /// The servers, without the user and the password that a URL may have.
-    pub(super) fn shown_servers(&self) -> String {
+    fn shown_servers(&self) -> String {
         let shown = self.servers.iter().map(|url| match url.parse::<ServerAddr>() {
             Ok(server) => format!("{}:{}", server.host(), server.port()),
             Err(_) => "an invalid URL".to_owned(),
@@ -165,42 +134,41 @@ impl NatsSettings {
         shown.collect::<Vec<_>>().join(", ")
     }
 
-    pub(super) async fn options(&self) -> Result<ConnectOptions, NatsError> {
+    pub(super) fn for_client(&self) -> Result<Settings, NatsError> {
         let of_subject = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         let well_formed = self.inbox.chars().all(of_subject) && !self.inbox.contains("..");
         if !(self.inbox.starts_with("_INBOX") && well_formed && !self.inbox.ends_with('.')) {
             return Err(NatsError::InboxName(self.inbox.clone()));
         }
-        let mut options = ConnectOptions::new()
-            .name(&self.name)
-            .connection_timeout(CONNECT_WAIT)
-            .ping_interval(self.role.ping_interval())
-            .subscription_capacity(SUBSCRIPTION_LEN)
-            // One module builds all subjects, and checks them.
-            .skip_subject_validation(true)
-            .require_tls(self.tls.required);
-        if self.tls.first {
-            options = options.tls_first();
-        }
-        for authority in &self.tls.authorities {
-            options = options.add_root_certificates(authority.clone());
-        }
-        if let Some((certificate, key)) = &self.tls.certificate {
-            options = options.add_client_certificate(certificate.clone(), key.clone());
-        }
-        Ok(match &self.auth {
-            Auth::None => options,
-            Auth::Token(token) => options.token(token.clone()),
-            Auth::Password { user, password } => options.user_and_password(user.clone(), password.clone()),
-            Auth::Nkey(seed) => options.nkey(seed.clone()),
-            Auth::Credentials(path) => {
-                let read = options.credentials_file(path).await;
-                read.map_err(|source| NatsError::Credentials {
-                    path: path.clone(),
-                    source,
-                })?
-            }
+        let servers: Result<_, _> = self.servers.iter().map(|url| url.parse()).collect();
+        let (name, role) = (self.name.clone(), self.role);
+        Ok(Settings {
+            servers: servers
+                .map_err(|_| self.failure(ConnectError::Server(ConnectErrorKind::ServerParse.into())))?,
+            announced: Vec::new(),
+            auth: self.auth.clone(),
+            tls: self.tls.clone(),
+            inbox: self.inbox.clone(),
+            options: Arc::new(move |options: ConnectOptions, _| {
+                options
+                    .name(&name)
+                    .connection_timeout(CONNECT_WAIT)
+                    .ping_interval(role.ping_interval())
+                    .subscription_capacity(SUBSCRIPTION_LEN)
+                    // One module builds all subjects, and checks them.
+                    .skip_subject_validation(true)
+            }),
         })
+    }
+
+    pub(super) fn failure(&self, error: ConnectError) -> NatsError {
+        match error {
+            ConnectError::Credentials { path, source } => NatsError::Credentials { path, source },
+            error => NatsError::Connect {
+                servers: self.shown_servers(),
+                source: error,
+            },
+        }
     }
 }
 

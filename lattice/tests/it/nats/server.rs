@@ -80,6 +80,22 @@ impl Server {
         }
     }
 
+    /// Has it announce its end, and close its connections one by one.
+    pub(super) fn enter_lame_duck_mode(&self) {
+        let pid = self.process.as_ref().unwrap().id().to_string();
+        assert!(
+            Command::new("kill")
+                .args(["-USR2", &pid])
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+
+    pub(super) fn is_over(&mut self) -> bool {
+        self.process.as_mut().unwrap().try_wait().unwrap().is_some()
+    }
+
     /// The response of its monitoring at `path`, such as `/varz`.
     pub(super) fn monitoring(&self, path: &str) -> String {
         let mut stream = TcpStream::connect(("127.0.0.1", self.monitor)).unwrap();

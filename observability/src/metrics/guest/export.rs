@@ -17,6 +17,9 @@ use crate::attributes::WEFT_ACTOR;
 use crate::metrics::text::{Escaped, TextFormat};
 use crate::otlp::{Source, attributes, unix_nanos};
 
+/// What Prometheus appends to the names of histograms and counters.
+const RESERVED_ENDS: [&str; 4] = ["_bucket", "_count", "_created", "_sum"];
+
 /// The series of one actor at one moment.
 pub(crate) struct GuestSeries {
     pub(crate) actor: Arc<str>,
@@ -26,14 +29,21 @@ pub(crate) struct GuestSeries {
 
 pub(crate) fn write_text(out: &mut String, format: TextFormat, actors: &[GuestSeries]) -> fmt::Result {
     let mut families = BTreeMap::<String, (&str, String)>::new();
+    let mut kinds = BTreeMap::new();
     for GuestSeries { actor, series, .. } in actors {
         for (key, value) in series {
-            let name = format!("guest_{}", key.name.trim_end_matches("_total"));
+            let mut name = format!("guest_{}", key.name);
             let (kind, end) = match value {
                 Measurement::Counter(_) => ("counter", "_total"),
                 Measurement::UpDownCounter(_) | Measurement::Gauge(_) => ("gauge", ""),
                 Measurement::Histogram { .. } => ("histogram", ""),
             };
+            // Strict parsers refuse the whole page if a name has two kinds, or is that of another family's lines.
+            while RESERVED_ENDS.iter().any(|end| name.ends_with(end))
+                || *kinds.entry(name.clone()).or_insert(kind) != kind
+            {
+                write!(name, "_{kind}")?;
+            }
             let family = format!(
                 "{name}{}",
                 if format == TextFormat::Prometheus { end } else { "" }
@@ -126,7 +136,7 @@ impl GuestSeries {
             };
             Metric {
                 name: format!("guest.{}", key.name),
-                unit: key.unit,
+                unit: key.unit.0,
                 data: Some(data),
                 ..Default::default()
             }
@@ -142,5 +152,65 @@ impl GuestSeries {
                 ..Default::default()
             }],
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::guest::GuestMetrics;
+
+    #[test]
+    fn no_name_has_two_kinds_and_no_series_two_lines() {
+        let histogram = Measurement::Histogram {
+            bounds: Vec::new(),
+            counts: vec![1],
+            sum: 1.0,
+        };
+        let (counter, gauge) = (Measurement::Counter(1.0), Measurement::Gauge(1.0));
+        let actors = [
+            (
+                "a",
+                vec![
+                    ("x", "ms", counter.clone()),
+                    ("x", "s", counter.clone()),
+                    ("x.total", "", counter),
+                ],
+            ),
+            ("b", vec![("x", "", histogram), ("x_count", "", gauge.clone())]),
+            ("c", vec![("x", "", gauge)]),
+        ];
+        let actors = actors.map(|(actor, recorded)| {
+            let metrics = GuestMetrics::default();
+            for (name, unit, value) in recorded {
+                metrics
+                    .record(&SeriesKey::new(name, unit, Vec::new()).unwrap(), value)
+                    .unwrap();
+            }
+            GuestSeries {
+                actor: actor.into(),
+                since: SystemTime::now(),
+                series: metrics.all(),
+            }
+        });
+        let mut text = String::new();
+        write_text(&mut text, TextFormat::OpenMetrics, &actors).unwrap();
+        let types: Vec<_> = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("# TYPE guest_"))
+            .collect();
+        assert_eq!(
+            types,
+            [
+                "x counter",
+                "x_count_gauge gauge",
+                "x_gauge gauge",
+                "x_histogram histogram"
+            ]
+        );
+        assert!(
+            text.contains("counter\nguest_x_total{weft_actor=\"a\"} 3\n#"),
+            "{text}"
+        );
     }
 }

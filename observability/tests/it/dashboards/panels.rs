@@ -488,6 +488,22 @@ fn host() -> Vec<Vec<Panel>> {
                 "Dropped: check the OTLP receiver, or sample less.",
             ),
         ],
+        vec![
+            graph(
+                "Spans of guests",
+                "ops",
+                "{{weft_actor}} {{weft_outcome}}",
+                &rate("weft_actor, weft_outcome", "weft_guest_spans_total{HOST}"),
+                "Dropped: the actor ends too many spans in one invocation.",
+            ),
+            graph(
+                "Data points of guests",
+                "ops",
+                "{{weft_actor}} {{weft_outcome}}",
+                &rate("weft_actor, weft_outcome", "weft_guest_points_total{HOST}"),
+                "Dropped: the actor's metrics have too many series. Remove an attribute.",
+            ),
+        ],
     ]
 }
 

@@ -59,6 +59,32 @@ pub fn first_word(text: &str) -> &str {
     &rest[..end]
 }
 
+/// What a statement does, in upper case: its first word, or the one after its `WITH` clause.
+pub fn verb(statement: &str) -> String {
+    let first = first_word(statement).to_ascii_uppercase();
+    if first != "WITH" {
+        return first;
+    }
+    let mut depth = 0;
+    for token in tokens(statement) {
+        depth += i32::from(token.is_sign("(")) - i32::from(token.is_sign(")"));
+        let mut verbs = ["SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE"].into_iter();
+        if let Some(verb) = verbs.find(|verb| depth == 0 && token.is(verb)) {
+            return verb.to_owned();
+        }
+    }
+    first
+}
+
+/// Whether a statement calls `function`, outside of texts and comments.
+pub fn calls(statement: &str, function: &str) -> bool {
+    let mut parts = statement.as_bytes().windows(function.len());
+    parts.any(|part| part.eq_ignore_ascii_case(function.as_bytes()))
+        && tokens(statement)
+            .windows(2)
+            .any(|pair| pair[0].is(function) && pair[1].is_sign("("))
+}
+
 /// Splits an SQL text into tokens, without white space and comments.
 pub fn tokens(text: &str) -> Vec<Token> {
     let (mut all, mut rest) = (Vec::new(), text);

@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 
 use weft_servers::{Nats, Registry};
 
-use super::{ask, serve, serve_with_secret, service};
+use super::{ask, serve_with_secret, service};
 use crate::support::{AppFile, Weft, assert_has};
 
 /// An app with these `files`. Each file beside it has its own path as its text.
@@ -15,6 +15,7 @@ fn app(files: &str) -> AppFile {
         "site/a.txt",
         "site/b.psd",
         "site/.env",
+        "site/.env.local",
         "site/deep/c.txt",
         "top.txt",
     ] {
@@ -34,15 +35,14 @@ async fn variables_have_secrets_that_no_command_shows() {
         ask(&weft, "/env", "").await,
         r#"[("KEY", "redis://:hidden@db")] ["web", "-v"]"#
     );
-    assert!(!(weft.cli(&["get", "actors", "-o", "json"]).await + &weft.log()).contains("hidden"));
+    assert!(!(weft.cli(&["get", "actors", "--output", "json"]).await + &weft.log()).contains("hidden"));
 }
 
 #[tokio::test]
 async fn entries_select_and_place_files() {
-    let weft = Weft::app(
-        &app("./site/, '!**/*.psd', 'site/*.txt:/flat', 'top.txt:/etc/x', '*.txt'"),
-        &[],
-    );
+    let all = app("./site/, '!**/*.psd', 'site/*.txt:/flat', 'top.txt:/etc/x', '*.txt'");
+    symlink("nothing", all.path().with_file_name("site/dangling.psd")).unwrap();
+    let weft = Weft::app(&all, &[]);
     for (path, source) in [
         ("site/deep/c.txt", "site/deep/c.txt"),
         ("flat/a.txt", "site/a.txt"),
@@ -54,6 +54,7 @@ async fn entries_select_and_place_files() {
     for path in [
         "site/b.psd",
         "site/.env",
+        "site/.env.local",
         "flat/deep/c.txt",
         "app.yaml",
         "../../host-id",

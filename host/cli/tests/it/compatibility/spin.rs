@@ -100,6 +100,11 @@ async fn sqlite_handle_has_its_own_transaction_and_counters() {
             "UPDATE t SET n = 0 WHERE n > 4;SELECT sum(n) s FROM t",
             r#"["s"] [[Value::Integer(7)]] 0 0"#,
         ),
+        (
+            "CREATE TABLE u (n PRIMARY KEY) WITHOUT ROWID;INSERT INTO u VALUES (1);WITH a AS (SELECT replace('a', 'b', 'c')) SELECT 1 n",
+            r#"["n"] [[Value::Integer(1)]] 1 0"#,
+        ),
+        ("INSERT INTO t VALUES (last_insert_rowid())", "Error::Io("),
         ("COMMIT", "Error::Io("),
         ("SELEC", "Error::Io("),
     ] {
@@ -133,6 +138,8 @@ async fn redis_connections_are_pooled_unless_they_were_changed() {
         "[RedisResult::Nil, RedisResult::Binary([50])]"
     );
     assert_has(&run("NOPE").await, "unknown command");
+    run("UNSUBSCRIBE a b").await;
+    assert_has(&run("PING").await, "PONG");
     run("PING").await;
     assert_eq!(server.cli(&["CLIENT", "LIST"]).matches("cmd=ping").count(), 1);
     assert_has(

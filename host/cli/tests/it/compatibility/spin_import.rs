@@ -23,7 +23,7 @@ component = "web"
 source = "spin-sync.wasm"
 variables = { place = "far {{ region }}", key = "{{api_key}}" }
 key_value_stores = ["default", "my_cache"]
-allowed_outbound_hosts = ["*://localhost:80..90", "https://{{ region }}.example.com/", "http://self"]
+allowed_outbound_hosts = ["*://localhost:80..90", "https://{{ region }}.example.com/", "http://self", "postgres://me:hidden@db.example.com/shop"]
 files = [{ source = "spin.toml", destination = "/x" }]
 build = { command = ["true", "true"], workdir = "." }
 "#;
@@ -54,6 +54,7 @@ async fn app_runs_as_it_was_built_and_the_rest_is_listed() {
         "http://self is left out",
         "weft secret put my-app/api-key",
         "tcp://127.0.0.1:80-89",
+        "postgres://db.example.com\n",
         "https://north.example.com\n",
     ] {
         assert_has(&text, part);

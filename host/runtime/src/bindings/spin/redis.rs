@@ -161,6 +161,11 @@ async fn open(call: &Call, text: &str) -> Result<Connection, Error> {
     }))
 }
 
+/// An error, of which traces get only the first word: a server repeats the arguments of a command that it refuses.
+#[derive(Debug, thiserror::Error)]
+#[error("the command failed: {}", .0.split_whitespace().next().unwrap_or_default())]
+struct Refusal(String);
+
 impl Open {
     async fn run(
         &self,
@@ -170,9 +175,9 @@ impl Open {
     ) -> Result<Vec<Reply>, Error> {
         let arguments = arguments.into_iter().map(Into::into).collect();
         let mut connection = self.connection.lock().await;
-        observed(call, Operation::RedisCommand, connection.run(command, arguments))
-            .await
-            .map_err(Error::Other)
+        let ran = async { connection.run(command, arguments).await.map_err(Refusal) };
+        let ran = observed(call, Operation::RedisCommand, ran).await;
+        ran.map_err(|Refusal(text)| Error::Other(text))
     }
 }
 

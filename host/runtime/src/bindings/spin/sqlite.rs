@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use tokio::sync::Mutex;
-use weft_capabilities::sql::tables::first_word;
+use weft_capabilities::sql::tables::{calls, verb};
 use weft_capabilities::sql::{Rows, Sql, SqlError, SqlTransaction, SqlValue};
 use weft_observability::metrics::Operation;
 
@@ -158,15 +158,13 @@ impl Session {
         if let Some(rows) = self.counter(statement) {
             return Ok(rows);
         }
-        let upper = statement.to_ascii_uppercase();
-        let does = |verbs: [&str; 2]| match first_word(&upper) {
-            "WITH" => upper
-                .split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
-                .any(|word| verbs.contains(&word)),
-            word => verbs.contains(&word),
-        };
-        let inserts = does(["INSERT", "REPLACE"]);
-        let writes = inserts || does(["UPDATE", "DELETE"]);
+        let writes = matches!(&*verb(statement), "INSERT" | "REPLACE" | "UPDATE" | "DELETE");
+        if writes && self.transaction.is_none() && calls(statement, "last_insert_rowid") {
+            let what = "`last_insert_rowid()` within a statement, outside of the transaction of its INSERT,";
+            return Err(SqlError::Denied {
+                what: what.to_owned(),
+            });
+        }
         let mut own = None;
         let transaction = match &mut self.transaction {
             Some(open) => open,
@@ -183,7 +181,8 @@ impl Session {
             }
             if let [SqlValue::Integer(changes), SqlValue::Integer(row)] = counters.rows.concat()[..] {
                 self.changes = changes;
-                if inserts && changes > 0 {
+                // Each transaction begins with 0.
+                if row != 0 {
                     self.last_row = row;
                 }
             }

@@ -1,6 +1,9 @@
 //! Tests against real servers.
 #![cfg(test)]
 
+mod cluster;
+mod managed;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -123,6 +126,7 @@ async fn redis_watch_keeps_existing_notifications_and_ends_with_its_connection()
     server.cli(&[
         "acl", "setuser", "fenced", "on", ">secret", "~*", "&*", "+@all", "-config",
     ]);
+    server.cli(&["config", "set", "notify-keyspace-events", "Kg$"]);
     let fenced = open(format!("redis://fenced:secret@127.0.0.1:{}", server.port()));
     let error = fenced.watch(&bucket(), watch()).await.unwrap_err();
     let text = error.to_string();
@@ -185,7 +189,7 @@ async fn redis_cluster_passes_the_conformance_suite() {
 async fn follows_the_sentinels_to_the_server_that_takes_over() {
     let mut first = Redis::start();
     let second = Redis::start_replica(first.port());
-    let sentinel = Redis::start_sentinel("shop", first.port());
+    let sentinel = Redis::start_sentinel("shop", first.port(), "");
     let options = RedisOptions {
         urls: vec![sentinel.url()],
         deployment: Deployment::Sentinel {

@@ -1,0 +1,164 @@
+//! Forward proxies, as `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` name them.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use http::{HeaderValue, StatusCode, Uri};
+use hyper_util::client::proxy::matcher::Matcher;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::error::{HttpError, of_connect};
+
+/// The longest head of a proxy's answer to `CONNECT`.
+const HEAD_LEN_MAX: usize = 16 << 10;
+/// Services of clouds that tell a machine who it is, besides link-local addresses.
+const METADATA_HOSTS: [&str; 3] = ["metadata.google.internal", "fd00:ec2::254", "fd00:ec2::23"];
+
+/// Which requests go through which proxy. By default none does.
+#[derive(Clone, Default)]
+pub struct Proxies(Option<Arc<Matcher>>);
+
+/// One proxy.
+#[derive(Clone)]
+pub struct Proxy {
+    /// Its address, without credentials.
+    pub uri: Uri,
+    /// The value of `Proxy-Authorization`.
+    pub authorization: Option<HeaderValue>,
+}
+
+impl Proxies {
+    /// Those of this process.
+    pub fn from_env() -> Self {
+        Self::of_variables(|name| std::env::var(name).ok())
+    }
+
+    /// Those of the variables that `lookup` gives. As with curl, a name in lower case comes first.
+    pub fn of_variables(lookup: impl Fn(&str) -> Option<String>) -> Self {
+        let get = |name: &str| {
+            let mut values = [name.to_ascii_lowercase(), name.to_owned()]
+                .into_iter()
+                .filter_map(|name| lookup(&name));
+            values
+                .find(|value| !value.trim().is_empty())
+                .unwrap_or_default()
+                .trim()
+                .to_owned()
+        };
+        let (http, https, exempt) = (get("HTTP_PROXY"), get("HTTPS_PROXY"), get("NO_PROXY"));
+        let exempt = exempt
+            .to_ascii_lowercase()
+            .replace(char::is_whitespace, ",")
+            .replace("*.", ".");
+        let is_named = !http.is_empty() || !https.is_empty();
+        let is_used = is_named && exempt.split(',').all(|host| host != "*");
+        Self(is_used.then(|| Arc::new(Matcher::builder().http(http).https(https).no(exempt).build())))
+    }
+
+    /// The proxy for a target. This machine and its cloud's metadata have none: a proxy would reach its own.
+    pub fn of(&self, target: &Uri) -> Option<Proxy> {
+        let matcher = self.0.as_ref()?;
+        let host = target.host()?.trim_end_matches('.').to_ascii_lowercase();
+        let is_local = match host.trim_matches(['[', ']']) {
+            host if METADATA_HOSTS.contains(&host) => true,
+            host => match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
+                Ok(IpAddr::V4(address)) => address.is_loopback() || address.is_link_local(),
+                Ok(IpAddr::V6(address)) => address.is_loopback() || address.is_unicast_link_local(),
+                Err(_) => host == "localhost" || host.ends_with(".localhost"),
+            },
+        };
+        let target = format!("{}://{host}", target.scheme_str()?).parse().ok()?;
+        let found = matcher.intercept(&target).filter(|_| !is_local)?;
+        Some(Proxy {
+            uri: found.uri().clone(),
+            authorization: found.basic_auth().cloned(),
+        })
+    }
+}
+
+impl Proxy {
+    /// Its host and port.
+    pub(crate) fn address(&self) -> Result<(&str, u16), HttpError> {
+        match (self.uri.scheme_str(), self.uri.host()) {
+            (Some("http"), Some(host)) => Ok((host, self.uri.port_u16().unwrap_or(80))),
+            _ => Err(self.failure("is not supported: name one with http://")),
+        }
+    }
+
+    pub(crate) fn failure(&self, what: &str) -> HttpError {
+        HttpError::DestinationUnavailable(format!("the proxy {} {what}", self.uri))
+    }
+
+    /// Makes a connection to the proxy one to `host` and `port`. Has no timeout.
+    pub(crate) async fn tunnel(
+        &self,
+        stream: &mut TcpStream,
+        host: &str,
+        port: u16,
+    ) -> Result<(), HttpError> {
+        let mut request = format!("CONNECT {host}:{port} HTTP/1.1\r\nHost: {host}:{port}\r\n").into_bytes();
+        if let Some(value) = &self.authorization {
+            request.extend([b"Proxy-Authorization: ", value.as_bytes(), b"\r\n"].concat());
+        }
+        request.extend(b"\r\n");
+        stream
+            .write_all(&request)
+            .await
+            .map_err(|error| of_connect(&error))?;
+        let mut head = Vec::new();
+        // Byte by byte, as what follows the head is the server's.
+        while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_LEN_MAX {
+            head.push(
+                stream
+                    .read_u8()
+                    .await
+                    .map_err(|_| self.failure("closed the connection"))?,
+            );
+        }
+        let status = head.split(u8::is_ascii_whitespace).nth(1);
+        match status.and_then(|status| StatusCode::from_bytes(status).ok()) {
+            Some(status) if status.is_success() && head.len() < HEAD_LEN_MAX => Ok(()),
+            Some(status) => Err(self.failure(&format!("answered {status} for {host}:{port}"))),
+            None => Err(self.failure("does not speak HTTP")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exempt_and_local_hosts_have_no_proxy() {
+        let proxies = Proxies::of_variables(|name| match name {
+            "HTTPS_PROXY" => Some(" proxy.test:3128\n".to_owned()),
+            "no_proxy" => Some("Inner.test, *.corp.test 10.0.0.0/8".to_owned()),
+            _ => None,
+        });
+        let of = |target: &str| {
+            proxies
+                .of(&target.parse().unwrap())
+                .map(|proxy| proxy.uri.to_string())
+        };
+        for target in [
+            "https://outer.test",
+            "https://winner.test:8443/a",
+            "https://11.0.0.1",
+        ] {
+            assert_eq!(of(target).as_deref(), Some("http://proxy.test:3128/"), "{target}");
+        }
+        for host in [
+            "INNER.test.",
+            "a.inner.test",
+            "a.corp.test",
+            "10.1.2.3",
+            "a.localhost",
+            "[::1]",
+            "169.254.0.1",
+        ] {
+            assert_eq!(of(&format!("https://{host}")), None, "{host}");
+        }
+        assert_eq!(of("http://outer.test"), None);
+    }
+}

@@ -1,0 +1,166 @@
+//! Through PgBouncer, and the settings of a transaction.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use weft_capabilities::conformance::{self, SqlDialect};
+use weft_capabilities::sql::schema::Script;
+use weft_capabilities::sql::{Sql, SqlError, SqlValue};
+use weft_servers::{PgBouncer, Postgres};
+
+use crate::{open, run};
+
+/// The last one drops the options of a login without a word.
+const MODES: [&str; 3] = [
+    "pool_mode = session",
+    "pool_mode = transaction",
+    "pool_mode = transaction\nignore_startup_parameters = options",
+];
+
+async fn text(database: &dyn Sql, statement: &str) -> String {
+    match &database.query(statement, Vec::new(), None).await.unwrap().rows[0][0] {
+        SqlValue::Text(text) => text.clone(),
+        other => panic!("{statement}: {other:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn passes_the_conformance_suite_through_pgbouncer() {
+    for mode in &MODES[..2] {
+        let server = Postgres::start();
+        let (pooler, admin) = (PgBouncer::start(&server, mode), open(&server.url()));
+        let empty = || -> Arc<dyn Sql> {
+            let emptied = async {
+                run(&admin, "DROP SCHEMA public CASCADE").await;
+                run(&admin, "CREATE SCHEMA public").await;
+            };
+            tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(emptied));
+            Arc::new(open(&server.url_at(pooler.port())))
+        };
+        let dialect = SqlDialect {
+            blob: "BYTEA",
+            integer: "BIGINT",
+            transactions_conflict: true,
+        };
+        conformance::sql(empty, dialect).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn limits_and_forms_of_values_hold_behind_a_pooler() {
+    let server = Postgres::start_with(&["TimeZone=Asia/Tokyo", "DateStyle=German"]);
+    let admin = open(&server.url());
+    for (n, mode) in MODES.iter().enumerate() {
+        let pooler = PgBouncer::start(&server, mode);
+        let database = open(&server.url_at(pooler.port()));
+        assert_ne!(text(&database, "SHOW statement_timeout").await, "0", "{mode}");
+        assert_eq!(
+            text(&database, "SHOW idle_in_transaction_session_timeout").await,
+            "1min"
+        );
+        assert_eq!(
+            text(&database, "SELECT 'epoch'::timestamptz::text").await,
+            "1970-01-01 00:00:00+00"
+        );
+        // Types that are created while it is connected.
+        for name in [format!("a{n}"), format!("b{n}")] {
+            run(&admin, &format!("CREATE TYPE {name} AS ENUM ('x')")).await;
+            assert_eq!(text(&database, &format!("SELECT 'x'::{name}")).await, "x");
+        }
+        let soon = Instant::now() + Duration::from_millis(200);
+        let slow = database
+            .query("SELECT pg_sleep(600)", Vec::new(), Some(soon))
+            .await;
+        assert!(matches!(slow, Err(SqlError::DeadlineExceeded)), "{slow:?}");
+        let sleeping = "SELECT count(*)::text FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+        while text(&admin, sleeping).await != "0" {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        let script = Script {
+            before: "SELECT 1".to_owned(),
+            body: format!("CREATE TABLE t{n} (n int)"),
+            after: format!("INSERT INTO t{n} VALUES (1)"),
+            is_atomic: true,
+        };
+        database
+            .run_script(script, Instant::now() + Duration::from_secs(60))
+            .await
+            .unwrap();
+        assert_eq!(text(&database, &format!("SELECT n::text FROM t{n}")).await, "1");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_share_one_connection_of_a_pooler_leave_nothing_on_it() {
+    let server = Postgres::start();
+    let pooler = PgBouncer::start(&server, "pool_mode = transaction\ndefault_pool_size = 1");
+    let [one, other] = [(); 2].map(|()| open(&server.url_at(pooler.port())));
+    let body = "$$ SELECT pg_advisory_lock(1); SELECT set_config('search_path', 'left', false) $$";
+    let script = Script {
+        before: "SELECT 1".to_owned(),
+        body: format!("CREATE FUNCTION leave() RETURNS text LANGUAGE sql AS {body}"),
+        after: "SELECT 1".to_owned(),
+        is_atomic: true,
+    };
+    one.run_script(script, Instant::now() + Duration::from_secs(60))
+        .await
+        .unwrap();
+    let seen = "SELECT current_setting('search_path') || (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory')";
+    let before = text(&other, seen).await;
+    let rounds = (0..40).map(async |_| {
+        assert_eq!(text(&one, "SELECT public.leave()").await, "left");
+        assert_eq!(text(&other, seen).await, before);
+    });
+    futures::future::join_all(rounds).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn row_level_security_sees_the_tenant_of_its_transaction_alone() {
+    let server = Postgres::start();
+    let pooler = PgBouncer::start(&server, MODES[1]);
+    for statement in [
+        "CREATE TABLE notes AS SELECT unnest(ARRAY['a', 'b']) AS tenant",
+        "ALTER TABLE notes ENABLE ROW LEVEL SECURITY",
+        "CREATE POLICY own ON notes USING (tenant = current_setting('app.tenant', true))",
+        "CREATE ROLE reader",
+        "GRANT SELECT ON notes TO reader",
+    ] {
+        run(&open(&server.url()), statement).await;
+    }
+    let tenant = |name: &str| vec![SqlValue::Text(name.to_owned())];
+    for database in [open(&server.url()), open(&server.url_at(pooler.port()))] {
+        for (setting, params, rows) in [
+            ("SET LOCAL app.tenant = 'a'", Vec::new(), vec![tenant("a")]),
+            (
+                "SELECT set_config('app.tenant', $1, true)",
+                tenant("b"),
+                vec![tenant("b")],
+            ),
+            ("SELECT 1", Vec::new(), Vec::new()),
+        ] {
+            let mut transaction = database.begin(None).await.unwrap();
+            transaction
+                .execute("SET LOCAL ROLE reader", Vec::new())
+                .await
+                .unwrap();
+            transaction.execute(setting, params).await.unwrap();
+            assert_eq!(
+                transaction.query("TABLE notes", Vec::new()).await.unwrap().rows,
+                rows
+            );
+            for lasting in [
+                "SET app.tenant = 'a'",
+                "SELECT set_config('app.tenant', 'a', false)",
+            ] {
+                let denied = transaction.execute(lasting, Vec::new()).await;
+                assert!(matches!(denied, Err(SqlError::Denied { .. })), "{denied:?}");
+            }
+            transaction.commit().await.unwrap();
+            assert_eq!(text(&database, "SELECT current_user::text").await, Postgres::USER);
+        }
+        let outside = database
+            .execute("SET LOCAL app.tenant = 'a'", Vec::new(), None)
+            .await;
+        assert!(matches!(outside, Err(SqlError::Denied { .. })), "{outside:?}");
+    }
+}

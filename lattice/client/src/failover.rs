@@ -1,0 +1,86 @@
+//! Leaves a server that announces lame duck mode, before it closes its connections.
+//!
+//! A second connection gets all subscriptions, and then all new messages. The first one stays until the cluster knows the
+//! new subscriptions, and until the requests that arrived on it are answered.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::Shared;
+use crate::connect::{Connection, Connector};
+
+/// The pause between attempts while no other server answers.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The longest wait for a round trip, which never ends if the user may not publish to its inbox. Senders wait meanwhile.
+const BARRIER_WAIT: Duration = Duration::from_millis(500);
+/// How long both connections are subscribed: twice the time in which a subscription reaches another continent.
+const OVERLAP: Duration = Duration::from_millis(500);
+/// The longest wait for requests of the old connection. Its server closes it after 10 s by default.
+const LINGER_MAX: Duration = Duration::from_secs(8);
+const LINGER_POLL: Duration = Duration::from_millis(50);
+
+pub(crate) async fn run(connector: Connector, shared: Arc<Shared>) {
+    loop {
+        let old = shared.current.load_full();
+        let mut is_lame_duck = old.status.is_lame_duck.subscribe();
+        // The sender is part of the connection.
+        let _ = is_lame_duck.wait_for(|is_lame_duck| *is_lame_duck).await;
+        let known = timeout(BARRIER_WAIT, old.servers()).await.unwrap_or_default();
+        // Such a server accepts no connections, so it need not be left out.
+        match connector.connect(known).await {
+            Ok(new) => replace(&shared, old, Arc::new(new), &connector.settings.inbox).await,
+            Err(error) => {
+                tracing::warn!(%error, "the NATS server is in lame duck mode, and no other one answers");
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn replace(shared: &Shared, old: Arc<Connection>, new: Arc<Connection>, inbox: &str) {
+    let moving = {
+        let subscriptions = shared.subscriptions.lock().await;
+        let moving = subscriptions.repeat_on(&new).await;
+        old.status.is_replaced.store(true, Relaxed);
+        shared.current.store(new.clone());
+        moving
+    };
+    // So that no message overtakes an earlier one of its sender.
+    barrier(&old, inbox).await;
+    new.open();
+    let (from, to) = (old.client.server_info(), new.client.server_info());
+    tracing::info!(
+        from = from.server_name,
+        to = to.server_name,
+        "left a NATS server that is in lame duck mode"
+    );
+    sleep(OVERLAP).await;
+    moving.leave(&old, barrier(&old, inbox)).await;
+    let until = Instant::now() + LINGER_MAX;
+    while Arc::strong_count(&old) > 1 && old.is_connected() && Instant::now() < until {
+        sleep(LINGER_POLL).await;
+    }
+    let closed = async {
+        old.flush().await;
+        old.drain().await;
+    };
+    let _ = timeout(BARRIER_WAIT, closed).await;
+}
+
+/// Waits until the server has processed all that was sent on a connection.
+async fn barrier(connection: &Connection, inbox: &str) {
+    let (client, subject) = (
+        &connection.client,
+        format!("{inbox}.{:016x}.left", rand::random::<u64>()),
+    );
+    let round_trip = async {
+        let mut own = client.subscribe(subject.clone()).await.ok()?;
+        client.publish(subject, Default::default()).await.ok()?;
+        own.next().await
+    };
+    let _ = timeout(BARRIER_WAIT, round_trip).await;
+}

@@ -1,0 +1,90 @@
+//! A connection to NATS, for the lattice and for backends.
+//!
+//! Owns what async-nats lacks: credentials that are read for each connection (`login.rs`), the account's own limit on
+//! messages (`handshake.rs`), certificates of servers that are known by address only (`connect.rs`), and the move away from a
+//! server in lame duck mode (`failover.rs`, `subscriber.rs`). It must not know what is sent.
+
+mod connect;
+mod failover;
+mod handshake;
+mod login;
+mod subscriber;
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use async_nats::{Event, ServerAddr, SubscribeError};
+use tokio::sync::Mutex;
+use tokio_util::task::AbortOnDropHandle;
+
+pub use self::connect::{ConnectError, Connection, Settings, Tls, Unsent};
+use self::connect::{Connector, OnEvent};
+pub use self::login::Auth;
+pub use self::subscriber::Subscriber;
+use self::subscriber::Subscriptions;
+
+/// A connection, or two while it moves to another server. Clones share it.
+#[derive(Clone)]
+pub struct Client {
+    shared: Arc<Shared>,
+    _failover: Arc<AbortOnDropHandle<()>>,
+}
+
+struct Shared {
+    current: ArcSwap<Connection>,
+    /// Locked while a subscription is made, and while all of them are repeated on another connection.
+    subscriptions: Mutex<Subscriptions>,
+}
+
+impl Client {
+    /// Connects to one of the servers. `on_event` gets no events of connections that were replaced.
+    ///
+    /// # Errors
+    /// [`ConnectError`].
+    pub async fn connect(
+        settings: Settings,
+        on_event: impl Fn(&Event) + Send + Sync + 'static,
+    ) -> Result<Self, ConnectError> {
+        let connector = Connector::new(settings, Arc::new(on_event) as OnEvent)?;
+        let connection = connector.connect(Vec::new()).await?;
+        connection.open();
+        let shared = Arc::new(Shared {
+            current: ArcSwap::from_pointee(connection),
+            subscriptions: Mutex::default(),
+        });
+        let failover = tokio::runtime::Handle::current().spawn(failover::run(connector, shared.clone()));
+        Ok(Self {
+            shared,
+            _failover: Arc::new(AbortOnDropHandle::new(failover)),
+        })
+    }
+
+    /// The connection for new messages. One that was replaced stays open for some seconds while it is held.
+    pub fn current(&self) -> Arc<Connection> {
+        self.shared.current.load_full()
+    }
+
+    /// Whether there is a connection, as far as is known: a line that is cut silently is noticed late.
+    pub fn is_connected(&self) -> bool {
+        self.shared.current.load().is_connected()
+    }
+
+    /// The most bytes in a message, including its headers.
+    pub fn payload_max(&self) -> usize {
+        self.shared.current.load().payload_max()
+    }
+
+    /// The servers that it was given, and those that they announced.
+    pub async fn servers(&self) -> Vec<ServerAddr> {
+        self.current().servers().await
+    }
+
+    /// Subscribes, as one member of a `group` if there is one.
+    ///
+    /// # Errors
+    /// If the connection is closed for good.
+    pub async fn subscribe(&self, subject: &str, group: Option<&str>) -> Result<Subscriber, SubscribeError> {
+        let mut subscriptions = self.shared.subscriptions.lock().await;
+        subscriptions.add(self.current(), subject, group).await
+    }
+}

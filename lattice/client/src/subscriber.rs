@@ -1,0 +1,285 @@
+//! Subscriptions that move to another connection, without losing or repeating a message.
+//!
+//! For a while a subscription is on both. A group gets each message on one of them. Any other subscription gets it on both:
+//! it reads the old one to its end, and then skips on the new one what it has seen.
+
+use std::collections::{HashMap, VecDeque};
+use std::future::poll_fn;
+use std::hash::BuildHasher as _;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use async_nats::{Message, SubscribeError, UnsubscribeError};
+use futures::{FutureExt as _, Stream, StreamExt as _};
+use tokio::task::coop::unconstrained;
+use tokio::time::{Instant, timeout};
+
+use crate::Connection;
+
+/// How much later than on the old connection a message may arrive on the new one.
+const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
+/// The longest wait for room in the queue of the old connection, which has none once its server is gone.
+const UNSUBSCRIBE_WAIT: Duration = Duration::from_secs(1);
+
+/// A subscription, which ends when this is dropped.
+pub struct Subscriber(Arc<Mutex<State>>);
+
+struct State {
+    subject: String,
+    group: Option<String>,
+    /// The oldest first.
+    sources: Vec<Source>,
+    /// What sources that were left had received.
+    backlog: VecDeque<(Message, Arc<Connection>)>,
+    /// The hashes of messages of the old source that the new one may have too, with their counts.
+    seen: HashMap<u64, u32>,
+    /// Set when the old source is left.
+    seen_until: Option<Instant>,
+    waker: Waker,
+    /// Whether it ends, and so does not move.
+    is_ending: bool,
+}
+
+/// The subscription on one connection.
+struct Source {
+    messages: async_nats::Subscriber,
+    connection: Arc<Connection>,
+    received: u64,
+}
+
+impl Source {
+    async fn new(
+        connection: Arc<Connection>,
+        subject: &str,
+        group: Option<&str>,
+    ) -> Result<Self, SubscribeError> {
+        let (client, subject) = (&connection.client, subject.to_owned());
+        let messages = match group {
+            Some(group) => client.queue_subscribe(subject, group.to_owned()).await?,
+            None => client.subscribe(subject).await?,
+        };
+        Ok(Self {
+            messages,
+            connection,
+            received: 0,
+        })
+    }
+
+    /// The next message, if one has arrived.
+    fn try_next(&mut self) -> Option<Message> {
+        // With tokio's cooperative budget, the queue would seem empty after a hundred or so.
+        let message = unconstrained(self.messages.next()).now_or_never()??;
+        self.received += 1;
+        Some(message)
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl State {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<(Message, Arc<Connection>)>> {
+        if let Some(received) = self.backlog.pop_front() {
+            return Poll::Ready(Some(received));
+        }
+        let mut at = 0;
+        while let Some(source) = self.sources.get_mut(at) {
+            match source.messages.poll_next_unpin(cx) {
+                Poll::Ready(Some(message)) => {
+                    source.received += 1;
+                    let connection = source.connection.clone();
+                    if self.is_new(&message, self.sources.len() > 1) {
+                        return Poll::Ready(Some((message, connection)));
+                    }
+                }
+                Poll::Ready(None) => drop(self.sources.remove(at)),
+                Poll::Pending if self.group.is_some() => at += 1,
+                Poll::Pending => break,
+            }
+        }
+        if self.sources.is_empty() {
+            return Poll::Ready(None);
+        }
+        self.waker.clone_from(cx.waker());
+        Poll::Pending
+    }
+
+    /// Remembers a message of the old source. False for one of the new source that the old one had too.
+    fn is_new(&mut self, message: &Message, is_of_old: bool) -> bool {
+        if self.group.is_some() || !is_of_old && self.seen.is_empty() {
+            return true;
+        }
+        let content = (
+            message.subject.as_str(),
+            message.reply.as_deref(),
+            &message.payload,
+        );
+        let hash = self.seen.hasher().hash_one(content);
+        if is_of_old {
+            *self.seen.entry(hash).or_default() += 1;
+        } else if self.seen_until.is_some_and(|until| until < Instant::now()) {
+            self.seen = HashMap::new();
+        } else if let Some(count @ 1..) = self.seen.get_mut(&hash) {
+            *count -= 1;
+            return false;
+        }
+        true
+    }
+
+    /// Removes the source on `old`, if there is another one.
+    fn take(&mut self, old: &Arc<Connection>) -> Option<Source> {
+        let is_old = |source: &Source| Arc::ptr_eq(&source.connection, old);
+        (self.sources.len() > 1 && self.sources.first().is_some_and(is_old)).then(|| self.sources.remove(0))
+    }
+
+    /// Moves what a source has received to the backlog.
+    fn empty(&mut self, source: &mut Source, is_old: bool) {
+        while let Some(message) = source.try_next() {
+            if self.is_new(&message, is_old) {
+                self.backlog.push_back((message, source.connection.clone()));
+            }
+        }
+        self.waker.wake_by_ref();
+    }
+}
+
+impl Subscriber {
+    /// The next message, and the connection that it arrived on. Cancel-safe.
+    pub async fn next_with_connection(&mut self) -> Option<(Message, Arc<Connection>)> {
+        poll_fn(|cx| lock(&self.0).poll_next(cx)).await
+    }
+
+    /// Unsubscribes. Messages that have arrived can still be read; those in transit are lost.
+    ///
+    /// # Errors
+    /// If the connection is closed for good.
+    pub async fn drain(&mut self) -> Result<(), UnsubscribeError> {
+        self.end(None).await
+    }
+
+    /// Has the server end it when `count` more messages than were read have been sent.
+    ///
+    /// # Errors
+    /// If the connection is closed for good.
+    pub async fn unsubscribe_after(&mut self, count: u64) -> Result<(), UnsubscribeError> {
+        self.end(Some(count)).await
+    }
+
+    async fn end(&mut self, after: Option<u64>) -> Result<(), UnsubscribeError> {
+        let mut sources = {
+            let mut state = lock(&self.0);
+            state.is_ending = true;
+            std::mem::take(&mut state.sources)
+        };
+        for source in &mut sources {
+            match after {
+                Some(count) => source.messages.unsubscribe_after(source.received + count).await?,
+                None => source.messages.drain().await?,
+            }
+        }
+        lock(&self.0).sources = sources;
+        Ok(())
+    }
+}
+
+impl Stream for Subscriber {
+    type Item = Message;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Message>> {
+        let polled = lock(&self.0).poll_next(cx);
+        polled.map(|received| received.map(|(message, _)| message))
+    }
+}
+
+/// All subscriptions of a client.
+#[derive(Default)]
+pub(crate) struct Subscriptions(Vec<Weak<Mutex<State>>>);
+
+impl Subscriptions {
+    pub(crate) async fn add(
+        &mut self,
+        connection: Arc<Connection>,
+        subject: &str,
+        group: Option<&str>,
+    ) -> Result<Subscriber, SubscribeError> {
+        let state = Arc::new(Mutex::new(State {
+            sources: vec![Source::new(connection, subject, group).await?],
+            subject: subject.to_owned(),
+            group: group.map(str::to_owned),
+            backlog: VecDeque::new(),
+            seen: HashMap::new(),
+            seen_until: None,
+            waker: Waker::noop().clone(),
+            is_ending: false,
+        }));
+        // Only in place of growing, so that each subscription pays for one look.
+        if self.0.len() == self.0.capacity() {
+            self.0.retain(|state| state.strong_count() > 0);
+            self.0.reserve(self.0.len());
+        }
+        self.0.push(Arc::downgrade(&state));
+        Ok(Subscriber(state))
+    }
+
+    /// Subscribes on `new` too.
+    pub(crate) async fn repeat_on(&self, new: &Arc<Connection>) -> Moving {
+        for state in self.0.iter().filter_map(Weak::upgrade) {
+            let (subject, group) = {
+                let state = lock(&state);
+                (state.subject.clone(), state.group.clone())
+            };
+            // It fails if the new connection is lost already, which its owner learns by an event.
+            if let Ok(source) = Source::new(new.clone(), &subject, group.as_deref()).await {
+                let mut state = lock(&state);
+                if !state.is_ending {
+                    state.seen.clear();
+                    state.sources.push(source);
+                    state.waker.wake_by_ref();
+                }
+            }
+        }
+        Moving(self.0.clone())
+    }
+}
+
+/// Subscriptions that are on two connections.
+pub(crate) struct Moving(Vec<Weak<Mutex<State>>>);
+
+impl Moving {
+    /// Ends them on `old`. After `barrier`, its server has processed what was sent before.
+    pub(crate) async fn leave(self, old: &Arc<Connection>, barrier: impl Future<Output = ()>) {
+        let mut groups = Vec::new();
+        for shared in self.0.iter().filter_map(Weak::upgrade) {
+            let mut state = lock(&shared);
+            let Some(mut source) = state.take(old) else {
+                continue;
+            };
+            state.empty(&mut source, true);
+            if state.group.is_some() {
+                groups.push((Arc::downgrade(&shared), source));
+            } else if let Some(mut new) = state.sources.pop() {
+                // At once, as its reader may come later than the window of duplicates lasts.
+                state.seen_until = Some(Instant::now() + DUPLICATE_WINDOW);
+                state.empty(&mut new, false);
+                state.sources.push(new);
+            }
+        }
+        let unsubscribed = async {
+            for (_, source) in &mut groups {
+                // The client drops what arrives after it has unsubscribed. A server reads a count of over nine digits as
+                // none, so it unsubscribes at once, while the client still takes the messages in transit.
+                let _ = source.messages.unsubscribe_after(u64::MAX).await;
+            }
+        };
+        let _ = timeout(UNSUBSCRIBE_WAIT, unsubscribed).await;
+        barrier.await;
+        for (state, mut source) in groups {
+            if let Some(state) = state.upgrade() {
+                lock(&state).empty(&mut source, true);
+            }
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Servers that shut down or fail.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use weft_nats_client::{Subscriber, Tls};
+use weft_servers::{Certificate, Nats};
+
+use super::{LONG, connect, publish, settings, until_reached};
+
+/// The numbers in the first `count` messages.
+async fn numbers(messages: &mut Subscriber, count: usize) -> Vec<usize> {
+    let mut numbers = Vec::new();
+    while numbers.len() < count
+        && let Ok(message) = tokio::time::timeout(Duration::from_secs(10), messages.next()).await
+    {
+        numbers.push(
+            String::from_utf8_lossy(&message.unwrap().payload)
+                .parse()
+                .unwrap(),
+        );
+    }
+    numbers
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_message_is_lost_repeated_or_reordered_when_a_lame_duck_is_left() {
+    let [mut leaving, second, _third] = Nats::start_cluster("lame_duck_grace_period: \"3s\"");
+    let ((moving, losses), (peer, _)) = (
+        connect(settings(&leaving.url())).await,
+        connect(settings(&second.url())).await,
+    );
+    let mut plain = moving.subscribe("plain", None).await.unwrap();
+    let mut group = moving.subscribe("group", Some("g")).await.unwrap();
+    let mut back = peer.subscribe("back", None).await.unwrap();
+    until_reached(&peer, &moving).await;
+    until_reached(&moving, &peer).await;
+
+    let mut count = 0;
+    while !leaving.is_over() {
+        if count == 100 {
+            leaving.enter_lame_duck_mode();
+        }
+        for (client, subject) in [(&peer, "plain"), (&peer, "group"), (&moving, "back")] {
+            publish(client, subject, count.to_string()).await.unwrap();
+        }
+        count += 1;
+        if count % 10 == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+    let mut of_group = numbers(&mut group, count).await;
+    of_group.sort_unstable();
+    for (name, found) in [
+        ("plain", numbers(&mut plain, count).await),
+        ("back", numbers(&mut back, count).await),
+        ("group", of_group),
+    ] {
+        let wrong = found.iter().enumerate().find(|(at, number)| at != *number);
+        assert_eq!((found.len(), wrong), (count, None), "{name}");
+    }
+    assert_eq!(losses.load(Relaxed), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn announced_server_is_accepted_with_a_certificate_for_the_configured_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let files = Certificate::for_name(folder.path(), "localhost");
+    let config = format!(
+        "tls {{ cert_file: {:?}, key_file: {:?} }}",
+        files.certificate, files.key
+    );
+    let [mut first, _second] = Nats::start_cluster(&config);
+    let with_tls = |host: &str| weft_nats_client::Settings {
+        tls: Tls {
+            authorities: vec![files.authority.clone()],
+            ..Tls::default()
+        },
+        ..settings(&format!("tls://{host}:{}", first.port()))
+    };
+    assert!(
+        weft_nats_client::Client::connect(with_tls("127.0.0.1"), |_| {})
+            .await
+            .is_err()
+    );
+    let (client, losses) = connect(with_tls("localhost")).await;
+    first.kill();
+    let is_back = async {
+        while losses.load(Relaxed) == 0 || !client.is_connected() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(LONG, is_back).await.unwrap();
+    until_reached(&client, &client).await;
+}
