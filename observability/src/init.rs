@@ -144,21 +144,23 @@ impl Telemetry {
                 source,
             }
         })?;
-        let (source, metrics) = (
-            Arc::new(Source::new(&config, environment)),
-            HostMetrics::default(),
-        );
+        let source = Arc::new(Source::new(&config, environment));
         // OpenTelemetry asks to ignore what is not understood: such variables are often meant for all programs of a cluster.
+        // Not so an endpoint, whose headers would go to another one.
         let mut ignored = BTreeMap::new();
-        let (exporters, tracer, log_layer) = loop {
+        let (metrics, (exporters, tracer, log_layer)) = loop {
+            // An attempt that fails leaves its readings in them.
+            let metrics = HostMetrics::default();
             let understood = |name: &str| lookup(name).filter(|_| !ignored.contains_key(name));
             match start(&source, &metrics, Environment(&understood)) {
                 Err(ref error @ InitError::Variable { ref variable, .. })
-                    if variable.starts_with("OTEL_") && !ignored.contains_key(variable) =>
+                    if variable.starts_with("OTEL_")
+                        && !variable.ends_with("_ENDPOINT")
+                        && !ignored.contains_key(variable) =>
                 {
                     ignored.insert(variable.clone(), format!("{error}: it is ignored"));
                 }
-                started => break started?,
+                started => break (metrics, started?),
             }
         };
         metrics.observe(move |readings| {

@@ -343,7 +343,7 @@ fn target<B>(request: &Request<B>) -> Result<Key, HttpError> {
         _ => return Err(HttpError::HttpRequestUriInvalid),
     };
     let authority = uri.authority().ok_or(HttpError::HttpRequestUriInvalid)?;
-    if authority.host().is_empty() || authority.as_str().contains('@') {
+    if !is_name_or_address(authority.host()) || authority.as_str().contains('@') {
         return Err(HttpError::HttpRequestUriInvalid);
     }
     let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
@@ -374,6 +374,19 @@ fn target<B>(request: &Request<B>) -> Result<Key, HttpError> {
         port,
         is_h2c: false,
     })
+}
+
+/// A proxy may read anything else in another way than the policy does, such as `[::1%25.example.com]`.
+fn is_name_or_address(host: &str) -> bool {
+    match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+        None => {
+            !host.is_empty()
+                && host
+                    .bytes()
+                    .all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b))
+        }
+    }
 }
 
 type Exchanged = (pool::Connection, Response<hyper::body::Incoming>);

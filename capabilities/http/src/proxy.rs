@@ -46,8 +46,12 @@ impl Proxies {
                 .trim()
                 .to_owned()
         };
-        let (http, https, exempt) = (get("HTTP_PROXY"), get("HTTPS_PROXY"), get("NO_PROXY"));
-        let exempt = exempt
+        // The library ends the password at its first `@`.
+        let [http, https] = ["HTTP_PROXY", "HTTPS_PROXY"].map(|name| {
+            let url = get(name);
+            url.replacen('@', "%40", url.matches('@').count().saturating_sub(1))
+        });
+        let exempt = get("NO_PROXY")
             .to_ascii_lowercase()
             .replace(char::is_whitespace, ",")
             .replace("*.", ".");
@@ -132,8 +136,9 @@ mod tests {
     #[test]
     fn exempt_and_local_hosts_have_no_proxy() {
         let proxies = Proxies::of_variables(|name| match name {
-            "HTTPS_PROXY" => Some(" proxy.test:3128\n".to_owned()),
+            "HTTPS_PROXY" => Some(" http://me:p@ss@proxy.test:3128\n".to_owned()),
             "no_proxy" => Some("Inner.test, *.corp.test 10.0.0.0/8".to_owned()),
+            "http_proxy" => Some(String::new()),
             _ => None,
         });
         let of = |target: &str| {

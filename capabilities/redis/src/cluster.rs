@@ -180,8 +180,13 @@ fn slot_of(key: &[u8]) -> u16 {
 fn address_of(node: &str) -> Option<Address> {
     let (host, port) = node
         .rsplit_once(':')
-        .filter(|(host, _)| !matches!(*host, "" | "?"))?;
-    Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
+        .map(|(host, port)| (host.trim_matches(['[', ']']), port))?;
+    is_named(host).then_some((host.to_owned(), port.parse().ok()?))
+}
+
+/// Whether a node knows the host that it is reached at.
+fn is_named(host: &str) -> bool {
+    !matches!(host, "" | "?" | "0.0.0.0" | "::")
 }
 
 /// Keeps the table up to date.
@@ -222,9 +227,16 @@ impl Discovery {
             return Err(Reason::Away("a cluster can't be reached by a Unix socket".into()));
         }
         self.turn = (self.turn + 1) % self.known.len();
-        let asked = self.known.iter().cycle().skip(self.turn).take(count).zip(0..);
+        let asked = self.known.iter().cycle().skip(self.turn).take(count);
+        let mut asked: Vec<_> = asked
+            .map(|node| (node.clone(), self.nodes.pools().get(node).cloned()))
+            .collect();
+        // A new connection costs the node a handshake.
+        asked.sort_by_key(|(_, pool)| pool.is_none());
         let answers: Vec<_> = asked
-            .map(|(node, nth)| Box::pin(ask(settings, node.clone(), NEXT_NODE_AFTER * nth)))
+            .into_iter()
+            .zip(0..)
+            .map(|((node, pool), nth)| Box::pin(ask(settings, node, pool, NEXT_NODE_AFTER * nth)))
             .collect();
         let (mut shards, _) = select_ok(answers).await?;
         shards.sort_by_key(|(slots, _)| *slots.start());
@@ -245,14 +257,24 @@ impl Discovery {
 /// Slots with their primary and its replicas.
 type Shard = (RangeInclusive<u16>, Vec<Address>);
 
-async fn ask(settings: &Settings, node: Address, after: Duration) -> Result<Vec<Shard>, Reason> {
+async fn ask(
+    settings: &Settings,
+    node: Address,
+    pool: Option<Arc<ConnectionPool>>,
+    after: Duration,
+) -> Result<Vec<Shard>, Reason> {
     sleep(after).await;
-    let mut connection = settings.of_node(node.clone()).connect().await?;
-    let mut question = redis::cmd("CLUSTER");
-    let answer = timeout(ANSWER_WAIT, connection.send(question.arg("SLOTS"))).await;
-    let answer =
-        answer.map_err(|_| Reason::Away(format!("it did not answer within {ANSWER_WAIT:?}").into()))?;
-    let answer = answer.map_err(Reason::of)?;
+    let question = redis::cmd("CLUSTER").arg("SLOTS").clone();
+    let answer = if let Some(pool) = pool
+        && let Ok(answer) = pool.send(&question, false, Instant::now() + ANSWER_WAIT).await
+    {
+        answer
+    } else {
+        let mut connection = settings.of_node(node.clone()).connect().await?;
+        let answer = timeout(ANSWER_WAIT, connection.send(&question)).await;
+        let late = |_| Reason::Away(format!("it did not answer within {ANSWER_WAIT:?}").into());
+        answer.map_err(late)?.map_err(Reason::of)?
+    };
     let shards = answer.as_sequence().unwrap_or_default().iter();
     let shards: Vec<_> = shards.filter_map(|shard| shard_of(shard, &node.0)).collect();
     match shards.is_empty() {
@@ -271,11 +293,34 @@ fn shard_of(entry: &Value, asked: &str) -> Option<Shard> {
         return None;
     };
     let members = members.iter().map_while(|member| match member.as_sequence()? {
-        [Value::BulkString(host), port, ..] if !host.is_empty() => {
+        [Value::BulkString(host), ..] if host == b"?" => None,
+        [Value::BulkString(host), port, ..] if str::from_utf8(host).is_ok_and(is_named) => {
             Some((String::from_utf8(host.clone()).ok()?, number(port)?))
         }
         [_, port, ..] => Some((asked.to_owned(), number(port)?)),
         _ => None,
     });
     Some((number(first)?..=number(last)?, members.collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_that_does_not_know_its_host_is_not_looked_for_on_this_machine() {
+        for (host, found) in [
+            ("a", Some("a")),
+            ("", Some("asked")),
+            ("0.0.0.0", Some("asked")),
+            ("::", Some("asked")),
+            ("?", None),
+        ] {
+            let member = Value::Array(vec![Value::BulkString(host.into()), Value::Int(7)]);
+            let (_, members) =
+                shard_of(&Value::Array(vec![Value::Int(0), Value::Int(9), member]), "asked").unwrap();
+            assert_eq!(members.first().map(|(host, _)| host.as_str()), found);
+            assert_eq!(address_of(&format!("{host}:7")).is_some(), host == "a");
+        }
+    }
 }

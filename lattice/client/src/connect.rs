@@ -4,7 +4,7 @@ use std::future::ready;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use async_nats::client::traits::Publisher as _;
@@ -124,6 +124,7 @@ impl Connector {
         let status = Arc::new(Status::default());
         let (seen, on_event) = (status.clone(), self.on_event.clone());
         let options = (self.settings.options)(self.options(), servers.len()).event_callback(move |event| {
+            seen.was_lost.fetch_or(event == Event::Disconnected, Relaxed);
             if matches!(event, Event::LameDuckMode | Event::Connected) {
                 seen.is_lame_duck.send_replace(event == Event::LameDuckMode);
             }
@@ -132,13 +133,14 @@ impl Connector {
             }
             ready(())
         });
-        let client = options.connect(&servers[..]).await?;
-        Ok(Connection {
-            account_payload_max: self.account_payload_max(&client).await.unwrap_or(usize::MAX),
-            client,
+        let connection = Connection {
+            client: options.connect(&servers[..]).await?,
+            account_payload_max: usize::MAX.into(),
             status,
             opened: SetOnce::new(),
-        })
+        };
+        self.learn_payload_max(&connection).await;
+        Ok(connection)
     }
 
     fn options(&self) -> ConnectOptions {
@@ -161,22 +163,37 @@ impl Connector {
             .fold(options, ConnectOptions::add_root_certificates)
     }
 
-    /// The limit of the user's account, if the server has accounts.
-    async fn account_payload_max(&self, client: &async_nats::Client) -> Option<usize> {
+    /// Learns the limit of the user's account, if the server has accounts.
+    pub(crate) async fn learn_payload_max(&self, connection: &Connection) {
+        let client = &connection.client;
         if matches!(self.settings.auth, Auth::None) && !client.server_info().auth_required {
-            return None;
+            return;
         }
-        let mut servers = client.server_pool().await.ok()?.into_iter();
-        let server = servers.find(|server| server.did_connect)?.addr;
-        let asked = handshake::payload_max(&server, &self.settings, &self.tls);
-        let found = timeout(HANDSHAKE_WAIT, asked)
-            .await
-            .unwrap_or_else(|late| Err(late.into()));
-        found
-            .inspect_err(|error| {
-                tracing::warn!(%error, "failed to learn the max_payload of the NATS account; that of the server applies");
-            })
-            .ok()?
+        // The library does not tell which of these is the current one.
+        let pool = timeout(HANDSHAKE_WAIT, client.server_pool()).await;
+        let mut failure = None;
+        for server in pool
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter(|server| server.did_connect)
+        {
+            let asked = handshake::payload_max(&server.addr, &self.settings, &self.tls);
+            match timeout(HANDSHAKE_WAIT, asked)
+                .await
+                .unwrap_or_else(|late| Err(late.into()))
+            {
+                Ok(found) => {
+                    return connection
+                        .account_payload_max
+                        .store(found.unwrap_or(usize::MAX), Relaxed);
+                }
+                Err(error) => failure = Some(error),
+            }
+        }
+        if let Some(error) = failure {
+            tracing::warn!(%error, "failed to learn the max_payload of the NATS account");
+        }
     }
 }
 
@@ -184,15 +201,19 @@ impl Connector {
 pub struct Connection {
     pub(crate) client: async_nats::Client,
     pub(crate) status: Arc<Status>,
-    account_payload_max: usize,
+    account_payload_max: AtomicUsize,
     /// Set when the messages of the connection before it have reached their server.
     opened: SetOnce<()>,
 }
 
 #[derive(Default)]
 pub(crate) struct Status {
+    /// Also set at each reconnection.
     pub(crate) is_lame_duck: watch::Sender<bool>,
+    pub(crate) was_lost: AtomicBool,
     pub(crate) is_replaced: AtomicBool,
+    /// The library calls a connection that was drained connected.
+    pub(crate) is_closed: AtomicBool,
 }
 
 impl Connection {
@@ -207,11 +228,13 @@ impl Connection {
 
     /// Whether it is connected, as far as is known.
     pub fn is_connected(&self) -> bool {
-        self.client.connection_state() == State::Connected
+        self.client.connection_state() == State::Connected && !self.status.is_closed.load(Relaxed)
     }
 
     pub(crate) fn payload_max(&self) -> usize {
-        self.client.max_payload().min(self.account_payload_max)
+        self.client
+            .max_payload()
+            .min(self.account_payload_max.load(Relaxed))
     }
 
     /// The version of its server.
@@ -225,7 +248,7 @@ impl Connection {
     /// [`Unsent`].
     pub async fn publish(&self, message: OutboundMessage) -> Result<(), Unsent> {
         // A server closes the connection of a client that sends more.
-        if len_of(&message) > self.account_payload_max {
+        if len_of(&message) > self.account_payload_max.load(Relaxed) {
             return Err(Unsent::TooLarge);
         }
         self.opened.wait().await;

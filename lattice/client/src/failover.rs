@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::Shared;
@@ -19,20 +20,23 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const BARRIER_WAIT: Duration = Duration::from_millis(500);
 /// How long both connections are subscribed: twice the time in which a subscription reaches another continent.
 const OVERLAP: Duration = Duration::from_millis(500);
-/// The longest wait for requests of the old connection. Its server closes it after 10 s by default.
-const LINGER_MAX: Duration = Duration::from_secs(8);
+/// The longest wait for requests of the old connection: the default `lame_duck_duration`, by which its server has ended.
+const LINGER_MAX: Duration = Duration::from_secs(120);
 const LINGER_POLL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn run(connector: Connector, shared: Arc<Shared>) {
+    let mut lingering = JoinSet::new();
     loop {
+        while lingering.try_join_next().is_some() {}
         let old = shared.current.load_full();
-        let mut is_lame_duck = old.status.is_lame_duck.subscribe();
-        // The sender is part of the connection.
-        let _ = is_lame_duck.wait_for(|is_lame_duck| *is_lame_duck).await;
+        until_lame_duck(&connector, &old).await;
         let known = timeout(BARRIER_WAIT, old.servers()).await.unwrap_or_default();
         // Such a server accepts no connections, so it need not be left out.
         match connector.connect(known).await {
-            Ok(new) => replace(&shared, old, Arc::new(new), &connector.settings.inbox).await,
+            Ok(new) => {
+                replace(&shared, &old, Arc::new(new), &connector.settings.inbox).await;
+                lingering.spawn(linger(old));
+            }
             Err(error) => {
                 tracing::warn!(%error, "the NATS server is in lame duck mode, and no other one answers");
                 sleep(RETRY_PAUSE).await;
@@ -41,7 +45,19 @@ pub(crate) async fn run(connector: Connector, shared: Arc<Shared>) {
     }
 }
 
-async fn replace(shared: &Shared, old: Arc<Connection>, new: Arc<Connection>, inbox: &str) {
+/// Meanwhile learns the account's limit anew whenever the library has reconnected.
+async fn until_lame_duck(connector: &Connector, connection: &Connection) {
+    let mut is_lame_duck = connection.status.is_lame_duck.subscribe();
+    while !*is_lame_duck.borrow_and_update() {
+        if connection.is_connected() && connection.status.was_lost.swap(false, Relaxed) {
+            connector.learn_payload_max(connection).await;
+        }
+        // The sender is part of the connection.
+        let _ = is_lame_duck.changed().await;
+    }
+}
+
+async fn replace(shared: &Shared, old: &Arc<Connection>, new: Arc<Connection>, inbox: &str) {
     let moving = {
         let subscriptions = shared.subscriptions.lock().await;
         let moving = subscriptions.repeat_on(&new).await;
@@ -50,7 +66,7 @@ async fn replace(shared: &Shared, old: Arc<Connection>, new: Arc<Connection>, in
         moving
     };
     // So that no message overtakes an earlier one of its sender.
-    barrier(&old, inbox).await;
+    barrier(old, inbox).await;
     new.open();
     let (from, to) = (old.client.server_info(), new.client.server_info());
     tracing::info!(
@@ -59,11 +75,16 @@ async fn replace(shared: &Shared, old: Arc<Connection>, new: Arc<Connection>, in
         "left a NATS server that is in lame duck mode"
     );
     sleep(OVERLAP).await;
-    moving.leave(&old, barrier(&old, inbox)).await;
+    moving.leave(old, barrier(old, inbox)).await;
+}
+
+/// Closes a connection once nobody holds it for a reply.
+async fn linger(old: Arc<Connection>) {
     let until = Instant::now() + LINGER_MAX;
     while Arc::strong_count(&old) > 1 && old.is_connected() && Instant::now() < until {
         sleep(LINGER_POLL).await;
     }
+    old.status.is_closed.store(true, Relaxed);
     let closed = async {
         old.flush().await;
         old.drain().await;

@@ -59,7 +59,7 @@ impl Client {
         })
     }
 
-    /// The connection for new messages. One that was replaced stays open for some seconds while it is held.
+    /// The connection for new messages. One that was replaced stays open while it is held, until its server ends.
     pub fn current(&self) -> Arc<Connection> {
         self.shared.current.load_full()
     }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use async_nats::{Message, SubscribeError, UnsubscribeError};
+use async_nats::{HeaderMap, HeaderValue, Message, SubscribeError, UnsubscribeError};
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout};
@@ -112,7 +112,17 @@ impl State {
         if self.group.is_some() || !is_of_old && self.seen.is_empty() {
             return true;
         }
+        // The order of headers differs between two copies.
+        let headers = message
+            .headers
+            .iter()
+            .flat_map(HeaderMap::iter)
+            .map(|(name, values)| {
+                let values: Vec<_> = values.iter().map(HeaderValue::as_str).collect();
+                self.seen.hasher().hash_one((name, values))
+            });
         let content = (
+            headers.fold(0, u64::wrapping_add),
             message.subject.as_str(),
             message.reply.as_deref(),
             &message.payload,
@@ -228,14 +238,19 @@ impl Subscriptions {
     pub(crate) async fn repeat_on(&self, new: &Arc<Connection>) -> Moving {
         for state in self.0.iter().filter_map(Weak::upgrade) {
             let (subject, group) = {
-                let state = lock(&state);
+                let mut state = lock(&state);
+                state.seen.clear();
+                // What has arrived by now has no copy on `new`.
+                if let Some(mut old) = state.sources.pop() {
+                    state.empty(&mut old, false);
+                    state.sources.push(old);
+                }
                 (state.subject.clone(), state.group.clone())
             };
             // It fails if the new connection is lost already, which its owner learns by an event.
             if let Ok(source) = Source::new(new.clone(), &subject, group.as_deref()).await {
                 let mut state = lock(&state);
                 if !state.is_ending {
-                    state.seen.clear();
                     state.sources.push(source);
                     state.waker.wake_by_ref();
                 }

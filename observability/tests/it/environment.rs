@@ -7,12 +7,13 @@ use crate::{request, start};
 const ENDPOINT: (&str, &str) = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1");
 
 #[tokio::test]
-async fn bad_variable_of_weft_or_missing_file_stops_the_start_with_an_error_that_names_it() {
+async fn bad_variable_of_weft_or_endpoint_or_file_stops_the_start_with_an_error_that_names_it() {
     for (variable, value) in [
         ("WEFT_LOG", "weft_host=loud"),
         ("WEFT_LOG", "[["),
         ("WEFT_TRACE_SPANS", "99999999999"),
         ("WEFT_TRACE_SLOW_MS", "long"),
+        ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "http://not a host"),
         ("OTEL_EXPORTER_OTLP_CERTIFICATE", "/nowhere/ca.pem"),
         ("OTEL_EXPORTER_OTLP_CLIENT_KEY", "/nowhere/key.pem"),
     ] {
@@ -38,13 +39,19 @@ async fn unknown_value_of_opentelemetry_is_ignored_with_one_warning() {
         ("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE", "delta"),
         ("OTEL_BSP_MAX_QUEUE_SIZE", "0"),
         ("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/json"),
-        ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "http://not a host"),
         ("OTEL_METRIC_EXPORT_INTERVAL", "often"),
     ] {
         let (telemetry, _, lines) = start(&[ENDPOINT, (variable, value)], LogFormat::Text).unwrap();
         let text = lines.text();
         assert!(text.contains(variable) && text.contains(value), "{text}");
         assert_eq!(text.matches("it is ignored").count(), 1, "{text}");
+        let scraped = telemetry.prometheus_text();
+        let series: Vec<_> = scraped.lines().filter(|line| !line.starts_with('#')).collect();
+        let names: std::collections::BTreeSet<_> = series
+            .iter()
+            .map(|line| line.rsplit_once(' ').unwrap().0)
+            .collect();
+        assert_eq!(names.len(), series.len(), "{scraped}");
         assert!(request(&telemetry, Some(TraceContext::root(true))).is_sampled());
     }
 }

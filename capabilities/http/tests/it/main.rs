@@ -476,7 +476,14 @@ async fn failures_of_servers_have_specific_errors() {
 
 #[tokio::test]
 async fn invalid_uris_and_the_connect_method_are_refused() {
-    for uri in ["/path", "ftp://a.test/", "http://user:password@a.test/"] {
+    for uri in [
+        "/path",
+        "ftp://a.test/",
+        "http://user:password@a.test/",
+        "http://[::1%25.a.test]/",
+        "http://[a.test]/",
+        "http://localhost;.a.test/",
+    ] {
         let error = send(&client(), &anywhere(), uri).await.err().unwrap();
         assert!(
             matches!(error, HttpError::HttpRequestUriInvalid),

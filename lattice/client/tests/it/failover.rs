@@ -1,5 +1,6 @@
 //! Servers that shut down or fail.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -61,6 +62,37 @@ async fn no_message_is_lost_repeated_or_reordered_when_a_lame_duck_is_left() {
         assert_eq!((found.len(), wrong), (count, None), "{name}");
     }
     assert_eq!(losses.load(Relaxed), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn equal_messages_are_no_duplicates_and_a_held_connection_stays_for_its_reply() {
+    let [leaving, second] = Nats::start_cluster("lame_duck_grace_period: \"25s\"");
+    let (moving, peer) = (
+        connect(settings(&leaving.url())).await.0,
+        connect(settings(&second.url())).await.0,
+    );
+    let mut ticks = moving.subscribe("ticks", None).await.unwrap();
+    until_reached(&peer, &moving).await;
+    for _ in 0..50 {
+        publish(&peer, "ticks", "7").await.unwrap();
+    }
+    until_reached(&peer, &moving).await;
+    let old = moving.current();
+    leaving.enter_lame_duck_mode();
+    while Arc::ptr_eq(&old, &moving.current()) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    // Through the overlap and the window of duplicates, and for as long as a slow call takes.
+    for _ in 0..100 {
+        publish(&peer, "ticks", "7").await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    publish(&peer, "ticks", "8").await.unwrap();
+    assert_eq!(
+        numbers(&mut ticks, 151).await,
+        [[7; 150].as_slice(), &[8]].concat()
+    );
+    assert!(old.is_connected());
 }
 
 #[tokio::test(flavor = "multi_thread")]
