@@ -172,7 +172,7 @@ const REDIS: &[BackendOption] = &[
         OptionValue::Text,
     ),
     operational(
-        "keyFile",
+        "certKeyFile",
         "Path of a PEM file on each host with the key of `certFile`. Default: `certFile` has it.",
         OptionValue::Text,
     ),

@@ -28,7 +28,7 @@ const INSTANCES: u32 = 16;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft run report.wasm -- --month 3\n  weft run fetch.wasm --allow api.example.com --env TOKEN --files data\n\nThe component exports wasi:cli/run. Its input, output and exit code are those of this command. To run\nit on hosts, give it a schedule with `call: wasi:cli/run.run`."
+    after_help = "Examples:\n  weft run report.wasm -- --month 3\n  weft run fetch.wasm --allow api.example.com --env LANG=en --files data\n\nThe component exports wasi:cli/run. Its input, output and exit code are those of this command. To run\nit on hosts, give it a schedule with `call: wasi:cli/run.run`."
 )]
 pub(super) struct Run {
     /// Component to run: a file, or oci://REGISTRY/REPOSITORY:TAG.

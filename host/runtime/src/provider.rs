@@ -627,8 +627,10 @@ fn redis_options(record: &ProviderRecord) -> Result<RedisOptions, String> {
     let owned = |key| text(record, key).map(str::to_owned);
     (options.sentinel_user, options.sentinel_password) = (owned("sentinelUser"), owned("sentinelPassword"));
     options.ca_file = text(record, "caFile").map(PathBuf::from);
-    options.identity = match (text(record, "certFile"), text(record, "keyFile")) {
-        (None, Some(_)) => return Err("certFile is missing: set it to the certificate of keyFile".to_owned()),
+    options.identity = match (text(record, "certFile"), text(record, "certKeyFile")) {
+        (None, Some(_)) => {
+            return Err("certFile is missing: set it to the certificate of certKeyFile".to_owned());
+        }
         (certificate, key) => certificate.map(|certificate| weft_redis::Identity {
             certificate: certificate.into(),
             key: key.unwrap_or(certificate).into(),

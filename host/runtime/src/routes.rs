@@ -389,16 +389,35 @@ mod tests {
                 None => (own == host).then_some((2, 0)),
             },
         };
-        let mut found: Vec<_> = routes
+        let asked: Vec<_> = request.uri().path().split('/').skip(1).collect();
+        // Whether each segment is fixed, if the route matches.
+        let path_rank = |route: &Route| {
+            let own: Vec<_> = route
+                .path
+                .split('/')
+                .filter(|segment| !segment.is_empty())
+                .collect();
+            let (start, rest) = asked.split_at_checked(own.len())?;
+            let fits = |(own, asked): (&&str, &&str)| own == asked || *own == ":p" && !asked.is_empty();
+            let is_match = own.iter().zip(start).all(fits) && (!route.exact || matches!(rest, [] | [""]));
+            is_match.then(|| own.iter().map(|own| *own != ":p").collect::<Vec<_>>())
+        };
+        let found = routes
             .iter()
-            .filter(|route| route.matches(request.uri().path(), request))
-            .filter_map(|route| Some((host_rank(route)?, route)))
-            .collect();
-        found.sort_by_key(|(host, route)| {
-            let named = !route.methods.is_empty();
-            std::cmp::Reverse((*host, route.path.len(), named, route.headers.len()))
-        });
-        found.first().map(|(_, route)| route.target)
+            .filter(|route| route.matches("", request))
+            .filter_map(|route| Some((host_rank(route)?, path_rank(route)?, route)))
+            .min_by_key(|(host, path, route)| {
+                let named = !route.methods.is_empty();
+                Reverse((
+                    *host,
+                    path.len(),
+                    path.clone(),
+                    route.exact,
+                    named,
+                    route.headers.len(),
+                ))
+            });
+        found.map(|(_, _, route)| route.target)
     }
 
     proptest::proptest! {
@@ -407,7 +426,8 @@ mod tests {
             routes in proptest::collection::vec(
                 (
                     proptest::option::of("(\\*\\.)?(a|b)(\\.a){0,2}"),
-                    "/|(/[ab]{1,2}){1,3}",
+                    "/|(/([ab]{1,2}|:p)){1,3}",
+                    proptest::bool::ANY,
                     proptest::bool::ANY,
                     proptest::option::of(proptest::sample::select(vec!["blue", "red"])),
                 ),
@@ -423,7 +443,8 @@ mod tests {
                 .collect();
             let indices = indices(names.iter());
             let routes: Vec<Route> = std::iter::zip(&names, routes)
-                .map(|(name, (host, path, post, header))| Route {
+                .map(|(name, (host, path, exact, post, header))| Route {
+                    exact,
                     target: Callee::Local(indices[name]),
                     ..route(0, host.as_deref(), &path, post.then_some(Method::POST), header)
                 })

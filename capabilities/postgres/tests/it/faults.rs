@@ -484,7 +484,7 @@ async fn error_for_an_invalid_postgres_url_does_not_print_it() {
     for url in [
         "http://u:secret@x",
         "postgres:///db",
-        "postgres://u:secret@%2Ftmp/db",
+        "postgres://u:secret@x:port/db",
     ] {
         let options = PostgresOptions::new(url);
         let error = PostgresSql::open(&options).err().unwrap();

@@ -183,15 +183,15 @@ async fn numbers_are_converted_to_the_parameters_type() {
     let bytes = vec![SqlValue::Blob(vec![0, 0, 0, 1].into())];
     let error = one(&database, "SELECT $1::integer", bytes).await.unwrap_err();
     assert!(matches!(error, SqlError::Syntax { .. }), "{error:?}");
-    let error = one(&database, "SELECT interval '1 day'", Vec::new())
+    let error = one(&database, "SELECT point(1, 2)", Vec::new())
         .await
         .unwrap_err();
     assert!(error.to_string().contains("select it as text"), "{error}");
     assert_eq!(
-        one(&database, "SELECT (interval '1 day')::text", Vec::new())
+        one(&database, "SELECT point(1, 2)::text", Vec::new())
             .await
             .unwrap(),
-        [text("1 day")]
+        [text("(1,2)")]
     );
 }
 

@@ -82,7 +82,7 @@ spin_js() {
     test -s out/echo.wasm
 }
 
-sdk examples wasi@0.14.7 http-proxy cli-command hello-world
+features=std sdk examples wasi@0.14.7 http-proxy cli-command hello-world
 sdk examples wasip2@2.0.2 http-proxy cli-command hello-world
 for version in 0.6.0 0.7.1 0.12.0; do
     features=http-compat sdk examples "wasip3@$version" http-proxy http-proxy-compat cli-command

@@ -339,14 +339,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn released_versions_of_wasi_0_2_are_provided_but_no_release_candidates() {
+    fn released_versions_of_wasi_are_provided_but_no_early_candidates() {
         assert_eq!(provision("wasi:cli/stdout@0.2.0"), Provision::Platform);
         assert_eq!(provision("wasi:cli/stdout@0.2.12"), Provision::Platform);
         assert_eq!(
             provision("wasi:cli/stdout@0.2.0-rc-2023-11-10"),
             Provision::Missing
         );
-        assert_eq!(provision("wasi:cli/stdout@0.3.0"), Provision::Missing);
+        assert_eq!(provision("wasi:cli/stdout@0.3.0"), Provision::Platform);
+        assert_eq!(
+            provision("wasi:cli/stdout@0.3.0-rc-2025-09-16"),
+            Provision::Missing
+        );
+        assert_eq!(provision("wasi:cli/stdout@0.4.0"), Provision::Missing);
         assert_eq!(provision("wasi:cli/stdout"), Provision::Missing);
     }
 
@@ -377,10 +382,13 @@ mod tests {
     }
 
     #[test]
-    fn import_of_wasi_0_3_is_refused_with_advice_to_build_for_0_2() {
+    fn import_of_another_version_is_refused_with_those_that_are_served() {
         let unlinked = Unlinked {
-            name: "wasi:http/handler@0.3.0".to_owned(),
+            name: "wasi:http/types@0.3.0-rc-2025-09-16".to_owned(),
         };
-        assert!(unlinked.to_string().contains("build for WASI 0.2"));
+        assert!(
+            unlinked.to_string().contains("versions 0.2.x, 0.3.x"),
+            "{unlinked}"
+        );
     }
 }

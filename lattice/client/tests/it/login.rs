@@ -119,3 +119,35 @@ async fn renewed_credentials_are_taken_when_the_old_ones_expire() {
     tokio::time::timeout(LONG, expired).await.unwrap();
     until_reached(&client, &client).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn accounts_limit_is_learned_again_after_a_reconnection() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let limit = |len: usize| {
+        let account = format!("users: [{{ user: a, password: b }}], limits: {{ max_payload: {len} }}");
+        std::fs::write(&file, format!("accounts {{ A {{ {account} }} }}")).unwrap();
+    };
+    limit(2_000);
+    // It is relative to the server's own temporary folder.
+    let mut server = Nats::start(&format!(
+        "include \"../{}\"",
+        file.path().file_name().unwrap().display()
+    ));
+    let (client, _) = connect(Settings {
+        auth: Auth::Password {
+            user: "a".to_owned(),
+            password: "b".to_owned(),
+        },
+        ..settings(&server.url())
+    })
+    .await;
+    assert_eq!(client.payload_max(), 2_000);
+    limit(1_000);
+    server.restart();
+    let learned = async {
+        while client.payload_max() != 1_000 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(LONG, learned).await.unwrap();
+}

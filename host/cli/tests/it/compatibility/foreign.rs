@@ -178,7 +178,7 @@ async fn components_of_other_sdks_give_the_right_answers() {
             }
             wrong.extend((!is_right).then(|| name.to_owned()));
             let about: serde_json::Value =
-                serde_json::from_slice(&weft(&["inspect", file, "-o", "json"]).stdout).unwrap_or_default();
+                serde_json::from_slice(&weft(&["inspect", file, "--output", "json"]).stdout).unwrap();
             let wasi = about["exports"]
                 .as_array()
                 .into_iter()
