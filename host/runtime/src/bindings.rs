@@ -87,6 +87,7 @@ pub(crate) fn add_imported(
                 secrets::add_labelled(&mut linker.instance(name)?, name)?
             }
             _ if matches!(provision(name), Provision::Actor | Provision::Missing) => {}
+            "wasi:keyvalue" if interface == "batch" => key_value::add_batch_of_spin(linker, name, ty)?,
             "wasi:otel" => otel::add(&mut linker.instance(name)?, interface)?,
             "wasmcloud:secrets" => secrets::add(&mut linker.instance(name)?, interface, version)?,
             "wasmcloud:messaging" if version == "0.3.0" => {

@@ -76,7 +76,8 @@ quickjs() {
 }
 
 spin_js() {
-    npm install --silent --ignore-scripts --prefix . "@spinframework/build-tools@$2" @spinframework/wasi-http-proxy@1.0.1
+    npm install --silent --ignore-scripts --prefix . "@spinframework/build-tools@$2" @spinframework/wasi-http-proxy@1.0.1 \
+        @bytecodealliance/jco@1.15.1 # With later ones it can't read its own WIT.
     echo 'addEventListener("fetch", (event) => event.respondWith(new Response(event.request.body)));' >app.js
     node_modules/.bin/j2w -i app.js -o out/echo.wasm
     test -s out/echo.wasm

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use wasmtime::StoreContextMut;
+use wasmtime::component::types::{ComponentInstance, ComponentItem, Type};
 use wasmtime::component::{ComponentType, Lift, Linker, LinkerInstance, Lower, Resource, ResourceType};
 use weft_capabilities::key_value::{Bucket, KeyValue, KeyValueError, Page, Swap};
 use weft_compose::{Capability, platform};
@@ -157,6 +158,27 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Res
     add_swap(&mut atomics)
 }
 
+/// Spin's copy of 0.2.0-draft2 has another result of `get-many`. Replaces `batch` if the component imports that one.
+pub(super) fn add_batch_of_spin(
+    linker: &mut Linker<InstanceState>,
+    name: &str,
+    imported: &ComponentInstance,
+) -> wasmtime::Result<()> {
+    let function = imported.get_export(linker.engine(), "get-many");
+    if let Some(ComponentItem::ComponentFunc(function)) = function.map(|export| export.ty)
+        && let Some(Type::Result(result)) = function.results().next()
+        && let Some(Type::List(entries)) = result.ok()
+        && let Type::Tuple(_) = entries.ty()
+    {
+        let mut batch = linker.allow_shadowing(true).instance(name)?;
+        batch.func_wrap_async("get-many", get_many_with_keys)?;
+        batch.func_wrap_async("set-many", set_many)?;
+        batch.func_wrap_async("delete-many", delete_many)?;
+        linker.allow_shadowing(false);
+    }
+    Ok(())
+}
+
 fn add_swap(atomics: &mut LinkerInstance<'_, InstanceState>) -> wasmtime::Result<()> {
     atomics.resource(
         "cas",
@@ -297,6 +319,11 @@ operation!(BATCH, get_many, KeyValueGetMany, (keys: Vec<String>) -> Vec<Option<(
     let values = at.store.get_many(&at.bucket, &keys).await?;
     let pairs = std::iter::zip(keys.iter(), values);
     Ok::<_, KeyValueError>(pairs.map(|(key, value)| Some((key.clone(), Vec::from(value?)))).collect())
+});
+operation!(BATCH, get_many_with_keys, KeyValueGetMany, (keys: Vec<String>) -> Vec<(String, Option<Vec<u8>>)>, |at| {
+    let values = at.store.get_many(&at.bucket, &keys).await?;
+    let pairs = std::iter::zip(keys.iter(), values);
+    Ok::<_, KeyValueError>(pairs.map(|(key, value)| (key.clone(), value.map(Vec::from))).collect())
 });
 operation!(BATCH, set_many, KeyValueSetMany, (entries: Vec<(String, Vec<u8>)>) -> (), |at| {
     let entries = entries.into_iter().map(|(key, value)| (key, value.into())).collect();

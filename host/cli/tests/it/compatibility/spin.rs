@@ -179,3 +179,33 @@ async fn postgres_session_is_the_guests_own_and_is_reset_afterwards() {
     assert!(sessions.len() <= 20);
     assert_has(&run("SELECT repeat('x', 20000000)").await, "too large");
 }
+
+#[tokio::test]
+async fn both_results_of_get_many_in_the_second_draft_are_linked() {
+    let weft = Weft::start(&[], &[]);
+    for entry in [
+        "(tuple string (option (list u8)))",
+        "(option (tuple string (list u8)))",
+    ] {
+        let component = format!(
+            r#"(component
+            (import "wasi:keyvalue/store@0.2.0-draft2" (instance $store (export "bucket" (type (sub resource)))))
+            (alias export $store "bucket" (type $outer))
+            (import "wasi:keyvalue/batch@0.2.0-draft2" (instance
+                (alias outer 1 $outer (type $aliased))
+                (export "bucket" (type $bucket (eq $aliased)))
+                (type $cases (variant (case "no-such-store") (case "access-denied") (case "other" string)))
+                (export "error" (type $error (eq $cases)))
+                (export "get-many" (func (param "bucket" (borrow $bucket)) (param "keys" (list string))
+                    (result (result (list {entry}) (error $error)))))))
+            (core module $main (func (export "run")))
+            (core instance $main (instantiate $main))
+            (func $run (canon lift (core func $main "run")))
+            (instance $job (export "run" (func $run)))
+            (export "test:batch/job" (instance $job)))"#
+        );
+        let file = weft.data.path().join("batch.wasm");
+        std::fs::write(&file, wat::parse_str(component).unwrap()).unwrap();
+        weft.cli(&["push", file.to_str().unwrap()]).await;
+    }
+}
