@@ -361,7 +361,11 @@ impl Canceller {
     async fn try_cancel(&self) -> io::Result<()> {
         let (mut stream, _) = self.endpoint.connect().await?;
         match self.is_tls {
-            false => self.token.cancel_query_raw(&mut stream, NoTls).await,
+            false => {
+                self.token
+                    .cancel_query_raw(Bounded::new(&mut stream, Overrun::default()), NoTls)
+                    .await
+            }
             true => {
                 self.token
                     .cancel_query_raw(&mut stream, self.connector.tls(self.number, Overrun::default())?)
@@ -369,7 +373,7 @@ impl Canceller {
             }
         }
         .map_err(io::Error::other)?;
-        // The client has closed its half. The server closes the other one when it has sent the signal.
+        // The server closes the connection when it has sent the signal.
         stream.take(1 << 10).read_to_end(&mut Vec::new()).await?;
         Ok(())
     }

@@ -164,3 +164,41 @@ async fn row_level_security_sees_the_tenant_of_its_transaction_alone() {
         assert!(matches!(outside, Err(SqlError::Denied { .. })), "{outside:?}");
     }
 }
+
+/// PgBouncer 1.18 crashes otherwise.
+#[tokio::test(flavor = "multi_thread")]
+async fn connection_of_a_cancel_request_is_left_open_for_the_server_to_close() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let (server, listener) = (
+        Postgres::start(),
+        tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap(),
+    );
+    let database = open(&server.url_at(listener.local_addr().unwrap().port()));
+    let relay = async {
+        let mut sessions = tokio::task::JoinSet::new();
+        loop {
+            let (mut client, mut start) = (listener.accept().await.unwrap().0, [0; 16]);
+            client.read_exact(&mut start).await.unwrap();
+            // The length of a cancel request.
+            if start.starts_with(&[0, 0, 0, 16]) {
+                return tokio::time::timeout(Duration::from_millis(300), client.read_u8()).await;
+            }
+            let mut upstream = tokio::net::TcpStream::connect(("127.0.0.1", server.port()))
+                .await
+                .unwrap();
+            upstream.write_all(&start).await.unwrap();
+            sessions.spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut upstream).await });
+        }
+    };
+    let late = async {
+        run(&database, "SELECT 1").await;
+        let soon = Instant::now() + Duration::from_millis(100);
+        let _ = database
+            .query("SELECT pg_sleep(60)", Vec::new(), Some(soon))
+            .await;
+        std::future::pending().await
+    };
+    let read = tokio::select! { read = relay => read, never = late => never };
+    assert!(read.is_err(), "{read:?}");
+}
