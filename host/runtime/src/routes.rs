@@ -2,7 +2,7 @@
 //!
 //! Owns the routing table of one snapshot and its order: the more specific host first, then the longer path, then a
 //! fixed segment before a parameter, an exact route before another, a named method before any, then more headers.
-//! It is an index: ten thousand routes take no longer to search than one.
+//! It is an index: the time of a search does not grow with the number of routes.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
