@@ -43,7 +43,7 @@ pub(crate) const WEFT_CAPABILITY: &str = "weft.capability";
 pub(crate) const WEFT_OPERATION: &str = "weft.operation";
 /// Which of the numbers of a metric; the values depend on it.
 pub(crate) const WEFT_STATE: &str = "weft.state";
-/// `limit`, `live` or `kept`.
+/// `limit`, `live`, `kept` or `restored`.
 pub(crate) const WEFT_POOL_STATE: &str = "weft.pool.state";
 /// The app, `namespace/app`.
 pub(crate) const WEFT_APP: &str = "weft.app";

@@ -37,7 +37,9 @@ pub use latency::Latency;
 pub use lifecycle::{LifecycleReport, RolloutReport};
 pub use mesh::{ConnectionReport, MeshReport};
 pub use operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
-pub use outcome::{CacheResult, CompileOutcome, Eviction, MessageOutcome, Outcome, ShedReason};
+pub use outcome::{
+    CacheResult, CompileOutcome, DiscardReason, Eviction, MessageOutcome, Outcome, ShedReason,
+};
 pub use provider::{ProcessReport, ProviderReport};
 pub use quota::QuotaReport;
 pub use readings::Readings;
@@ -127,6 +129,10 @@ mod tests {
             .into_iter()
             .for_each(|dropped| actor.log_lines(1, dropped));
         actor.instance_reused();
+        actor.instance_restored();
+        DiscardReason::ALL
+            .into_iter()
+            .for_each(|reason| actor.instance_discarded(reason));
         for dropped in [false, true] {
             actor.guest_span(dropped);
             actor.guest_point(dropped);
@@ -169,6 +175,7 @@ mod tests {
             warm_memories: 50,
             warm_bytes: 4096,
             kept: 5,
+            restored: 2,
         });
         metrics.observe_app_slots(|| {
             vec![AppSlotsReport {

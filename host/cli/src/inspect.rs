@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use weft_api::{Provider, Providers};
 use weft_compose::Capability;
 use weft_runtime::component::inspect::{Candidate, Import, Inspection, Provision, inspect, only_backend};
+use weft_runtime::component::rewrite::rewrite;
 
 use super::admin_client::HostArgs;
 use super::args::show_bytes;
@@ -47,10 +48,22 @@ pub(super) fn run(args: &Inspect, output: Output) -> Result<(), Failure> {
                 .map(|capability| candidates(&known.providers, capability, only));
         }
     }
+    let report = Report {
+        inspection,
+        not_restorable: rewrite(&component.bytes).err().map(|reason| reason.to_string()),
+    };
     match output {
-        Output::Json => print_json(&inspection),
-        Output::Text => print(text(&inspection).trim_end()),
+        Output::Json => print_json(&report),
+        Output::Text => print(text(&report).trim_end()),
     }
+}
+
+#[derive(serde::Serialize)]
+struct Report {
+    #[serde(flatten)]
+    inspection: Inspection,
+    /// Why each invocation needs a new instance, if it does.
+    not_restorable: Option<String>,
 }
 
 /// The providers in `known` that serve a capability, and if `only` names a backend, those that use it.
@@ -94,8 +107,8 @@ fn answer(import: &Import) -> String {
     answer
 }
 
-fn text(inspection: &Inspection) -> String {
-    let mut text = String::new();
+fn text(report: &Report) -> String {
+    let (inspection, mut text) = (&report.inspection, String::new());
     let width = inspection
         .imports
         .iter()
@@ -105,6 +118,10 @@ fn text(inspection: &Inspection) -> String {
     // Writing to a string can't fail.
     let _ = writeln!(text, "digest   {}", inspection.digest);
     let _ = writeln!(text, "size     {}", show_bytes(inspection.len as u64));
+    let _ = match &report.not_restorable {
+        None => writeln!(text, "instance restored after each invocation"),
+        Some(reason) => writeln!(text, "instance new for each invocation, since {reason}"),
+    };
     let _ = writeln!(text, "exports");
     for export in &inspection.exports {
         let _ = writeln!(text, "  {export}");

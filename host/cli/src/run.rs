@@ -79,6 +79,7 @@ pub(super) fn run(run: Run) -> Result<ExitCode, Failure> {
     let config = Config {
         data,
         instances: Some(INSTANCES),
+        restore: true,
         ..serving.into_config(vec![deployment], limits, None, None)
     };
     inherit_stdio();

@@ -15,7 +15,7 @@ use crate::admission::{Admission, PoolSlots};
 use crate::artifact::files::Files;
 use crate::bindings::spin::Servers;
 use crate::component::lazy::LazyComponent;
-use crate::instance::{IdleInstances, ReusableSlots};
+use crate::instance::idle::{IdleInstances, ReusableSlots};
 use crate::service::shared::SharedInstances;
 
 /// Failed invocations of one actor that are logged per second. All of them are counted.
@@ -119,8 +119,8 @@ pub struct Actor {
     pub component: Arc<LazyComponent>,
     /// Its slots and queue.
     pub admission: Arc<Admission>,
-    /// Its idle instances, if they may serve more than one invocation.
-    pub idle: Option<IdleInstances>,
+    /// Its idle instances.
+    pub(crate) idle: IdleInstances,
     /// The files that it can read.
     pub files: Option<Files>,
     /// Its instances that take further requests while they serve some.
@@ -171,10 +171,10 @@ impl Actor {
         &names[import][function]
     }
 
-    /// Its instances: those that serve an invocation, and idle ones.
+    /// Its instances: those that serve an invocation, and idle ones that are reused.
     pub fn instances(&self) -> u64 {
         u64::from(self.admission.running()).saturating_sub(self.shared.instances_saved())
-            + self.idle.as_ref().map_or(0, IdleInstances::count) as u64
+            + self.idle.reused_count() as u64
     }
 }
 

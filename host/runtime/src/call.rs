@@ -483,13 +483,14 @@ pub async fn run<S: Step>(call: Arc<Call>, function: usize, step: S) -> Result<S
         Err(error) => return record.finish(Err(error.into())),
     };
     let mut live = LiveInstance::of(&call, &component);
+    record.instance = Some(live.origin());
     let ended = instantiate_and_step(&mut live, component, function, step, &mut record).await;
-    record.peak_memory = Some(live.store.data().memory.peak());
-    let result = record.finish(ended.map_err(|error| classify(error, &live.store)));
-    if result.is_ok() {
-        live.keep();
-    }
-    result
+    let result = ended.map_err(|error| classify(error, &live.store));
+    record.peak_memory = Some(match result {
+        Ok(_) => live.keep(&call),
+        Err(_) => live.store.data().memory.peak(),
+    });
+    record.finish(result)
 }
 
 /// Makes an instance of the actor of `call`, and drops it. This is neither logged nor counted as an invocation.
@@ -500,7 +501,7 @@ pub async fn instantiate(call: Arc<Call>) -> Result<(), CallError> {
     let actor = &call.target().actor;
     let _permit = actor.admission.admit(true).await.map_err(CallError::shed)?;
     let component = actor.component.get().await?;
-    let mut live = LiveInstance::of(&call, &component);
+    let mut live = LiveInstance::new(&call, &component);
     let made = live.instantiate(&component).await;
     made.map(drop).map_err(|error| classify(error, &live.store))
 }

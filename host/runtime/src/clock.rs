@@ -1,6 +1,6 @@
-//! Times as whole seconds, as conditions, records and the admin API have them.
+//! Times as whole seconds, as conditions, records and the admin API have them; and processor time.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// The seconds from 1970 to `time`; 0 for an earlier time.
 pub fn unix_seconds(time: SystemTime) -> u64 {
@@ -8,10 +8,29 @@ pub fn unix_seconds(time: SystemTime) -> u64 {
         .map_or(0, |since| since.as_secs())
 }
 
+/// The processor time that this process has used.
+pub fn process_cpu_time() -> Duration {
+    read(libc::CLOCK_PROCESS_CPUTIME_ID)
+}
+
+/// The processor time that this thread has used.
+pub(crate) fn thread_cpu_time() -> Duration {
+    read(libc::CLOCK_THREAD_CPUTIME_ID)
+}
+
+// Not by rustix, which looks for the vDSO where valgrind has unmapped it.
+fn read(clock: libc::clockid_t) -> Duration {
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: it writes only to `time`.
+    unsafe { libc::clock_gettime(clock, &raw mut time) };
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

@@ -3,7 +3,7 @@
 //! Owns reading, checking and loading a component. It must not know actors or HTTP routes. See [`aot`] for the cache of
 //! machine code, [`compile`] for the child process that generates it, [`shared`] for what hosts of one user share,
 //! [`description`] for what is known of a component that is not loaded, [`lazy`] for when it is loaded, [`inspect`] for
-//! what `weft inspect` shows.
+//! what `weft inspect` shows, [`rewrite`] for what is changed before it is compiled.
 
 pub mod abi;
 pub mod aot;
@@ -13,11 +13,13 @@ mod functions;
 pub mod imports;
 pub mod inspect;
 pub mod lazy;
+pub mod rewrite;
 pub mod shared;
 mod wit;
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -28,6 +30,7 @@ use weft_observability::HostMetrics;
 use crate::admission::PoolSlots;
 use crate::digest::Digest;
 use crate::engine::{Engine, EngineError};
+use crate::restore::Restorable;
 use crate::store::InstanceState;
 use crate::value::wire::LazySignature;
 use crate::{bindings, call};
@@ -271,6 +274,10 @@ fn check_header(path: &Path, bytes: &[u8]) -> Result<(), ComponentError> {
 pub struct LoadedComponent {
     /// The digest of its bytes.
     pub digest: Digest,
+    /// Differs between loads, also of the same bytes.
+    pub(crate) id: u64,
+    /// How its instances are restored, if they can be.
+    pub(crate) restorable: Option<Arc<Restorable>>,
     /// The component with its imports resolved.
     pub pre: InstancePre<InstanceState>,
     /// Its `wasi:http/incoming-handler`, the export looked up once, if it has one.
@@ -514,7 +521,10 @@ impl Loader {
                     .find(|(name, _)| name == "handle")?;
                 (abi == Abi::Async).then_some(export.index)
             });
+        static LOADS: AtomicU64 = AtomicU64::new(0);
         Ok(LoadedComponent {
+            id: LOADS.fetch_add(1, Ordering::Relaxed),
+            restorable: Restorable::of(&component),
             service,
             abi,
             digest,

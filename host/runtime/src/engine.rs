@@ -14,8 +14,10 @@ use wasmtime::{
 };
 
 use crate::component::abi::Abi;
-use crate::profiler;
+use crate::component::rewrite;
+use crate::instance::idle;
 use crate::system::SystemFacts;
+use crate::{profiler, restore};
 
 /// How often running guests are checked: the longest time that a busy guest holds its thread before others get it.
 ///
@@ -41,8 +43,11 @@ const OPEN_FILES_WANTED: u64 = 12_000;
 const SLOTS_FALLBACK: u32 = 1_000;
 /// The smallest useful pool; below it instances are allocated one by one.
 const SLOTS_MIN: u32 = 16;
-/// Core instances of one component: main module, shims, fix-ups and adapters. Only a counter in the pool.
-const CORE_INSTANCES_PER_SLOT: u32 = 6;
+/// Core instances of one component: main module, shims, fix-ups, adapters and the one that resets them. Only a counter in
+/// the pool.
+const CORE_INSTANCES_PER_SLOT: u32 = 7;
+/// The most that one component may have.
+pub(crate) const CORE_INSTANCES_MAX: u32 = 30;
 /// Tables of one component: the main module's and its shim's.
 const TABLES_PER_SLOT: u32 = 2;
 /// Elements of one table: enough for a JavaScript engine, and 312 KiB of address space.
@@ -133,8 +138,10 @@ pub struct Engine {
 /// What the pools hold.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PoolUsage {
-    /// Live instances.
+    /// Live instances, without the following ones.
     pub live: u64,
+    /// Restored instances that wait for an invocation, and give way to new ones.
+    pub restored: u64,
     /// Memories that stay resident for the next instance.
     pub warm_memories: u64,
     /// Their bytes.
@@ -229,6 +236,7 @@ impl Engine {
                 Err(error) => return Err(error.into()),
             }
         };
+        restore::image::prepare();
         spawn_epoch_ticker(&wasmtime, abi)?;
         let fingerprint = fingerprint(&wasmtime);
         Ok(Arc::new(Self {
@@ -250,7 +258,7 @@ impl Engine {
         &self.report
     }
 
-    /// Identifies all that machine code depends on: wasmtime's version, the settings, the processor's features.
+    /// Identifies all that machine code depends on: wasmtime's version, the settings, the rewriting, the processor's features.
     pub fn fingerprint(&self) -> &str {
         &self.fingerprint
     }
@@ -275,11 +283,18 @@ impl Engine {
     /// What its pools hold.
     pub fn usage(&self) -> PoolUsage {
         let pools = self.all().filter_map(wasmtime::Engine::pooling_allocator_metrics);
-        pools.fold(PoolUsage::default(), |sum, pool| PoolUsage {
+        let all = pools.fold(PoolUsage::default(), |sum, pool| PoolUsage {
             live: sum.live + pool.component_instances(),
             warm_memories: sum.warm_memories + u64::from(pool.unused_warm_memories()),
             warm_bytes: sum.warm_bytes + pool.unused_memory_bytes_resident() as u64,
-        })
+            ..sum
+        });
+        let restored = idle::restored_count();
+        PoolUsage {
+            live: all.live.saturating_sub(restored),
+            restored,
+            ..all
+        }
     }
 }
 
@@ -355,7 +370,7 @@ fn pool_config(profile: Profile, abi: Abi, slots: u32, pagemap_scan: bool) -> Po
         .table_elements(TABLE_ELEMENTS_MAX)
         .max_memories_per_module(4)
         .max_tables_per_module(4)
-        .max_core_instances_per_component(30)
+        .max_core_instances_per_component(CORE_INSTANCES_MAX)
         .max_memories_per_component(8)
         .max_tables_per_component(12)
         .max_unused_warm_slots(WARM_SLOTS_MAX.min(slots))
@@ -457,6 +472,7 @@ fn fingerprint(engine: &wasmtime::Engine) -> String {
     }
     let mut hasher = Sha(sha2::Digest::new());
     engine.precompile_compatibility_hash().hash(&mut hasher);
+    rewrite::VERSION.hash(&mut hasher);
     let hash: [u8; 32] = sha2::Digest::finalize(hasher.0).into();
     crate::digest::hex(&hash[..8])
 }

@@ -380,8 +380,7 @@ impl CpuAccount {
     /// at the first tick of a poll, which has no previous one.
     fn note_wait(&self, now: Instant) -> bool {
         let now = since_start_ns(now);
-        let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-        let cpu = u64::try_from(cpu.tv_sec * 1_000_000_000 + cpu.tv_nsec).unwrap_or_default();
+        let cpu = u64::try_from(crate::clock::thread_cpu_time().as_nanos()).unwrap_or_default();
         let (then, cpu_then) = (
             self.ticked_ns.swap(now, Ordering::Relaxed),
             self.ticked_cpu_ns.swap(cpu, Ordering::Relaxed),

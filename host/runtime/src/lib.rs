@@ -8,7 +8,7 @@
 //! - [`store`], [`bindings`]: what an instance holds, and the interfaces that it sees.
 //! - [`state`], [`link`], [`routes`], [`group`]: the snapshot: what imports resolve to, and where actors are.
 //! - [`actor`], [`admission`], [`invocation`], [`instance`]: the called actor, its slots, and one call from start to
-//!   end.
+//!   end. `restore` makes a used instance like a new one.
 //! - [`service`]: requests to handlers of WASI 0.3.
 //! - [`call`], [`value`]: calls between actors, and their values as the lattice carries them.
 //! - [`provider`]: open backends of capabilities. [`quota`]: how much of them each namespace may use.
@@ -33,6 +33,7 @@ pub mod memory;
 pub mod profiler;
 pub mod provider;
 pub mod quota;
+mod restore;
 pub mod rollout;
 pub mod routes;
 pub mod service;

@@ -1,7 +1,7 @@
 //! The data of a wasmtime store: what one instance holds.
 //!
-//! Owns the WASI context, the resource table, the memory account, and the limits that are set on a store. A store is
-//! made for an invocation and usually dropped with it, so everything here is either cheap or created on first use.
+//! Owns the WASI context, the resource table, the memory account, and the limits that are set on a store. All but the
+//! account is made anew for each invocation unless the instance is reused, so everything here is either cheap or created on first use.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use crate::bindings::http_client::HttpHooks;
 use crate::bindings::key_value::OpenBucket;
 use crate::bindings::lattice::CallTarget;
 use crate::bindings::otel::Exported;
-use crate::engine::TABLE_ELEMENTS_MAX;
+use crate::component::LoadedComponent;
+use crate::engine::{CORE_INSTANCES_MAX, TABLE_ELEMENTS_MAX};
 use crate::invocation::{Call, CpuCheck};
 use crate::memory::guests::Share;
 use crate::profiler;
@@ -31,7 +32,7 @@ use crate::profiler;
 const HOST_CALL_BYTES: std::ops::RangeInclusive<u64> = (32 << 20)..=(128 << 20);
 /// Handles of one instance, and resources on the host's side of them. A request uses some ten. Each may hold as much
 /// host memory as [`FIELDS_LEN_MAX`] or a write to a body, which nothing else counts.
-const HANDLES_MAX: usize = 1_024;
+pub(crate) const HANDLES_MAX: usize = 1_024;
 /// Handles that an idle instance may hold: the standard streams, buckets. More are a leak.
 const KEPT_HANDLES_MAX: usize = 64;
 /// Bodies of objects that one instance may read and write at once: each may hold a megabyte of host memory.
@@ -40,6 +41,8 @@ const BLOB_BODIES_MAX: usize = 16;
 const FIELDS_LEN_MAX: usize = 64 << 10;
 /// Entries that an event loop has for tasks, streams and futures: a few for each handle.
 const EVENT_LOOP_ENTRIES_MAX: usize = 4 * HANDLES_MAX;
+/// Bytes of a reserve that are taken for untouched, like most of a small guest's memory.
+const UNCHARGED_RESERVE: u64 = 1 << 20;
 
 /// The data of a store.
 pub struct InstanceState {
@@ -73,12 +76,37 @@ impl BlobBody {
 }
 
 impl InstanceState {
+    /// Without an invocation yet.
+    fn new(memory: MemoryAccount) -> Self {
+        let mut table = ResourceTable::new();
+        table.set_max_capacity(HANDLES_MAX);
+        let mut http = WasiHttpCtx::new();
+        http.set_field_size_limit(FIELDS_LEN_MAX);
+        Self {
+            memory,
+            hooks: HttpHooks::default(),
+            wasi: None,
+            table,
+            http,
+            blob_bodies: None,
+            host_bytes: HostBytes::default(),
+            requests: Vec::new(),
+            exported: None,
+            is_spent: false,
+        }
+    }
+
+    /// Drops all that the host holds for a restored instance, as dropping its store would.
+    pub(crate) fn clear(&mut self) {
+        *self = Self::new(std::mem::take(&mut self.memory));
+    }
+
     /// The invocation that this instance serves.
     pub fn call(&self) -> &Arc<Call> {
         self.hooks.call()
     }
 
-    /// Starts the next invocation of an idle instance.
+    /// Starts an invocation.
     pub fn begin(&mut self, call: Arc<Call>) {
         self.memory.begin();
         if let Some(wasi) = &self.wasi {
@@ -159,27 +187,17 @@ pub(crate) fn current_call(context: &mut StoreContextMut<'_, InstanceState>) -> 
 }
 
 /// A store for one invocation, with all limits set.
-pub(crate) fn new_store(engine: &wasmtime::Engine, call: Arc<Call>) -> Store<InstanceState> {
+pub(crate) fn new_store(component: &LoadedComponent, call: Arc<Call>) -> Store<InstanceState> {
     let host_call_bytes =
         (call.actor.limits.memory_bytes / 2).clamp(*HOST_CALL_BYTES.start(), *HOST_CALL_BYTES.end());
     let host_call_bytes = usize::try_from(host_call_bytes).unwrap_or(usize::MAX);
-    let mut table = ResourceTable::new();
-    table.set_max_capacity(HANDLES_MAX);
-    let mut http = WasiHttpCtx::new();
-    http.set_field_size_limit(FIELDS_LEN_MAX);
-    let state = InstanceState {
-        memory: MemoryAccount::new(call.actor.limits.memory_bytes),
-        hooks: HttpHooks::new(call),
-        wasi: None,
-        table,
-        http,
-        blob_bodies: None,
-        host_bytes: HostBytes::default(),
-        requests: Vec::new(),
-        exported: None,
-        is_spent: false,
-    };
-    let mut store = Store::new(engine, state);
+    let reserve = component
+        .restorable
+        .as_ref()
+        .map_or(0, |restorable| restorable.reserve);
+    let mut state = InstanceState::new(MemoryAccount::new(call.actor.limits.memory_bytes, reserve));
+    state.begin(call);
+    let mut store = Store::new(component.pre.engine(), state);
     store.limiter(|state| &mut state.memory);
     store.set_hostcall_fuel(host_call_bytes);
     store.set_max_component_handles(HANDLES_MAX);
@@ -219,9 +237,12 @@ impl WasiHttpView for InstanceState {
 }
 
 /// Memory of one store, summed over all of its memories: a limit on each alone would not limit the sum.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct MemoryAccount {
     used: u64,
+    /// Bytes that were [added](crate::component::rewrite) to the memory. They count once it grows beyond them.
+    reserve: u64,
+    has_grown: bool,
     /// Its part of what all guests together may use.
     share: Share,
     peak: u64,
@@ -234,21 +255,32 @@ pub struct MemoryAccount {
 }
 
 impl MemoryAccount {
-    fn new(max: u64) -> Self {
+    fn new(max: u64, reserve: u64) -> Self {
         Self {
-            used: 0,
-            share: Share::default(),
-            peak: 0,
             max,
-            table_elements: 0,
-            refused: false,
-            is_shed: false,
+            reserve,
+            ..Self::default()
         }
     }
 
     /// Starts to account for the next invocation. What is in use stays counted.
     fn begin(&mut self) {
-        self.peak = self.used;
+        (self.peak, self.refused, self.is_shed) = (self.used, false, false);
+    }
+
+    /// Bytes of the reserve that the guest must not use.
+    pub(crate) fn reserve_beyond_limit(&self) -> u64 {
+        (self.used + self.reserve).saturating_sub(self.max)
+    }
+
+    /// Records that the invocation used `bytes` of the reserve.
+    pub(crate) fn used_reserve(&mut self, bytes: u64) {
+        self.peak = self.used + bytes;
+    }
+
+    /// Whether a memory has grown since it was created.
+    pub(crate) fn has_grown(&self) -> bool {
+        self.has_grown
     }
 
     /// Bytes in use.
@@ -264,16 +296,24 @@ impl MemoryAccount {
 
 impl ResourceLimiter for MemoryAccount {
     fn memory_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
-        let used = self
-            .used
-            .saturating_sub(current as u64)
-            .saturating_add(desired as u64);
-        self.is_shed = used <= self.max && !self.share.grow_to(used);
+        let used = match (self.reserve, current) {
+            (0, _) => self
+                .used
+                .saturating_sub(current as u64)
+                .saturating_add(desired as u64),
+            // A component with a reserve has one memory.
+            (reserve, 0) => (desired as u64).saturating_sub(reserve),
+            _ => desired as u64,
+        };
+        // Nobody is asked when the guest uses its reserve, so all guests together are charged for it in advance.
+        let charged = used.max((desired as u64).saturating_sub(UNCHARGED_RESERVE));
+        self.is_shed = used <= self.max && !self.share.grow_to(charged);
         if used > self.max || self.is_shed {
             self.refused = true;
             return Ok(false);
         }
         self.used = used;
+        self.has_grown |= current > 0;
         self.peak = self.peak.max(used);
         Ok(true)
     }
@@ -292,7 +332,7 @@ impl ResourceLimiter for MemoryAccount {
     }
 
     fn instances(&self) -> usize {
-        30
+        CORE_INSTANCES_MAX as usize
     }
 
     fn tables(&self) -> usize {
@@ -372,7 +412,7 @@ mod tests {
 
     #[test]
     fn memory_is_summed_over_all_memories_of_a_store() {
-        let mut account = MemoryAccount::new(100);
+        let mut account = MemoryAccount::new(100, 0);
         assert!(account.memory_growing(0, 60, None).unwrap());
         assert!(
             !account.memory_growing(0, 60, None).unwrap(),
@@ -381,6 +421,20 @@ mod tests {
         assert!(account.refused);
         assert!(account.memory_growing(60, 100, None).unwrap());
         assert_eq!(account.peak(), 100);
+    }
+
+    #[test]
+    fn reserve_counts_once_the_memory_grows_beyond_it() {
+        let mut account = MemoryAccount::new(100, 30);
+        assert!(account.memory_growing(0, 60 + 30, None).unwrap());
+        assert_eq!((account.used(), account.reserve_beyond_limit()), (60, 0));
+        assert!(!account.memory_growing(90, 101, None).unwrap() && !account.has_grown());
+        assert!(account.memory_growing(90, 100, None).unwrap() && account.has_grown());
+        assert_eq!(account.peak(), 100);
+
+        let mut account = MemoryAccount::new(70, 30);
+        assert!(account.memory_growing(0, 60 + 30, None).unwrap());
+        assert_eq!(account.reserve_beyond_limit(), 20);
     }
 
     #[test]

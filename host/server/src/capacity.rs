@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use rustix::time::{ClockId, clock_gettime};
 use weft_api::RegionCapacity;
 use weft_compose::placement::Placement;
 use weft_runtime::admission::PoolSlots;
+use weft_runtime::clock::process_cpu_time;
 
 use crate::admin::HostStatus;
 
@@ -28,14 +28,13 @@ impl Utilization {
 
     /// Measures it for as long as this is polled.
     pub(crate) async fn measure(self, slots: PoolSlots, cores: usize) {
-        let cpu_time = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
         loop {
-            let (started, used, mut of_slots) = (Instant::now(), cpu_time(), 0.0);
+            let (started, used, mut of_slots) = (Instant::now(), process_cpu_time(), 0.0);
             for _ in 0..SAMPLES {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 of_slots += slots.utilization() / f64::from(SAMPLES);
             }
-            let of_cpu = cpu_time()
+            let of_cpu = process_cpu_time()
                 .saturating_sub(used)
                 .div_duration_f64(started.elapsed())
                 / cores as f64;

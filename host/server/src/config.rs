@@ -79,6 +79,8 @@ pub struct Config {
     pub profile: Profile,
     /// Most instances that may be live at once, if fewer than the kernel grants.
     pub instances: Option<u32>,
+    /// Whether used instances are restored where that is possible, instead of creating new ones.
+    pub restore: bool,
     /// A component that was not called for this long is unloaded until its next call.
     pub unload_after: Duration,
     /// Most components that may be loaded at once, if fewer than the kernel leaves room for.

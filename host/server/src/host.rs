@@ -28,7 +28,7 @@ use weft_runtime::component::aot::AotCache;
 use weft_runtime::component::compile::Compiler;
 use weft_runtime::component::shared::SharedCode;
 use weft_runtime::engine::{Engine, EngineError};
-use weft_runtime::instance::{self, ReusableSlots};
+use weft_runtime::instance::idle::{self, ReusableSlots};
 use weft_runtime::memory::{MemoryReclaimer, guests};
 use weft_runtime::state::State;
 use weft_runtime::system::SystemFacts;
@@ -245,7 +245,7 @@ impl Host {
         let (root_key, files) = (config.root_key, config.secret_files);
         let vault = Arc::new(Vault::open(root_key, files, &data, mesh.is_none())?);
         let state = Arc::new(ArcSwap::<State>::default());
-        let kept = ReusableSlots::of_pool(engine.slots());
+        let kept = ReusableSlots::of_pool(engine.slots()).restoring(config.restore && facts.pagemap_scan);
         let busy = BusyThreads::start(cores(), shutdown.end.clone()).map_err(HostError::Threads)?;
         let tasks = GuestTasks {
             tracker: shutdown.tasks.clone(),
@@ -307,7 +307,7 @@ impl Host {
             .spawn(panics::essential("the reconciler", reconciler));
         shutdown
             .servers
-            .spawn(instance::sweep(state.clone(), shutdown.end.clone()));
+            .spawn(idle::sweep(state.clone(), shutdown.end.clone()));
         let deployer = Deployer::new(
             control.clone(),
             components,

@@ -41,7 +41,7 @@ use weft_observability::HostMetrics;
 use weft_runtime::actor::{Actor, ActorInfo};
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::artifact::Components;
-use weft_runtime::instance::ReusableSlots;
+use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::provider::{Backend, Guard, MEMORY, Provider, ProviderError, SecretValues, data_path};
 use weft_runtime::quota::{Quota, Quotas};
 use weft_runtime::state::State;

@@ -12,7 +12,7 @@ import { promisify } from "node:util";
 export const { TEST_WEFT: WEFT = "", TEST_NATS: NATS = "", TEST_GUESTS: GUESTS, TEST_FOLDER: FOLDER } = process.env;
 /** Only a scenario that hangs waits this long. */
 export const WAIT_MS = 60_000;
-const ENV = { PATH: process.env.PATH, WEFT_CACHE_DIR: process.env.TEST_CACHE, MIMALLOC_ALLOW_THP: "0" };
+const ENV = { PATH: process.env.PATH, WEFT_CACHE_DIR: process.env.TEST_CACHE };
 const ORDER = JSON.stringify({ customer: "Ada", lines: [{ product: "rug", quantity: 3 }] });
 
 setMaxListeners(0);

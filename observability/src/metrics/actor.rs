@@ -16,7 +16,7 @@ use super::instrument::{Counter, Histogram, Timing};
 use super::latency::Latencies;
 use super::nanos;
 use super::operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
-use super::outcome::{MessageOutcome, Outcome, ShedReason};
+use super::outcome::{DiscardReason, MessageOutcome, Outcome, ShedReason};
 use super::snapshot::{Attributes, Family, Point, PointValue, Value};
 use crate::attributes::*;
 use crate::stats::{Counts, Series, Total};
@@ -55,6 +55,8 @@ pub struct ActorMetrics {
     guest_points: [Counter; 2],
     guest: GuestMetrics,
     reused: Counter,
+    restored: Counter,
+    discarded: [Counter; DiscardReason::ALL.len()],
     object_bytes: [Counter; ObjectBytes::ALL.len()],
     messages: [Counter; MessageOutcome::ALL.len()],
     changes: [Counter; MessageOutcome::ALL.len()],
@@ -103,6 +105,8 @@ impl ActorMetrics {
             guest_points: Default::default(),
             guest: GuestMetrics::default(),
             reused: Default::default(),
+            restored: Default::default(),
+            discarded: Default::default(),
             object_bytes: Default::default(),
             messages: Default::default(),
             changes: Default::default(),
@@ -217,6 +221,16 @@ impl ActorMetrics {
     /// Counts an invocation served by an instance that had served others before.
     pub fn instance_reused(&self) {
         self.reused.add(1);
+    }
+
+    /// Counts an invocation served by a restored instance.
+    pub fn instance_restored(&self) {
+        self.restored.add(1);
+    }
+
+    /// Counts an instance that was not restored after an invocation that succeeded.
+    pub fn instance_discarded(&self, reason: DiscardReason) {
+        self.discarded[reason as usize].add(1);
     }
 
     /// Counts bytes of objects that this actor read or wrote.
@@ -494,6 +508,22 @@ pub(super) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> {
         family(&INSTANCE_REUSED, &|actor| match actor.reused.value() {
             0 => vec![],
             reused => vec![actor.point(vec![], PointValue::Number(reused))],
+        }),
+        family(&INSTANCE_RESTORED, &|actor| match actor.restored.value() {
+            0 => vec![],
+            restored => vec![actor.point(vec![], PointValue::Number(restored))],
+        }),
+        family(&INSTANCE_DISCARDED, &|actor| {
+            let counts = DiscardReason::ALL
+                .into_iter()
+                .zip(actor.discarded.iter().map(Counter::value));
+            let point = |(reason, count): (DiscardReason, u64)| {
+                actor.point(
+                    vec![(WEFT_REASON, Value::Static(reason.as_str()))],
+                    PointValue::Number(count),
+                )
+            };
+            counts.filter(|(_, count)| *count > 0).map(point).collect()
         }),
         family(&CAPABILITY_IO, &|actor| {
             let moved = ObjectBytes::ALL.into_iter().zip(&actor.object_bytes);

@@ -135,15 +135,19 @@ catalog! {
     }
     "Instances and components" {
         POOL_SLOTS: Gauge, count("{slot}"), "weft.pool.slots", [WEFT_POOL_STATE],
-            "Slots of the instance pool: `limit` (all), `live` (in use), `kept` (held by instances that are reused).";
+            "Slots of the instance pool: `limit` (all), `live` (in use), `kept` (held by instances that are reused), `restored` (held by restored instances until a call needs them).";
         APP_PLACES: Gauge, count("{place}"), "weft.app.places", [WEFT_APP, WEFT_CALL_KIND, WEFT_PLACE_STATE],
             "Slots of the pool by app, for calls from outside (`root`) and for calls between actors (`nested`): `reserved` for the app, `used` by it. At most 1,024 apps have series.";
         INSTANCE_START_DURATION: Histogram, SECONDS, "weft.instance.start.duration", [WEFT_ACTOR],
             "Time to instantiate the component.";
         INSTANCE_MEMORY_PEAK: Histogram, Unit::Bytes, "weft.instance.memory.peak", [WEFT_ACTOR],
-            "Largest linear memory of an instance, over all its memories.";
+            "Largest linear memory of an instance, over all its memories. Growth within its reserve counts only if it is restored afterwards.";
         INSTANCE_REUSED: Counter, count("{invocation}"), "weft.instance.reused", [WEFT_ACTOR],
             "Invocations served by an instance that had served others before. Only for actors that enable reuse.";
+        INSTANCE_RESTORED: Counter, count("{invocation}"), "weft.instance.restored", [WEFT_ACTOR],
+            "Invocations served by a restored instance instead of a new one.";
+        INSTANCE_DISCARDED: Counter, count("{instance}"), "weft.instance.discarded", [WEFT_ACTOR, WEFT_REASON],
+            "Instances that were not restored after an invocation that succeeded: `component`, `grown`, `dirty`, `handles`, `tasks`, `age`, `full` or `failed`.";
         MEMORIES_WARM: Gauge, count("{memory}"), "weft.pool.memories.warm", [],
             "Linear memories that stay resident for the next instance.";
         MEMORIES_WARM_SIZE: Gauge, Unit::Bytes, "weft.pool.memories.warm.size", [],

@@ -43,6 +43,8 @@ pub struct PoolState {
     pub warm_bytes: u64,
     /// Instances that are reused, including those that serve an invocation.
     pub kept: u64,
+    /// Restored instances that wait for an invocation. They are not among the live ones.
+    pub restored: u64,
 }
 
 /// An app's current slots in the pool, for root calls and for nested calls.
@@ -444,7 +446,14 @@ impl HostMetrics {
         family(
             &POOL_SLOTS,
             pool.iter()
-                .flat_map(|pool| [("limit", pool.limit), ("live", pool.live), ("kept", pool.kept)])
+                .flat_map(|pool| {
+                    [
+                        ("limit", pool.limit),
+                        ("live", pool.live),
+                        ("kept", pool.kept),
+                        ("restored", pool.restored),
+                    ]
+                })
                 .map(|(state, slots)| number(labelled(WEFT_POOL_STATE, state), slots))
                 .collect(),
         );

@@ -88,6 +88,54 @@ impl ShedReason {
     }
 }
 
+/// Why an instance was not restored after an invocation that succeeded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum DiscardReason {
+    /// No instance of its component can be.
+    Component,
+    /// Its memory grew beyond the reserve.
+    Grown,
+    /// Too much of its memory was changed.
+    Dirty,
+    /// It left too many handles open.
+    Handles,
+    /// It left tasks, streams or futures.
+    Tasks,
+    /// It was restored as often as an instance is.
+    Age,
+    /// Enough instances wait, or memory is scarce.
+    Full,
+    /// The kernel or the engine refused.
+    Failed,
+}
+
+impl DiscardReason {
+    pub const ALL: [Self; 8] = [
+        Self::Component,
+        Self::Grown,
+        Self::Dirty,
+        Self::Handles,
+        Self::Tasks,
+        Self::Age,
+        Self::Full,
+        Self::Failed,
+    ];
+
+    /// The value of the attribute `weft.reason`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Component => "component",
+            Self::Grown => "grown",
+            Self::Dirty => "dirty",
+            Self::Handles => "handles",
+            Self::Tasks => "tasks",
+            Self::Age => "age",
+            Self::Full => "full",
+            Self::Failed => "failed",
+        }
+    }
+}
+
 /// The outcome of a message of a subscription, or of a key change of a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum MessageOutcome {

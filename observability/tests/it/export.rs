@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use http::HeaderValue;
 use weft_observability::init::TextFormat;
 use weft_observability::metrics::{
-    AppSlotsReport, CacheResult, CallPath, CompileOutcome, ConnectionReport, Eviction, LifecycleReport,
-    MeshReport, MessageOutcome, ObjectBytes, Operation, OperationOutcome, PoolState, ProcessReport,
-    ProviderReport, QuotaReport, RolloutReport, ShedReason, StateReport, names,
+    AppSlotsReport, CacheResult, CallPath, CompileOutcome, ConnectionReport, DiscardReason, Eviction,
+    LifecycleReport, MeshReport, MessageOutcome, ObjectBytes, Operation, OperationOutcome, PoolState,
+    ProcessReport, ProviderReport, QuotaReport, RolloutReport, ShedReason, StateReport, names,
 };
 use weft_observability::test_collector::{SpanKind, TestCollector};
 use weft_observability::trace::{Kind, Name};
@@ -92,6 +92,7 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
         warm_memories: 5,
         warm_bytes: 4096,
         kept: 1,
+        restored: 1,
     });
     metrics.observe_app_slots(|| {
         vec![AppSlotsReport {
@@ -179,6 +180,8 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
     actor.shed(ShedReason::PoolFull);
     actor.call(CallPath::Local, Outcome::Ok);
     actor.instance_reused();
+    actor.instance_restored();
+    actor.instance_discarded(DiscardReason::Grown);
     for dropped in [false, true] {
         actor.guest_span(dropped);
         actor.guest_point(dropped);

@@ -24,7 +24,7 @@ use weft_runtime::component::lazy::LazyComponent;
 use weft_runtime::component::{ComponentBytes, Loader};
 use weft_runtime::digest::Digest;
 use weft_runtime::engine::{Engine, Profile};
-use weft_runtime::instance::ReusableSlots;
+use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::invocation::{Call, Metered};
 use weft_runtime::link::{LinkTable, Targets};
 use weft_runtime::provider::Provider;

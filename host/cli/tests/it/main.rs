@@ -26,5 +26,6 @@ mod proxies;
 mod readme;
 mod registries;
 mod released;
+mod restore;
 mod reuse;
 mod support;

@@ -16,7 +16,7 @@ async fn count(weft: &Weft, path: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn each_invocation_gets_a_new_instance_by_default() {
+async fn no_invocation_sees_the_memory_of_another_by_default() {
     let weft = Weft::start(&[MEMO], &[]);
     for _ in 0..5 {
         assert_eq!(count(&weft, "/count").await, 1);

@@ -42,6 +42,7 @@ pub(crate) mod guests {
     pub(crate) const FOREIGN_JS: &str = "foreign-js";
     pub(crate) const FOREIGN_PYTHON: &str = "foreign-python";
     pub(crate) const HELLO: &str = "hello";
+    pub(crate) const HELLO_ASYNC: &str = "hello-async";
     pub(crate) const HELLO_JS: &str = "hello-js";
     pub(crate) const HELLO_PYTHON: &str = "hello-python";
     pub(crate) const HOSTILE: &str = "hostile";
@@ -111,9 +112,6 @@ impl AppFile {
 pub(crate) fn command() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_weft"));
     command.env("WEFT_CACHE_DIR", concat!(env!("CARGO_TARGET_TMPDIR"), "/cache"));
-    // With huge pages each thread adds some 2 MiB of resident memory, and a busy machine makes more threads. Tests of what
-    // a host buffers would measure that.
-    command.env("MIMALLOC_ALLOW_THP", "0");
     command
 }
 

@@ -110,6 +110,7 @@ impl Policy for HttpLink {
 }
 
 /// The behavior of `wasi:http` for one instance.
+#[derive(Default)]
 pub(crate) struct HttpHooks {
     /// The invocation that the instance serves; `None` while it is idle.
     call: Option<Arc<Call>>,

@@ -18,6 +18,7 @@ use weft_observability::metrics::CompileOutcome;
 
 use super::ComponentBytes;
 use super::abi::{Abi, rename_candidates};
+use super::rewrite::{reserved_export, rewrite};
 use super::shared::SharedCode;
 use crate::engine::{Profile, compile_engine};
 
@@ -198,10 +199,19 @@ pub fn run_child(
     std::io::stdin().lock().read_to_end(&mut component)?;
     let abi = Abi::of(&component);
     rename_candidates(&mut component);
+    if let Some(name) = reserved_export(&component) {
+        return Ok(Err(format!(
+            "the name of its export `{name}` is reserved for the host; rename it"
+        )));
+    }
     let shared = is_incremental.then(SharedCode::of_user).flatten();
     let functions = shared.map(|shared| Arc::new(shared.functions()));
-    let compiled = compile_engine(profile, abi, functions.clone().map(|cache| cache as _))?
-        .precompile_component(&component);
+    let engine = compile_engine(profile, abi, functions.clone().map(|cache| cache as _))?;
+    // The additions may exceed a limit that the original is within, and errors must be those of the original.
+    let rewritten = rewrite(&component).ok();
+    let compiled = rewritten
+        .and_then(|rewritten| engine.precompile_component(&rewritten).ok())
+        .map_or_else(|| engine.precompile_component(&component), Ok);
     if let Some(functions) = functions {
         functions.trim();
     }

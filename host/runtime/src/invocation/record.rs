@@ -20,6 +20,8 @@ pub struct Record {
     pub admitted: Option<Duration>,
     /// Time from its arrival until it had an instance.
     pub started: Option<Duration>,
+    /// Whether its instance was `new`, `restored` or `reused`.
+    pub instance: Option<&'static str>,
     /// Its peak memory in bytes.
     pub peak_memory: Option<u64>,
     /// Collects its payloads, if an operator looks at it.
@@ -35,6 +37,7 @@ impl Record {
             call,
             admitted: None,
             started: None,
+            instance: None,
             peak_memory: None,
             written: false,
         }
@@ -78,6 +81,9 @@ impl Record {
                 ("weft.queue.duration_us", (nanos(queue) / 1_000).into()),
             ]
         });
+        if let Some(instance) = self.instance {
+            call.span.describe(|| [("weft.instance", instance.into())]);
+        }
         if let Some(caller) = &call.caller {
             call.span.describe(|| [("weft.caller", caller.as_str().into())]);
         }

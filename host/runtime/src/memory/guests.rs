@@ -3,11 +3,13 @@
 //!
 //! Owns the count of what guests use, and its limit. How much of its memory a guest has touched is unknown, so that it
 //! is estimated; [`GuestMemoryMonitor`] compares with what the kernel counts. If nothing limits the process, nothing is
-//! counted. It must not know who requests memory, nor what happens to a refused call.
+//! counted. Restored instances that wait are dropped before anything is refused.
+//! It must not know who requests memory, nor what happens to a refused call.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::cgroup::{Cgroups, MemoryBound};
+use crate::instance::idle::drop_restored;
 
 /// A plain guest touches less than a quarter of its memory's first bytes: its stack, its data and some of its heap.
 const TOUCHED_SHARE: u64 = 4;
@@ -33,7 +35,12 @@ struct Guests {
 
 /// Whether new calls must be refused. Running ones may still grow a little.
 pub(crate) fn are_full() -> bool {
-    GUESTS.are_full()
+    GUESTS.are_full() && (!drop_restored() || GUESTS.are_full())
+}
+
+/// Whether guests use less than half of what they may: beyond that, an instance would be dropped before its next call.
+pub(crate) fn have_room() -> bool {
+    GUESTS.used.load(Relaxed) < GUESTS.max.load(Relaxed) / 2
 }
 
 /// The memory counted for one instance, released on drop.
@@ -43,7 +50,7 @@ pub struct Share(u64);
 impl Share {
     /// Whether the instance may use `bytes` in total.
     pub(crate) fn grow_to(&mut self, bytes: u64) -> bool {
-        self.grow(&GUESTS, bytes)
+        self.grow(&GUESTS, bytes) || drop_restored() && self.grow(&GUESTS, bytes)
     }
 
     fn grow(&mut self, guests: &Guests, bytes: u64) -> bool {

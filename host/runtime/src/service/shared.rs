@@ -200,10 +200,9 @@ async fn run(
     .await;
     let failure = match ended {
         Ok((further, last)) => {
-            let peak_memory = live.store.data().memory.peak();
+            let call = live.store.data().call().clone();
             live.served += further;
-            live.keep();
-            release(last, peak_memory);
+            release(last, live.keep(&call));
             None
         }
         Err(error) => Some(classify(error, &live.store)).map(|error| (error.kind, error.detail())),

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use weft_compose::rollout::Phase;
 use weft_observability::HostMetrics;
 use weft_observability::metrics::{LifecycleReport, PoolState, RolloutReport, StateReport};
-use weft_runtime::instance::ReusableSlots;
+use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::system::SystemFacts;
 
 use crate::admin::HostStatus;
@@ -65,6 +65,7 @@ pub(super) fn observe(
             live: pool.live,
             warm_memories: pool.warm_memories,
             warm_bytes: pool.warm_bytes,
+            restored: pool.restored,
             kept: u64::from(kept.used()),
         }
     });

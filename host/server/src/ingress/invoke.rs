@@ -480,8 +480,8 @@ async fn run_guest(
         return Box::pin(run_shared(&tasks, record, cell, scheme, request)).await;
     }
     let mut live = LiveInstance::of(&record.call, &component);
+    record.instance = Some(live.origin());
     let ended = handle(&mut live, component, &mut record, cell.clone(), scheme, request).await;
-    record.peak_memory = Some(live.store.data().memory.peak());
     let has_returned = ended.is_ok();
     let result = match ended {
         // `exit(0)` ends a guest as well as a return does.
@@ -495,11 +495,11 @@ async fn run_guest(
         // Must be set before the store is dropped, which ends the response's body.
         record.call.fail();
     }
-    let result = record.finish(result);
-    if result.is_ok() && has_returned {
-        live.keep();
-    }
-    result
+    record.peak_memory = Some(match result.is_ok() && has_returned {
+        true => live.keep(&record.call),
+        false => live.store.data().memory.peak(),
+    });
+    record.finish(result)
 }
 
 /// Has a request served by an instance that it shares with others.

@@ -25,7 +25,7 @@ use weft_runtime::call::remote::failure_of;
 use weft_runtime::call::{self, ByValue, command};
 use weft_runtime::component::description::Description;
 use weft_runtime::component::lazy::LazyComponent;
-use weft_runtime::instance::ReusableSlots;
+use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::invocation::{Call, CallError, ErrorKind};
 use weft_runtime::link::LinkTable;
 use weft_runtime::routes::Routes;

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
 use weft_compose::AppName;
 use weft_observability::metrics::catalog::*;
 use weft_observability::metrics::{Readings, nanos};
+use weft_runtime::clock::process_cpu_time;
 use weft_runtime::system::SystemFacts;
 
 use super::{Disk, lock};
@@ -96,12 +95,7 @@ fn report_process(system: &SystemFacts, disk: Option<Disk>, out: &mut Readings) 
             .ok()
     });
     for (metric, number) in [
-        (
-            &PROCESS_CPU_TIME,
-            Duration::try_from(clock_gettime(ClockId::ProcessCPUTime))
-                .ok()
-                .map(nanos),
-        ),
+        (&PROCESS_CPU_TIME, Some(nanos(process_cpu_time()))),
         (&PROCESS_MEMORY, resident_kib.map(|kib| kib << 10)),
         (&PROCESS_MEMORY_LIMIT, system.memory),
         (

@@ -354,6 +354,17 @@ fn app() -> Vec<Vec<Panel>> {
                 "It rises after a deploy: compare the revisions.",
             ),
             graph(
+                "Instances restored and discarded",
+                "ops",
+                "{{weft_actor}} restored",
+                &rate("weft_actor", "weft_instance_restored_total{ACTORS}"),
+                "Many discarded: each costs a new instance. For `component`, `weft inspect` says why.",
+            )
+            .and(
+                "{{weft_actor}} {{weft_reason}}",
+                &rate("weft_actor, weft_reason", "weft_instance_discarded_total{ACTORS}"),
+            ),
+            graph(
                 "Hosts of placed actors",
                 "none",
                 "{{weft_actor}} {{weft_state}}",

@@ -1,0 +1,407 @@
+//! Rewrites a component before it is compiled, so that its instances can be [restored](crate::restore).
+//!
+//! Owns the decision whether they can, and what is added: an exported function that resets all globals and through
+//! which the host reaches the memory, and a reserve of pages. Memory can't shrink, so growth takes pages of the reserve,
+//! which every instance has from its start. [`module`] changes the core modules. It must not know instances or actors.
+
+mod module;
+
+use wasm_encoder::{
+    Alias, CanonicalFunctionSection, CanonicalOption, ComponentAliasSection, ComponentExportKind,
+    ComponentExportSection, ComponentSectionId, ComponentTypeSection, ComponentValType, ExportKind,
+    InstanceSection, ModuleArg, PrimitiveValType, RawSection, ValType,
+};
+use wasmparser::types::TypesRef;
+use wasmparser::{BinaryReader, BinaryReaderError, CanonicalFunction, Instance, Parser, Payload, Validator};
+
+use super::inspect::FEATURES;
+use crate::engine::CORE_INSTANCES_MAX;
+use module::{Changes, Module};
+
+/// Part of the name under which machine code is cached. To be raised when the output changes.
+pub(crate) const VERSION: u32 = 1;
+/// The name of the added export, which the pages of the reserve follow.
+pub(crate) const EXPORT_PREFIX: &str = "weft-restore-pages";
+/// Bytes of a page of WebAssembly.
+pub(crate) const PAGE_LEN: u64 = 64 << 10;
+/// Pages of the reserve: a quarter of the initial memory, within this range. A guest can touch them beyond its limit.
+const RESERVE_PAGES: std::ops::RangeInclusive<u64> = 16..=64;
+/// Pages that a memory may have in every engine profile. The reserve stays below.
+const MEMORY_PAGES_MAX: u64 = (512 << 20) / PAGE_LEN;
+
+/// Why each invocation of a component needs a new instance.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotRestorable {
+    /// It is not valid.
+    #[error("it is not valid")]
+    Invalid,
+    /// An inner component has code, or core modules are imported or exported.
+    #[error("it is composed of several components")]
+    Composed,
+    /// What a start function leaves may differ between instances.
+    #[error("it has a start function")]
+    Start,
+    /// An instruction or built-in changes what can't be reset.
+    #[error("it uses `{0}`")]
+    Uses(&'static str),
+    /// It has no memory, several, or an unusual one.
+    #[error("it does not have exactly one 32-bit memory")]
+    Memories,
+    /// There is no room for the module that resets the others.
+    #[error("it has {CORE_INSTANCES_MAX} core instances or more")]
+    CoreInstances,
+}
+
+impl From<BinaryReaderError> for NotRestorable {
+    fn from(_: BinaryReaderError) -> Self {
+        Self::Invalid
+    }
+}
+
+/// The export of a component whose name the host would take for the added one.
+pub(super) fn reserved_export(component: &[u8]) -> Option<&str> {
+    exports(component).find(|name| name.starts_with(EXPORT_PREFIX))
+}
+
+fn exports(component: &[u8]) -> impl Iterator<Item = &str> {
+    let payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
+    let sections = payloads.filter_map(|payload| match payload {
+        Payload::ComponentExportSection(exports) => Some(exports),
+        _ => None,
+    });
+    sections.flatten().flatten().map(|export| export.name.name)
+}
+
+/// The component with the additions.
+///
+/// # Errors
+/// If its instances can't be restored for certain.
+pub fn rewrite(component: &[u8]) -> Result<Vec<u8>, NotRestorable> {
+    // First, so that no index or name of the original can refer to an addition.
+    let types = Validator::new_with_features(FEATURES).validate_all(component)?;
+    let outline = Outline::read(component, types.as_ref())?;
+    let (owner, reserve) = outline.memory()?;
+    let grower = outline.only(|module| module.uses_size).filter(|_| reserve > 0);
+    let reserve = grower.map_or(0, |_| reserve);
+
+    let mut output = wasm_encoder::Component::new();
+    let mut modules = outline.modules.iter().enumerate();
+    for (id, data) in sections(component)? {
+        if id != ComponentSectionId::CoreModule as u8 {
+            output.section(&RawSection { id, data });
+            continue;
+        }
+        let (index, module) = modules.next().ok_or(NotRestorable::Invalid)?;
+        let data = &module.rewrite(Changes {
+            added_pages: (index == owner.module).then_some(reserve),
+            reserve: grower.filter(|grower| grower.module == index).map(|_| reserve),
+        })?;
+        output.section(&RawSection { id, data });
+    }
+    let resets = outline.instances.iter().filter(|instance| {
+        outline.modules[instance.module].has_mutable_globals() || grower == Some(**instance)
+    });
+    let resets: Vec<_> = resets.map(|instance| instance.index).collect();
+    if resets.len() != 1 && outline.instances.len() >= CORE_INSTANCES_MAX as usize {
+        return Err(NotRestorable::CoreInstances);
+    }
+    add_export(&mut output, types.as_ref(), owner.index, &resets, reserve);
+    Ok(output.finish())
+}
+
+/// The ids and contents of the sections of a component or module.
+fn sections(binary: &[u8]) -> Result<Vec<(u8, &[u8])>, BinaryReaderError> {
+    let (mut reader, mut sections) = (BinaryReader::new(binary, 0), Vec::new());
+    reader.read_bytes(wasm_encoder::Module::HEADER.len())?;
+    while !reader.eof() {
+        let (id, len) = (reader.read_u8()?, reader.read_var_u32()?);
+        sections.push((id, reader.read_bytes(len as usize)?));
+    }
+    Ok(sections)
+}
+
+/// The core modules of a component, and their instances.
+struct Outline<'a> {
+    modules: Vec<Module<'a>>,
+    instances: Vec<CoreInstance>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct CoreInstance {
+    index: u32,
+    module: usize,
+}
+
+impl<'a> Outline<'a> {
+    fn read(component: &'a [u8], types: TypesRef<'_>) -> Result<Self, NotRestorable> {
+        let (mut modules, mut instantiated, mut depth) = (Vec::new(), Vec::new(), 0_usize);
+        for payload in Parser::new(0).parse_all(component) {
+            match payload? {
+                Payload::Version { .. } => depth += 1,
+                Payload::End(_) => depth = depth.saturating_sub(1),
+                Payload::ModuleSection { .. }
+                | Payload::InstanceSection(_)
+                | Payload::ComponentCanonicalSection(_)
+                    if depth > 1 =>
+                {
+                    return Err(NotRestorable::Composed);
+                }
+                Payload::ModuleSection { unchecked_range, .. } => {
+                    let module = component.get(unchecked_range).ok_or(NotRestorable::Invalid)?;
+                    modules.push(Module::read(module)?);
+                }
+                Payload::InstanceSection(instances) => {
+                    for instance in instances {
+                        instantiated.push(match instance? {
+                            Instance::Instantiate { module_index, .. } => Some(module_index as usize),
+                            Instance::FromExports(_) => None,
+                        });
+                    }
+                }
+                Payload::ComponentCanonicalSection(functions) => {
+                    let mut functions = functions.into_iter().flatten();
+                    if functions.any(|function| function == CanonicalFunction::BackpressureInc) {
+                        return Err(NotRestorable::Uses("backpressure.inc"));
+                    }
+                }
+                _ => {}
+            }
+        }
+        // Otherwise an index of a module is not its position here.
+        if modules.len() != types.module_count() as usize {
+            return Err(NotRestorable::Composed);
+        }
+        let instances = (0..).zip(instantiated).filter_map(|(index, module)| {
+            Some(CoreInstance {
+                index,
+                module: module?,
+            })
+        });
+        Ok(Self {
+            modules,
+            instances: instances.collect(),
+        })
+    }
+
+    /// The instance whose module has a property, if there is exactly one.
+    fn only(&self, has: impl Fn(&Module<'_>) -> bool) -> Option<CoreInstance> {
+        let mut found = self
+            .instances
+            .iter()
+            .filter(|instance| has(&self.modules[instance.module]));
+        found.next().copied().filter(|_| found.next().is_none())
+    }
+
+    /// The instance that defines the memory, and the pages that its reserve may have.
+    fn memory(&self) -> Result<(CoreInstance, u64), NotRestorable> {
+        let owner = self.only(|module| !module.memories.is_empty());
+        let owner = owner.ok_or(NotRestorable::Memories)?;
+        match self.modules[owner.module].memories[..] {
+            [memory] if !memory.memory64 && !memory.shared && memory.page_size_log2.is_none() => {
+                let room = memory.maximum.unwrap_or(u64::MAX).min(MEMORY_PAGES_MAX);
+                let wanted = (memory.initial / 4).clamp(*RESERVE_PAGES.start(), *RESERVE_PAGES.end());
+                Ok((owner, wanted.min(room.saturating_sub(memory.initial))))
+            }
+            _ => Err(NotRestorable::Memories),
+        }
+    }
+}
+
+/// Exports a function that calls the reset of each core instance in `resets`, with the memory of `owner` as its own.
+fn add_export(
+    output: &mut wasm_encoder::Component,
+    types: TypesRef<'_>,
+    owner: u32,
+    resets: &[u32],
+    reserve: u64,
+) {
+    let reset = match *resets {
+        [only] => only,
+        _ => {
+            let arguments = (0..)
+                .zip(resets)
+                .map(|(at, instance): (usize, _)| (at.to_string(), ModuleArg::Instance(*instance)));
+            output
+                .section(&wasm_encoder::ModuleSection(&module::calling_all(resets.len())))
+                .section(
+                    InstanceSection::new().instantiate(types.module_count(), arguments.collect::<Vec<_>>()),
+                );
+            types.core_instance_count()
+        }
+    };
+    let export = |instance, kind, name| Alias::CoreInstanceExport { instance, kind, name };
+    let aliases = [
+        export(reset, ExportKind::Func, module::RESET),
+        export(owner, ExportKind::Memory, module::MEMORY),
+    ];
+    for alias in aliases {
+        output.section(ComponentAliasSection::new().alias(alias));
+    }
+    // The parameter is a handle only by its type, which gives the host a resource to count the guest's handles with.
+    let [resource, exported, handle, function] = [0, 1, 2, 3].map(|at| types.component_type_count() + at);
+    let mut signature = ComponentTypeSection::new();
+    signature.defined_type().own(exported);
+    signature
+        .function()
+        .params([("withheld", ComponentValType::Type(handle))])
+        .result(Some(PrimitiveValType::U32.into()));
+    let (mut resources, memory) = (
+        ComponentTypeSection::new(),
+        CanonicalOption::Memory(types.memory_count()),
+    );
+    resources.ty().resource(ValType::I32, None);
+    let export = |name: String, kind, index| {
+        let mut section = ComponentExportSection::new();
+        section.export(name.as_str(), kind, index, None);
+        section
+    };
+    output
+        .section(&resources)
+        .section(&export(
+            format!("{EXPORT_PREFIX}-type"),
+            ComponentExportKind::Type,
+            resource,
+        ))
+        .section(&signature)
+        .section(CanonicalFunctionSection::new().lift(types.function_count(), function, [memory]))
+        .section(&export(
+            format!("{EXPORT_PREFIX}{reserve}"),
+            ComponentExportKind::Func,
+            types.component_function_count(),
+        ));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn component(core: &str) -> Vec<u8> {
+        wat::parse_str(format!("(component {core})")).unwrap()
+    }
+
+    fn of_module(fields: &str) -> Vec<u8> {
+        component(&format!(
+            "(core module $m {fields}) (core instance (instantiate $m))"
+        ))
+    }
+
+    /// The pages of the reserve, after the output was validated.
+    fn reserve(component: &[u8]) -> Result<u64, NotRestorable> {
+        let output = rewrite(component)?;
+        Validator::new_with_features(FEATURES)
+            .validate_all(&output)
+            .unwrap();
+        let name = exports(&output).last().unwrap();
+        Ok(name[EXPORT_PREFIX.len()..].parse().unwrap())
+    }
+
+    #[test]
+    fn reserve_follows_the_memory_and_stays_within_its_maximum() {
+        let grow = "(func (drop (memory.grow (memory.size))))";
+        for (limits, pages) in [
+            ("0", 16),
+            ("17", 16),
+            ("100", 25),
+            ("1000", 64),
+            ("8190", 2),
+            ("17 20", 3),
+            ("17 17", 0),
+            ("65536", 0),
+        ] {
+            assert_eq!(
+                reserve(&of_module(&format!("(memory {limits}) {grow}"))),
+                Ok(pages)
+            );
+        }
+        assert_eq!(reserve(&of_module("(memory 1)")), Ok(0), "it never grows");
+    }
+
+    #[test]
+    fn memory_that_several_instances_grow_has_no_reserve() {
+        let with = |instances: usize| {
+            component(&format!(
+                r#"(core module $owner (memory (export "memory") 1) (global (mut f64) (f64.const 1)))
+                   (core module $user (import "m" "memory" (memory 1)) (global (mut funcref) (ref.func 0))
+                       (func (drop (memory.size))))
+                   (core instance $owner (instantiate $owner)) {}"#,
+                r#"(core instance (instantiate $user (with "m" (instance $owner))))"#.repeat(instances)
+            ))
+        };
+        assert_eq!(reserve(&with(1)), Ok(16));
+        assert_eq!(reserve(&with(2)), Ok(0));
+        assert_eq!(reserve(&with(29)), Err(NotRestorable::CoreInstances));
+    }
+
+    #[test]
+    fn what_can_not_be_reset_is_named() {
+        let zeros = |count: usize| "(i32.const 0)".repeat(count);
+        for (name, operands) in [
+            ("table.set", format!("{} (ref.null func)", zeros(1))),
+            ("table.grow", format!("(ref.null func) {}", zeros(1))),
+            ("table.fill", format!("{0} (ref.null func) {0}", zeros(1))),
+            ("table.copy", zeros(3)),
+            ("table.init", format!("0 {}", zeros(3))),
+            ("elem.drop", "0".to_owned()),
+            ("data.drop", "0".to_owned()),
+        ] {
+            let fields = format!(
+                r#"(memory 1) (table 1 funcref) (elem func) (data "x") (func ({name} {operands}) unreachable)"#
+            );
+            assert_eq!(reserve(&of_module(&fields)), Err(NotRestorable::Uses(name)));
+        }
+        let plain = "(core module $m (memory 1)) (core instance (instantiate $m))";
+        for (component, reason) in [
+            (of_module("(memory 1) (func) (start 0)"), NotRestorable::Start),
+            (of_module(""), NotRestorable::Memories),
+            (of_module("(memory 1) (memory 1)"), NotRestorable::Memories),
+            (of_module("(memory i64 1)"), NotRestorable::Memories),
+            (
+                component(&format!("{plain} (core instance (instantiate $m))")),
+                NotRestorable::Memories,
+            ),
+            (
+                component(&format!("{plain} (component {plain})")),
+                NotRestorable::Composed,
+            ),
+            (
+                component(&format!(r#"(import "m" (core module)) {plain}"#)),
+                NotRestorable::Composed,
+            ),
+            (
+                component(&format!("{plain} (core func (canon backpressure.inc))")),
+                NotRestorable::Uses("backpressure.inc"),
+            ),
+        ] {
+            assert_eq!(reserve(&component), Err(reason));
+        }
+    }
+
+    #[test]
+    fn component_can_not_refer_to_the_additions() {
+        let global = "(memory 1) (global (mut i32) (i32.const 0))";
+        for component in [
+            of_module(&format!("{global} (func (drop (call 1 (i32.const 0))))")),
+            of_module(&format!("{global} (func (global.set 1 (memory.size)))")),
+            component(&format!(
+                r#"(core module $m {global}) (core instance $i (instantiate $m)) (alias core export $i "{}" (core func))"#,
+                module::RESET
+            )),
+        ] {
+            assert_eq!(reserve(&component), Err(NotRestorable::Invalid));
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn damaged_component_is_refused_or_stays_valid(changes: Vec<(proptest::sample::Index, u8)>) {
+            let mut component = of_module(
+                r#"(memory 1 9) (global (mut i64) (i64.const 7)) (data (i32.const 0) "x")
+                   (func (export "f") (result i32) (memory.grow (memory.size)))"#,
+            );
+            for (at, byte) in changes.into_iter().take(2) {
+                *at.get_mut(&mut component[8..]) = byte;
+            }
+            let _ = reserve(&component);
+        }
+    }
+}

@@ -1,0 +1,399 @@
+//! Reads and changes one core module of a valid component. Additions go to the ends of their sections, so no index changes.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use wasm_encoder::{
+    BlockType, CodeSection, ConstExpr, Encode as _, EntityType, ExportKind, ExportSection, Function,
+    FunctionSection, GlobalType, ImportSection, InstructionSink, MemorySection, RawSection, SectionId,
+    TypeSection, ValType,
+};
+use wasmparser::{BinaryReader, FunctionBody, MemoryType, Operator, Parser, Payload, TypeRef};
+
+use super::{NotRestorable, sections};
+
+/// The added function that sets all globals to their initial values. It takes the pages of the reserve that the next
+/// invocation must not use, and returns those that the last one used.
+pub(super) const RESET: &str = "weft:reset";
+/// The added export of the memory.
+pub(super) const MEMORY: &str = "weft:memory";
+
+/// The order of sections, which is not that of their ids.
+const ORDER: [SectionId; 13] = {
+    use SectionId::{
+        Code, Data, DataCount, Element, Export, Global, Import, Memory, Start, Table, Tag, Type,
+    };
+    [
+        Type,
+        Import,
+        SectionId::Function,
+        Table,
+        Memory,
+        Tag,
+        Global,
+        Export,
+        Start,
+        Element,
+        DataCount,
+        Code,
+        Data,
+    ]
+};
+
+/// What matters of a module.
+#[derive(Default)]
+pub(super) struct Module<'a> {
+    bytes: &'a [u8],
+    /// The memories that it defines.
+    pub(super) memories: Vec<MemoryType>,
+    /// Whether it has `memory.size` or `memory.grow`.
+    pub(super) uses_size: bool,
+    // The sizes of its index spaces.
+    types: u32,
+    functions: u32,
+    globals: u32,
+    /// The mutable globals that it defines, with the instructions of their initial values.
+    mutable: Vec<(u32, &'a [u8])>,
+    bodies: Vec<Body>,
+}
+
+struct Body {
+    range: Range<usize>,
+    size_uses: Vec<(Range<usize>, SizeUse)>,
+}
+
+#[derive(Clone, Copy)]
+enum SizeUse {
+    Size,
+    Grow,
+}
+
+/// The part of a module in its component.
+#[derive(Clone, Copy)]
+pub(super) struct Changes {
+    /// If it defines the memory: the pages of the reserve.
+    pub(super) added_pages: Option<u64>,
+    /// If it grows the memory: the same.
+    pub(super) reserve: Option<u64>,
+}
+
+/// An entry for the end of a section.
+struct Added {
+    section: SectionId,
+    bytes: Vec<u8>,
+}
+
+impl<'a> Module<'a> {
+    pub(super) fn read(bytes: &'a [u8]) -> Result<Self, NotRestorable> {
+        let mut module = Self {
+            bytes,
+            ..Self::default()
+        };
+        for payload in Parser::new(0).parse_all(bytes) {
+            match payload? {
+                Payload::TypeSection(groups) => {
+                    for group in groups {
+                        module.types += group?.types().len() as u32;
+                    }
+                }
+                Payload::ImportSection(imports) => {
+                    for import in imports.into_imports() {
+                        match import?.ty {
+                            TypeRef::Func(_) | TypeRef::FuncExact(_) => module.functions += 1,
+                            TypeRef::Global(_) => module.globals += 1,
+                            _ => {}
+                        }
+                    }
+                }
+                Payload::FunctionSection(functions) => module.functions += functions.count(),
+                Payload::MemorySection(memories) => {
+                    module.memories = memories.into_iter().collect::<Result<_, _>>()?;
+                }
+                Payload::GlobalSection(globals) => {
+                    for global in globals {
+                        let global = global?;
+                        if global.ty.mutable {
+                            let mut initial = global.init_expr.get_binary_reader();
+                            let without_end = initial.bytes_remaining().saturating_sub(1);
+                            module
+                                .mutable
+                                .push((module.globals, initial.read_bytes(without_end)?));
+                        }
+                        module.globals += 1;
+                    }
+                }
+                Payload::StartSection { .. } => return Err(NotRestorable::Start),
+                Payload::CodeSectionEntry(body) => module.bodies.push(Body::read(&body)?),
+                _ => {}
+            }
+        }
+        module.uses_size = module.bodies.iter().any(|body| !body.size_uses.is_empty());
+        Ok(module)
+    }
+
+    pub(super) fn has_mutable_globals(&self) -> bool {
+        !self.mutable.is_empty()
+    }
+
+    pub(super) fn rewrite(&self, changes: Changes) -> Result<Vec<u8>, NotRestorable> {
+        let reserve = changes.reserve.map(|pages| Reserve {
+            pages: pages as i32,
+            spare: self.globals,
+            withheld: self.globals + 1,
+            grow: self.functions + 1,
+        });
+        let mut sections: Vec<_> = sections(self.bytes)?
+            .into_iter()
+            .map(|(id, data)| (id, Cow::Borrowed(data)))
+            .collect();
+        for (id, data) in &mut sections {
+            match (changes.added_pages, reserve) {
+                (Some(pages), _) if *id == SectionId::Memory as u8 => {
+                    *data = self.larger_memory(pages)?.into()
+                }
+                (_, Some(reserve)) if *id == SectionId::Code as u8 => *data = self.code(reserve).into(),
+                _ => {}
+            }
+        }
+        for added in self.additions(changes, reserve) {
+            added.append_to(&mut sections)?;
+        }
+        let mut output = wasm_encoder::Module::new();
+        for (id, data) in &sections {
+            output.section(&RawSection { id: *id, data });
+        }
+        Ok(output.finish())
+    }
+
+    fn larger_memory(&self, pages: u64) -> Result<Vec<u8>, NotRestorable> {
+        let (mut section, mut bytes) = (MemorySection::new(), Vec::new());
+        for memory in &self.memories {
+            section.memory(wasm_encoder::MemoryType {
+                minimum: memory.initial + pages,
+                maximum: memory.maximum,
+                memory64: false,
+                shared: false,
+                page_size_log2: None,
+            });
+        }
+        section.encode(&mut bytes);
+        Ok(split_number(&bytes)?.1.to_vec())
+    }
+
+    /// The code section, in which the memory has the size that it would have without a reserve.
+    fn code(&self, reserve: Reserve) -> Vec<u8> {
+        let (mut section, mut code) = (Vec::new(), Vec::new());
+        self.bodies.len().encode(&mut section);
+        for body in &self.bodies {
+            let mut copied = body.range.start;
+            for (range, used) in &body.size_uses {
+                code.extend_from_slice(&self.bytes[copied..range.start]);
+                let mut sink = InstructionSink::new(&mut code);
+                match used {
+                    SizeUse::Size => sink.memory_size(0).global_get(reserve.spare).i32_sub(),
+                    SizeUse::Grow => sink.call(reserve.grow),
+                };
+                copied = range.end;
+            }
+            code.extend_from_slice(&self.bytes[copied..body.range.end]);
+            code.as_slice().encode(&mut section);
+            code.clear();
+        }
+        section
+    }
+
+    fn additions(&self, changes: Changes, reserve: Option<Reserve>) -> Vec<Added> {
+        let mut added = Vec::new();
+        let mut add = |section, write: &dyn Fn(&mut Vec<u8>)| {
+            let mut bytes = Vec::new();
+            write(&mut bytes);
+            added.push(Added { section, bytes });
+        };
+        let export = |name: &'static str, kind: ExportKind, index: u32| {
+            move |bytes: &mut Vec<u8>| {
+                name.encode(bytes);
+                kind.encode(bytes);
+                index.encode(bytes);
+            }
+        };
+        if changes.added_pages.is_some() {
+            add(SectionId::Export, &export(MEMORY, ExportKind::Memory, 0));
+        }
+        if self.mutable.is_empty() && reserve.is_none() {
+            return added;
+        }
+        add(SectionId::Type, &|bytes| {
+            const FUNCTION_TYPE: u8 = 0x60;
+            bytes.push(FUNCTION_TYPE);
+            [ValType::I32].as_slice().encode(bytes);
+            [ValType::I32].as_slice().encode(bytes);
+        });
+        add(
+            SectionId::Export,
+            &export(RESET, ExportKind::Func, self.functions),
+        );
+        for function in [self.reset(reserve)]
+            .into_iter()
+            .chain(reserve.map(Reserve::grow))
+        {
+            add(SectionId::Function, &|bytes| self.types.encode(bytes));
+            add(SectionId::Code, &|bytes| function.encode(bytes));
+        }
+        for initial in reserve.iter().flat_map(|reserve| [reserve.pages, 0]) {
+            add(SectionId::Global, &|bytes| {
+                let ty = GlobalType {
+                    val_type: ValType::I32,
+                    mutable: true,
+                    shared: false,
+                };
+                ty.encode(bytes);
+                ConstExpr::i32_const(initial).encode(bytes);
+            });
+        }
+        added
+    }
+
+    fn reset(&self, reserve: Option<Reserve>) -> Function {
+        let mut function = Function::new([]);
+        for (index, initial) in &self.mutable {
+            function
+                .raw(initial.iter().copied())
+                .instructions()
+                .global_set(*index);
+        }
+        let mut code = function.instructions();
+        match reserve {
+            Some(Reserve {
+                pages,
+                spare,
+                withheld,
+                ..
+            }) => {
+                code.i32_const(pages).global_get(spare).i32_sub();
+                code.i32_const(pages).global_set(spare);
+                code.local_get(0).global_set(withheld)
+            }
+            None => code.i32_const(0),
+        }
+        .end();
+        function
+    }
+}
+
+impl Body {
+    fn read(body: &FunctionBody<'_>) -> Result<Self, NotRestorable> {
+        let (mut operators, mut size_uses) = (body.get_operators_reader()?, Vec::new());
+        while !operators.eof() {
+            let (operator, start) = operators.read_with_offset()?;
+            let used = match operator {
+                Operator::MemorySize { .. } => SizeUse::Size,
+                Operator::MemoryGrow { .. } => SizeUse::Grow,
+                Operator::TableSet { .. } => return Err(NotRestorable::Uses("table.set")),
+                Operator::TableGrow { .. } => return Err(NotRestorable::Uses("table.grow")),
+                Operator::TableFill { .. } => return Err(NotRestorable::Uses("table.fill")),
+                Operator::TableCopy { .. } => return Err(NotRestorable::Uses("table.copy")),
+                Operator::TableInit { .. } => return Err(NotRestorable::Uses("table.init")),
+                Operator::ElemDrop { .. } => return Err(NotRestorable::Uses("elem.drop")),
+                Operator::DataDrop { .. } => return Err(NotRestorable::Uses("data.drop")),
+                _ => continue,
+            };
+            size_uses.push((start..operators.original_position(), used));
+        }
+        Ok(Self {
+            range: body.range(),
+            size_uses,
+        })
+    }
+}
+
+/// The reserve, and the indices of what is added to the module that grows the memory.
+#[derive(Clone, Copy)]
+struct Reserve {
+    pages: i32,
+    /// The global with the pages that are not used yet.
+    spare: u32,
+    /// The global with those of them that are beyond the actor's limit.
+    withheld: u32,
+    /// The function in the place of `memory.grow`.
+    grow: u32,
+}
+
+impl Reserve {
+    fn grow(self) -> Function {
+        let Self { spare, withheld, .. } = self;
+        let (wanted, size) = (0, 1);
+        let mut function = Function::new([(1, ValType::I32)]);
+        let mut code = function.instructions();
+        code.memory_size(0).global_get(spare).i32_sub().local_set(size);
+
+        code.local_get(wanted)
+            .global_get(spare)
+            .global_get(withheld)
+            .i32_sub();
+        code.i32_le_u().if_(BlockType::Empty);
+        code.global_get(spare)
+            .local_get(wanted)
+            .i32_sub()
+            .global_set(spare);
+        code.local_get(size).return_().end();
+
+        // If only withheld pages are missing, one page is requested, so that the host refuses it and knows why.
+        code.local_get(wanted).global_get(spare).i32_sub().i32_const(1);
+        code.local_get(wanted).global_get(spare).i32_gt_u().select();
+        code.memory_grow(0).i32_const(-1).i32_eq().if_(BlockType::Empty);
+        code.i32_const(-1).return_().end();
+
+        code.i32_const(0).global_set(spare).local_get(size).end();
+        function
+    }
+}
+
+impl Added {
+    /// Creates the section if there is none.
+    fn append_to(self, sections: &mut Vec<(u8, Cow<'_, [u8]>)>) -> Result<(), NotRestorable> {
+        let id = self.section as u8;
+        let rank = |id| ORDER.iter().position(|other| *other as u8 == id);
+        let at = sections.iter().position(|(other, _)| rank(*other) >= rank(id));
+        let at = at.unwrap_or(sections.len());
+        if sections.get(at).is_none_or(|(other, _)| *other != id) {
+            sections.insert(at, (id, Cow::Borrowed(&[0])));
+        }
+        let (count, entries) = split_number(&sections[at].1)?;
+        let mut data = Vec::new();
+        (count + 1).encode(&mut data);
+        data.extend_from_slice(entries);
+        data.extend_from_slice(&self.bytes);
+        sections[at].1 = data.into();
+        Ok(())
+    }
+}
+
+/// The number that `bytes` begin with, and the rest.
+fn split_number(bytes: &[u8]) -> Result<(u32, &[u8]), NotRestorable> {
+    let mut reader = BinaryReader::new(bytes, 0);
+    Ok((
+        reader.read_var_u32()?,
+        reader.read_bytes(reader.bytes_remaining())?,
+    ))
+}
+
+/// A module whose reset calls those of `count` others, which it imports by their numbers.
+pub(super) fn calling_all(count: usize) -> wasm_encoder::Module {
+    let (mut types, mut imports, mut function) =
+        (TypeSection::new(), ImportSection::new(), Function::new([]));
+    types.ty().function([ValType::I32], [ValType::I32]);
+    function.instructions().i32_const(0);
+    for at in 0..count as u32 {
+        imports.import(&at.to_string(), RESET, EntityType::Function(0));
+        function.instructions().local_get(0).call(at).i32_add();
+    }
+    function.instructions().end();
+    let mut module = wasm_encoder::Module::new();
+    module
+        .section(&types)
+        .section(&imports)
+        .section(FunctionSection::new().function(0))
+        .section(ExportSection::new().export(RESET, ExportKind::Func, count as u32))
+        .section(CodeSection::new().function(&function));
+    module
+}

@@ -1,0 +1,299 @@
+//! Instances between two invocations: where they wait, how many may, and for how long.
+//!
+//! Idle instances belong to the thread that they served on, where their memory is in the cache.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use tokio_util::sync::CancellationToken;
+use weft_compose::Limits;
+
+use super::LiveInstance;
+use crate::invocation::Call;
+use crate::memory::guests;
+use crate::state::State;
+
+/// Per cent of the pool that reusable instances may take, so that idle ones leave room for running ones.
+const REUSABLE_SHARE_PERCENT: u32 = 10;
+/// Restored instances that may wait for one thread, of all actors. More calls than that seldom end at once.
+const RESTORED_PER_SHARD_MAX: u32 = 128;
+/// How long a restored instance waits. For an actor that is called less often, new instances cost nothing that matters.
+const RESTORED_IDLE_MAX: Duration = Duration::from_secs(2);
+/// How often instances that were idle for too long are dropped.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+
+/// The restored instances that wait in each shard: one for the serving thread of each core, and one for a shared one.
+static RESTORED: LazyLock<Box<[RestoredCount]>> = LazyLock::new(|| {
+    let shards = 2 * std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    (0..shards).map(|_| RestoredCount::default()).collect()
+});
+
+/// Where they wait. Not found by way of a snapshot: a long call keeps an old one alive, with the actors that it had.
+static RESTORING: Mutex<Vec<Weak<[Shard]>>> = Mutex::new(Vec::new());
+
+#[derive(Default)]
+#[repr(align(128))]
+struct RestoredCount(AtomicU32);
+
+/// Counts a restored instance while it waits.
+pub(super) struct RestoredSlot(&'static RestoredCount);
+
+impl RestoredSlot {
+    pub(super) fn take() -> Option<Self> {
+        let slot = Self(&RESTORED[own_shard()]);
+        let before = slot.0.0.fetch_add(1, Ordering::Relaxed);
+        (before < RESTORED_PER_SHARD_MAX).then_some(slot)
+    }
+}
+
+impl Drop for RestoredSlot {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The number of restored instances that wait.
+pub(crate) fn restored_count() -> u64 {
+    let counts = RESTORED.iter().map(|count| count.0.load(Ordering::Relaxed));
+    counts.map(u64::from).sum()
+}
+
+/// Slots for reusable instances, over all actors of a host. An instance holds one from its first idle time to its end.
+#[derive(Clone)]
+pub struct ReusableSlots {
+    count: Arc<Count>,
+    restores: bool,
+}
+
+struct Count {
+    used: AtomicU32,
+    max: u32,
+}
+
+pub(super) struct ReusableSlot(Arc<Count>);
+
+impl ReusableSlots {
+    /// The reusable instances' share of a pool with `slots`.
+    pub fn of_pool(slots: u32) -> Self {
+        Self {
+            count: Arc::new(Count {
+                used: AtomicU32::new(0),
+                max: (slots / 100 * REUSABLE_SHARE_PERCENT).max(1),
+            }),
+            restores: false,
+        }
+    }
+
+    /// Sets whether the instances of actors without reuse are restored. They take no slot: they give way to new ones.
+    pub fn restoring(self, restores: bool) -> Self {
+        Self { restores, ..self }
+    }
+
+    /// Number of live reusable instances.
+    pub fn used(&self) -> u32 {
+        self.count.used.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn take(&self) -> Option<ReusableSlot> {
+        let slot = ReusableSlot(self.count.clone());
+        let before = self.count.used.fetch_add(1, Ordering::Relaxed);
+        (before < self.count.max).then_some(slot)
+    }
+}
+
+impl Drop for ReusableSlot {
+    fn drop(&mut self) {
+        self.0.used.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// What becomes of an actor's instances after an invocation.
+pub(super) enum Policy {
+    Drop,
+    Restore,
+    Reuse {
+        slots: ReusableSlots,
+        idle_max: Duration,
+    },
+}
+
+/// The idle instances of one actor.
+pub struct IdleInstances {
+    pub(super) policy: Policy,
+    // Allocated for the first instance: most actors of a host with many are not called.
+    shards: OnceLock<Arc<[Shard]>>,
+}
+
+/// The idle instances of the threads with one number, the longest idle first. On cache lines of its own.
+#[derive(Default)]
+#[repr(align(128))]
+struct Shard(Mutex<VecDeque<Idle>>);
+
+impl Shard {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Idle>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct Idle {
+    live: LiveInstance,
+    since: Instant,
+    holds: Holds,
+}
+
+/// What an idle instance holds.
+pub(super) enum Holds {
+    /// It was restored.
+    Nothing { _slot: RestoredSlot },
+    /// Links of the snapshot with this id.
+    LinksOf(u64),
+}
+
+impl IdleInstances {
+    /// For an actor with these limits.
+    pub fn new(limits: &Limits, slots: ReusableSlots) -> Self {
+        let policy = match (limits.reuse > 1, slots.restores) {
+            (true, _) => Policy::Reuse {
+                slots,
+                idle_max: limits.reuse_idle,
+            },
+            (false, true) => Policy::Restore,
+            (false, false) => Policy::Drop,
+        };
+        Self {
+            policy,
+            shards: OnceLock::new(),
+        }
+    }
+
+    /// The shards, if their instances are reused.
+    fn reused(&self) -> &[Shard] {
+        match (&self.policy, self.shards.get()) {
+            (Policy::Reuse { .. }, Some(shards)) => shards,
+            _ => &[],
+        }
+    }
+
+    /// The number of those that are reused.
+    pub(crate) fn reused_count(&self) -> usize {
+        self.reused().iter().map(|shard| shard.lock().len()).sum()
+    }
+
+    /// The instance that became idle last on this thread, or else one of another thread.
+    pub(super) fn take(&self, call: &Call) -> Option<LiveInstance> {
+        let (before, from) = self.shards.get()?.split_at(own_shard());
+        from.iter().chain(before).find_map(|shard| {
+            let idle = shard.lock().pop_back()?;
+            self.may_serve(&idle, call.state.id()).then_some(idle.live)
+        })
+    }
+
+    pub(super) fn put(&self, live: LiveInstance, holds: Holds) {
+        let shards = self.shards.get_or_init(|| {
+            let shards: Arc<[Shard]> = RESTORED.iter().map(|_| Shard::default()).collect();
+            if matches!(self.policy, Policy::Restore) {
+                restoring().push(Arc::downgrade(&shards));
+            }
+            shards
+        });
+        let since = Instant::now();
+        shards[own_shard()].lock().push_back(Idle { live, since, holds });
+    }
+
+    /// Whether an instance may serve an invocation of the snapshot `state`.
+    fn may_serve(&self, idle: &Idle, state: u64) -> bool {
+        match (&idle.holds, &self.policy) {
+            (Holds::LinksOf(own), Policy::Reuse { idle_max, .. }) => {
+                *own == state && idle.since.elapsed() <= *idle_max
+            }
+            _ => true,
+        }
+    }
+}
+
+fn restoring() -> MutexGuard<'static, Vec<Weak<[Shard]>>> {
+    RESTORING.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Drops all instances but those that are `wanted`.
+fn retain(shards: &[Shard], wanted: impl Fn(&Idle) -> bool) {
+    for shard in shards {
+        let mut idle = shard.lock();
+        let (keep, end) = std::mem::take(&mut *idle).into_iter().partition(&wanted);
+        *idle = keep;
+        drop(idle);
+        // Dropped outside the lock, since this releases memory.
+        drop::<VecDeque<_>>(end);
+    }
+}
+
+/// The same for the restored instances of all actors.
+fn retain_restored(wanted: impl Fn(&Idle) -> bool) {
+    let all: Vec<_> = {
+        let mut all = restoring();
+        all.retain(|shards| shards.strong_count() > 0);
+        all.iter().filter_map(Weak::upgrade).collect()
+    };
+    all.iter().for_each(|shards| retain(shards, &wanted));
+}
+
+/// Drops all restored instances, for a call that needs their slots or their memory. Whether there were any.
+pub(crate) fn drop_restored() -> bool {
+    let are_any = restored_count() > 0;
+    if are_any {
+        retain_restored(|_| false);
+    }
+    are_any
+}
+
+/// Drops idle instances and connections of all actors when their idle time is over, until `stop`.
+pub async fn sweep(state: Arc<ArcSwap<State>>, stop: CancellationToken) {
+    let mut every = tokio::time::interval(SWEEP_EVERY);
+    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    while stop.run_until_cancelled(every.tick()).await.is_some() {
+        let state = state.load_full();
+        let now = Instant::now();
+        let are_full = guests::are_full();
+        for actor in state.actors().iter().map(|state| &state.actor) {
+            actor.servers.sweep(now);
+            retain(actor.idle.reused(), |idle| {
+                !are_full && actor.idle.may_serve(idle, state.id())
+            });
+        }
+        retain_restored(|idle| now.saturating_duration_since(idle.since) <= RESTORED_IDLE_MAX);
+    }
+}
+
+/// The shard of this thread. Threads are numbered in the order of their first call.
+fn own_shard() -> usize {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    thread_local! {
+        static SHARD: usize = NEXT.fetch_add(1, Ordering::Relaxed) % RESTORED.len();
+    }
+    SHARD.with(|shard| *shard)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reusable_instances_have_a_share_of_the_pool_and_no_more() {
+        let slots = ReusableSlots::of_pool(100);
+        let held: Vec<_> = std::iter::from_fn(|| slots.take()).collect();
+        assert_eq!((held.len(), slots.used()), (10, 10));
+        drop(held);
+        assert_eq!(slots.used(), 0);
+    }
+
+    #[test]
+    fn a_thread_keeps_a_bounded_number_of_restored_instances() {
+        let held: Vec<_> = std::iter::from_fn(RestoredSlot::take).take(1_000).collect();
+        assert_eq!((held.len(), restored_count()), (128, 128));
+        drop(held);
+        assert_eq!(restored_count(), 0);
+    }
+}

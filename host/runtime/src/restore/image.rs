@@ -1,0 +1,162 @@
+//! The memory of a component's new instances, and writing it back over the pages that an invocation changed.
+//!
+//! The memory of an instance is a private mapping of zeros and of the component's data. The kernel tells which of its
+//! pages have a copy of their own; only those can differ from the mapping. The image holds just the pages that were
+//! ever among them.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::fd::AsRawFd as _;
+use std::sync::{LazyLock, OnceLock};
+
+use weft_observability::metrics::DiscardReason;
+
+/// Bytes that may be written back at once, and that an idle instance holds at most. Python changes some 2 MiB.
+const DIRTY_LEN_MAX: usize = 8 << 20;
+/// Ranges that one system call returns.
+const RANGES_PER_SCAN: usize = 32;
+
+static PAGEMAP: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/pagemap").ok());
+// SAFETY: `sysconf` has no preconditions.
+static PAGE_LEN: LazyLock<usize> = LazyLock::new(|| unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize);
+
+/// Opens the file that is scanned, while the process is sure to have a descriptor for it.
+pub(crate) fn prepare() {
+    LazyLock::force(&PAGEMAP);
+}
+
+/// The contents of a new instance's memory.
+pub(super) struct Image {
+    pages: Box<[OnceLock<Page>]>,
+}
+
+/// `None` for zeros.
+type Page = Option<Box<[u8]>>;
+
+fn page_of(bytes: &[u8]) -> Page {
+    bytes.iter().any(|byte| *byte != 0).then(|| bytes.into())
+}
+
+impl Image {
+    /// Of the memory of an instance that has not run. What instantiation wrote is not in the mapping, so it is copied.
+    pub(super) fn of(memory: &mut [u8]) -> Result<Self, DiscardReason> {
+        let page_len = *PAGE_LEN;
+        let pages: Box<[_]> = (0..memory.len() / page_len).map(|_| OnceLock::new()).collect();
+        for_each_dirty(memory, |number, bytes| {
+            pages[number].get_or_init(|| page_of(bytes));
+            Ok(())
+        })?;
+        Ok(Self { pages })
+    }
+
+    /// Makes the memory of an instance equal to the image. Returns the number of bytes that it wrote.
+    ///
+    /// # Errors
+    /// The memory is then in no defined state.
+    pub(super) fn write_to(&self, memory: &mut [u8]) -> Result<usize, DiscardReason> {
+        if memory.len() != self.pages.len() * *PAGE_LEN {
+            return Err(DiscardReason::Grown);
+        }
+        for_each_dirty(memory, |number, bytes| {
+            match self.pages[number].get() {
+                Some(Some(page)) => bytes.copy_from_slice(page),
+                Some(None) => bytes.fill(0),
+                None => {
+                    revert_to_mapping(bytes)?;
+                    self.pages[number].get_or_init(|| page_of(bytes));
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Drops the private copy of a page.
+fn revert_to_mapping(page: &mut [u8]) -> io::Result<()> {
+    // SAFETY: on a private mapping this is a write to the page, which is borrowed exclusively and stays mapped.
+    match unsafe { libc::madvise(page.as_mut_ptr().cast(), page.len(), libc::MADV_DONTNEED) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// Visits each page of `memory` that has a private copy, with its number. Returns their length in bytes.
+fn for_each_dirty(
+    memory: &mut [u8],
+    mut visit: impl FnMut(usize, &mut [u8]) -> io::Result<()>,
+) -> Result<usize, DiscardReason> {
+    let (page_len, base) = (*PAGE_LEN, memory.as_ptr().addr());
+    let (mut rest, mut dirty_len) = (base..base + memory.len(), 0);
+    let mut found = [Region::default(); RANGES_PER_SCAN];
+    while !rest.is_empty() {
+        for region in scan(&mut rest, &mut found).map_err(|_| DiscardReason::Failed)? {
+            let range = region.start as usize - base..region.end as usize - base;
+            dirty_len += range.len();
+            if dirty_len > DIRTY_LEN_MAX {
+                return Err(DiscardReason::Dirty);
+            }
+            for (number, page) in (range.start / page_len..).zip(memory[range].chunks_exact_mut(page_len)) {
+                visit(number, page).map_err(|_| DiscardReason::Failed)?;
+            }
+        }
+    }
+    Ok(dirty_len)
+}
+
+/// `struct page_region` of Linux.
+#[repr(C)]
+#[derive(Clone, Copy, Default)]
+struct Region {
+    start: u64,
+    end: u64,
+    categories: u64,
+}
+
+/// `struct pm_scan_arg` of Linux.
+#[repr(C)]
+#[derive(Default)]
+struct ScanArguments {
+    size: u64,
+    flags: u64,
+    start: u64,
+    end: u64,
+    walk_end: u64,
+    vec: u64,
+    vec_len: u64,
+    max_pages: u64,
+    category_inverted: u64,
+    category_mask: u64,
+    category_anyof_mask: u64,
+    return_mask: u64,
+}
+
+const PAGEMAP_SCAN: libc::Ioctl = libc::_IOWR::<ScanArguments>(b'f' as u32, 16);
+const PAGE_IS_FILE: u64 = 1 << 2;
+const PAGE_IS_PRESENT: u64 = 1 << 3;
+const PAGE_IS_SWAPPED: u64 = 1 << 4;
+const PAGE_IS_PFNZERO: u64 = 1 << 5;
+
+/// The first ranges of `addresses` that have private copies, in memory or in swap. Removes what it has looked at.
+fn scan<'a>(addresses: &mut Range<usize>, found: &'a mut [Region]) -> io::Result<&'a [Region]> {
+    let pagemap = PAGEMAP.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+    let mut arguments = ScanArguments {
+        size: size_of::<ScanArguments>() as u64,
+        start: addresses.start as u64,
+        end: addresses.end as u64,
+        vec: found.as_mut_ptr().expose_provenance() as u64,
+        vec_len: found.len() as u64,
+        category_inverted: PAGE_IS_FILE | PAGE_IS_PFNZERO,
+        category_mask: PAGE_IS_FILE | PAGE_IS_PFNZERO,
+        category_anyof_mask: PAGE_IS_PRESENT | PAGE_IS_SWAPPED,
+        ..ScanArguments::default()
+    };
+    // SAFETY: the kernel writes only to `arguments` and to `found`, which have the layouts and the length that it is told.
+    let count = unsafe { libc::ioctl(pagemap.as_raw_fd(), PAGEMAP_SCAN, &raw mut arguments) };
+    let count = usize::try_from(count).map_err(|_| io::Error::last_os_error())?;
+    if arguments.walk_end <= arguments.start {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    addresses.start = arguments.walk_end as usize;
+    Ok(&found[..count])
+}
