@@ -8,10 +8,14 @@
 
 mod commits;
 mod compile;
+mod compute;
 mod density;
+mod growth;
+mod handler;
 mod hostile;
 mod http;
 mod in_process;
+mod instructions;
 mod lattice;
 mod placement;
 mod probe;
@@ -21,7 +25,9 @@ mod telemetry;
 mod wasi_0_3;
 
 use std::fs;
-use std::path::PathBuf;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::Context as _;
 use clap::ValueEnum as _;
@@ -39,9 +45,9 @@ pub(crate) struct Args {
     /// Measure for one second in three rounds instead of seven: shows that it works, but gives no reliable figures
     #[arg(long)]
     quick: bool,
-    /// Run only this part
-    #[arg(long, value_enum)]
-    only: Option<Part>,
+    /// Run only these parts, separated by commas
+    #[arg(long, value_enum, value_delimiter = ',')]
+    only: Vec<Part>,
     /// Use the programs in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
@@ -64,9 +70,17 @@ enum Part {
     Servers,
     /// HTTP hello at 1, 32 and 128 connections
     Http,
-    /// HTTP hello of WASI 0.3, with new, reused and shared instances
+    /// HTTP hello of WASI 0.3, with restored, reused and shared instances
     #[value(name = "wasi-0.3")]
     Wasi0_3,
+    /// A handler with JSON, key-value reads and a call of another actor
+    Handler,
+    /// Thumbnails and the class of a text, beside native code
+    Compute,
+    /// Where the instructions and the time of an HTTP hello go
+    Instructions,
+    /// What ten times the body, manifest, routes, actors and hosts cost
+    Growth,
     /// HTTP hello without spans, with spans in memory, and with 1 % and all of them exported
     Telemetry,
     /// Start, memory
@@ -98,7 +112,10 @@ impl Part {
 
     /// Whether this part needs `wasmtime serve` as its yardstick.
     fn beside_wasmtime(self) -> bool {
-        matches!(self, Self::Http | Self::Wasi0_3 | Self::Process | Self::Shop)
+        matches!(
+            self,
+            Self::Http | Self::Wasi0_3 | Self::Handler | Self::Process | Self::Shop
+        )
     }
 }
 
@@ -112,8 +129,7 @@ struct Subjects {
     /// The `weft` of another build.
     before: Option<PathBuf>,
     nats: Option<PathBuf>,
-    /// The yardstick, if a part needs it.
-    wasmtime: Option<PathBuf>,
+    tools: Tools,
     wrk: PathBuf,
     guests: PathBuf,
     shop: PathBuf,
@@ -121,7 +137,29 @@ struct Subjects {
     quick: bool,
 }
 
+/// Programs of others, each if a part needs it.
+struct Tools {
+    /// The yardstick, with the engine's version.
+    wasmtime: Option<PathBuf>,
+    /// Its newest release.
+    newest_wasmtime: Option<PathBuf>,
+    wac: Option<PathBuf>,
+    /// The folder into which valgrind is unpacked.
+    valgrind: Option<PathBuf>,
+}
+
 impl Subjects {
+    /// `weft up` for a component or a manifest, with a data folder of this name.
+    fn up(&self, file: &Path, address: SocketAddr, data: &str) -> Command {
+        let mut command = Command::new(&self.weft);
+        command
+            .arg("up")
+            .arg(file)
+            .args(["--http", &address.to_string(), "--data"]);
+        command.arg(self.scratch.join(data));
+        command
+    }
+
     fn rounds(&self) -> usize {
         if self.quick { ROUNDS_QUICK } else { ROUNDS }
     }
@@ -137,6 +175,7 @@ impl Subjects {
 }
 
 /// One row of the table.
+#[derive(Default)]
 struct Row {
     what: String,
     /// Weft's figure with its unit.
@@ -150,7 +189,7 @@ struct Row {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
-    let wanted = |part: &Part| args.only.is_none_or(|only| only == *part);
+    let wanted = |part: &Part| args.only.is_empty() || args.only.contains(part);
     let parts: Vec<_> = Part::value_variants().iter().copied().filter(wanted).collect();
     let subjects = prepare(project, &parts, args)?;
     let mut rows = Vec::new();
@@ -164,6 +203,10 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Objects => in_process::objects(&subjects, &mut rows),
             Part::Http => http::measure(&subjects, &mut rows),
             Part::Wasi0_3 => wasi_0_3::measure(&subjects, &mut rows),
+            Part::Handler => handler::measure(&subjects, &mut rows),
+            Part::Compute => compute::measure(project, &subjects, &mut rows),
+            Part::Instructions => instructions::measure(&subjects, &mut rows),
+            Part::Growth => growth::measure(&subjects, &mut rows),
             Part::Telemetry => telemetry::measure(&subjects, &mut rows),
             Part::Process => process::measure(&subjects, &mut rows),
             Part::Shop => shop::measure(&subjects, &mut rows),
@@ -187,20 +230,27 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
 }
 
 fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Subjects> {
-    let (nats, wasmtime, wrk) = {
+    let (nats, tools, wrk) = {
         let cache = Cache::open()?;
         let between_hosts = parts.contains(&Part::Lattice)
             || parts.contains(&Part::Commits)
+            || parts.contains(&Part::Growth)
             || parts.contains(&Part::Placement);
         let nats = between_hosts.then(|| setup::nats::ensure(&cache)).transpose()?;
         let beside_wasmtime = parts.iter().any(|part| part.beside_wasmtime());
-        let wasmtime = beside_wasmtime
-            .then(|| setup::bench::wasmtime(&cache))
-            .transpose()?;
+        let tool = |is_needed: bool, ensure: fn(&Cache) -> anyhow::Result<PathBuf>| {
+            is_needed.then(|| ensure(&cache)).transpose()
+        };
+        let tools = Tools {
+            wasmtime: tool(beside_wasmtime, setup::bench::wasmtime)?,
+            newest_wasmtime: tool(parts.contains(&Part::Http), setup::bench::newest_wasmtime)?,
+            wac: tool(parts.contains(&Part::Handler), setup::bench::wac)?,
+            valgrind: tool(parts.contains(&Part::Instructions), setup::bench::valgrind)?,
+        };
         if parts.contains(&Part::Objects) || parts.contains(&Part::Servers) {
             setup::servers(&cache)?;
         }
-        (nats, wasmtime, setup::bench::wrk(&cache)?)
+        (nats, tools, setup::bench::wrk(&cache)?)
     };
     let mut guests = vec![
         "hello",
@@ -209,6 +259,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
         "reply",
         "bench",
         "bench-objects",
+        "bench-quote",
         "callee",
         "caller",
         "echo",
@@ -230,7 +281,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
         calls: programs.join("lattice-calls"),
         before: args.before.as_ref().map(std::path::absolute).transpose()?,
         nats,
-        wasmtime,
+        tools,
         wrk,
         guests: project.guests(),
         shop: project.shop(),
@@ -275,7 +326,7 @@ impl Row {
 
 fn print_table(rows: &[Row]) {
     println!(
-        "\n{:<44} {:>24} {:>34} {:>7}  reach",
+        "\n{:<56} {:>26} {:>54} {:>7}  reach",
         "what", "weft", "yardstick", "ratio"
     );
     for row in rows {
@@ -286,7 +337,7 @@ fn print_table(rows: &[Row]) {
             None => "",
         };
         println!(
-            "{:<44} {:>24} {:>34} {ratio:>7}  {met}{}",
+            "{:<56} {:>26} {:>54} {ratio:>7}  {met}{}",
             row.what, row.weft, row.yardstick, row.reach
         );
     }

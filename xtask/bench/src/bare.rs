@@ -34,7 +34,7 @@ impl WasiView for BareState {
 
 /// Loads a component from its machine code.
 pub(crate) fn component(engine: &Engine, machine_code: &Path) -> Result<Component> {
-    // SAFETY: the file was compiled by this run's own compile child.
+    // SAFETY: the file was compiled by this run.
     unsafe { Component::deserialize_file(engine, machine_code) }
 }
 

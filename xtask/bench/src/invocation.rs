@@ -1,4 +1,5 @@
-//! One invocation in process: the guest `reply` is called with 16 bytes, and its instance is dropped.
+//! One invocation in process: the guest `reply` is called with 16 bytes, and its instance is restored; the yardstick's is
+//! dropped.
 //!
 //! Weft's side includes admission, the invocation's id, the accounts of memory and processor time, and metrics.
 
@@ -36,7 +37,7 @@ impl Side for Target {
 
 pub(crate) async fn measure(weft: &Weft, rounds: usize) -> Result<Value> {
     let loaded = weft.load("reply").await?;
-    let machine_code = weft.machine_code(loaded.digest);
+    let machine_code = weft.compile_original("reply")?;
     let bare = || {
         let component = component(weft.engine.wasmtime(), &machine_code)?;
         Bare::new(&component, FUNCTION, |_| Ok(()))

@@ -22,7 +22,6 @@ use weft_runtime::component::aot::AotCache;
 use weft_runtime::component::compile::Compiler;
 use weft_runtime::component::lazy::LazyComponent;
 use weft_runtime::component::{ComponentBytes, Loader};
-use weft_runtime::digest::Digest;
 use weft_runtime::engine::{Engine, Profile};
 use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::invocation::{Call, Metered};
@@ -87,10 +86,12 @@ impl Weft {
         Ok(LazyComponent::pinned(loaded, description))
     }
 
-    /// The file with the machine code that [`load`](Self::load) maps.
-    pub(crate) fn machine_code(&self, digest: Digest) -> PathBuf {
-        let folder = self.data.aot().join(self.engine.fingerprint());
-        folder.join(format!("{}.cwasm", digest.to_hex()))
+    /// Compiles a guest as it was built, without what the host adds to restore it. Returns the file of its machine code.
+    pub(crate) fn compile_original(&self, guest: &str) -> Result<PathBuf> {
+        let component = std::fs::read(self.guests.join(format!("{guest}.wasm")))?;
+        let file = self.data.aot().with_file_name(format!("{guest}.cwasm"));
+        std::fs::write(&file, self.engine.wasmtime().precompile_component(&component)?)?;
+        Ok(file)
     }
 
     /// A snapshot with one actor for each guest, named after it, and with all `links` resolved.
@@ -101,7 +102,7 @@ impl Weft {
         providers: &Providers,
     ) -> Result<Arc<State>> {
         let places = PoolSlots::of_pool(self.engine.slots());
-        let kept = ReusableSlots::of_pool(self.engine.slots());
+        let kept = ReusableSlots::of_pool(self.engine.slots()).restoring(SystemFacts::read().pagemap_scan);
         let mut actors = Vec::new();
         for (guest, component) in guests {
             let info = ActorInfo::new(actor_name(guest)?, Limits::default(), self.metrics.actor(guest));

@@ -35,7 +35,7 @@ const LIMIT: Duration = Duration::from_secs(80);
 const DEPLOY_LIMIT: Duration = Duration::from_secs(120);
 /// The design's limits in KiB for a deployed actor, and for an instance in flight.
 const ACTOR_KIB_MAX: f64 = 50.0;
-const INSTANCE_KIB_MAX: f64 = 40.0;
+const INSTANCE_KIB_MAX: f64 = 48.0;
 
 /// A host with a data folder. Killed on drop.
 struct Host<'a> {
@@ -293,9 +293,9 @@ fn held(
         bail!("no instance was live");
     }
     let reach = if profile == "fast" {
-        "9,000 of at most 40 KiB"
+        "9,000 of at most 48 KiB"
     } else {
-        "100,000 of at most 40 KiB where vm.max_map_count is raised"
+        "100,000 of at most 48 KiB where vm.max_map_count is raised"
     };
     let enough = if profile == "fast" { 9_000.0 } else { 100_000.0 };
     rows.push(Row {

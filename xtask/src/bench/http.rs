@@ -11,16 +11,43 @@ use super::process::{Kind, Server};
 use super::{Row, Subjects, median};
 use crate::sh;
 
-const KINDS: [Kind; 6] = [
+const KINDS: [Kind; 8] = [
     Kind::Native,
     Kind::WasmtimeStock,
+    Kind::WasmtimeNewest,
     Kind::WasmtimeTuned,
     Kind::Weft,
-    Kind::WeftReuse,
     Kind::WeftBefore,
+    Kind::WeftNew,
+    Kind::WeftReuse,
+];
+/// The rows: one of Weft's servers, and its yardstick.
+const PAIRS: [(Kind, Kind); 8] = [
+    (Kind::Weft, Kind::WasmtimeTuned),
+    (Kind::Weft, Kind::WasmtimeNewest),
+    (Kind::Weft, Kind::WasmtimeStock),
+    (Kind::Weft, Kind::Native),
+    (Kind::Weft, Kind::WeftBefore),
+    (Kind::WeftNew, Kind::WasmtimeTuned),
+    (Kind::WeftNew, Kind::WeftBefore),
+    (Kind::WeftReuse, Kind::Native),
 ];
 const CONNECTIONS: [u32; 3] = [1, 32, 128];
+/// The number of connections that has targets, and all servers. The others have only the first row's and the native one.
+const MAIN_CONNECTIONS: u32 = 32;
 const SECONDS: u32 = 4;
+
+/// What the load generator sends: a POST if it has a body.
+#[derive(Clone, Copy)]
+pub(super) struct Request {
+    pub(super) path: &'static str,
+    pub(super) body: &'static str,
+}
+
+const HELLO: Request = Request {
+    path: "/plain",
+    body: "",
+};
 
 /// The result of one run of the load generator.
 #[derive(Debug)]
@@ -29,6 +56,8 @@ pub(super) struct Load {
     p50_us: f64,
     p99_us: f64,
     pub(super) cpu_us_per_request: f64,
+    /// The part of that in the kernel.
+    pub(super) kernel_us_per_request: f64,
 }
 
 pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
@@ -39,25 +68,26 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         let mut by_kind: Vec<Vec<Load>> = KINDS.iter().map(|_| Vec::new()).collect();
         for _ in 0..rounds {
             for (kind, loads) in std::iter::zip(KINDS, &mut by_kind) {
-                if kind != Kind::WeftBefore || subjects.before.is_some() {
+                let is_measured = match kind {
+                    Kind::Native | Kind::WasmtimeTuned | Kind::Weft => true,
+                    Kind::WeftBefore if subjects.before.is_none() => false,
+                    _ => connections == MAIN_CONNECTIONS,
+                };
+                if is_measured {
                     loads.push(load(subjects, &Server::start(kind, subjects)?, connections)?);
                 }
             }
         }
-        let [native, stock, tuned, weft, reuse, before] = &by_kind[..] else {
-            anyhow::bail!("there is a result for each kind");
+        let loads = |wanted| {
+            let found =
+                std::iter::zip(KINDS, &by_kind).find(|(kind, loads)| *kind == wanted && !loads.is_empty());
+            found.map(|(_, loads)| loads)
         };
-        for (yardstick, loads) in [
-            (Kind::Native, native),
-            (Kind::WasmtimeStock, stock),
-            (Kind::WasmtimeTuned, tuned),
-            (Kind::WeftBefore, before),
-        ] {
-            if !loads.is_empty() {
-                rows.push(row(connections, yardstick, loads, Kind::Weft, weft));
+        for (ours, yardstick) in PAIRS {
+            if let Some((weft, theirs)) = loads(ours).zip(loads(yardstick)) {
+                rows.push(row(connections, yardstick, theirs, ours, weft));
             }
         }
-        rows.push(row(connections, Kind::Native, native, Kind::WeftReuse, reuse));
         results.push(by_kind);
     }
     Ok(to_json(&results))
@@ -65,16 +95,29 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
 
 /// Puts load on a server after a short warm-up. No other server runs meanwhile.
 pub(super) fn load(subjects: &Subjects, server: &Server, connections: u32) -> anyhow::Result<Load> {
+    load_with(subjects, server, connections, HELLO)
+}
+
+/// The same with another request.
+pub(super) fn load_with(
+    subjects: &Subjects,
+    server: &Server,
+    connections: u32,
+    request: Request,
+) -> anyhow::Result<Load> {
     let seconds = if subjects.quick { 1 } else { SECONDS };
-    wrk(subjects, server.address, connections, 1)?;
+    wrk(subjects, server.address, request, connections, 1)?;
     let before = server.cpu()?;
-    let (requests_per_s, p50_us, p99_us, requests) = wrk(subjects, server.address, connections, seconds)?;
-    let cpu = server.cpu()?.saturating_sub(before);
+    let (requests_per_s, p50_us, p99_us, requests) =
+        wrk(subjects, server.address, request, connections, seconds)?;
+    let after = server.cpu()?;
+    let [user, kernel] = [0, 1].map(|at| after[at].saturating_sub(before[at]).as_secs_f64() * 1e6 / requests);
     Ok(Load {
         requests_per_s,
         p50_us,
         p99_us,
-        cpu_us_per_request: cpu.as_secs_f64() * 1e6 / requests,
+        cpu_us_per_request: user + kernel,
+        kernel_us_per_request: kernel,
     })
 }
 
@@ -89,23 +132,28 @@ end\n";
 /// Requests per second at `address`, measured after a short warm-up.
 pub(super) fn rate(subjects: &Subjects, address: SocketAddr, connections: u32) -> anyhow::Result<f64> {
     let seconds = if subjects.quick { 1 } else { SECONDS };
-    wrk(subjects, address, connections, 1)?;
-    Ok(wrk(subjects, address, connections, seconds)?.0)
+    wrk(subjects, address, HELLO, connections, 1)?;
+    Ok(wrk(subjects, address, HELLO, connections, seconds)?.0)
 }
 
 fn wrk(
     subjects: &Subjects,
     address: SocketAddr,
+    Request { path, body }: Request,
     connections: u32,
     seconds: u32,
 ) -> anyhow::Result<(f64, f64, f64, f64)> {
     let script = subjects.scratch.join("wrk.lua");
-    std::fs::write(&script, SCRIPT)?;
+    let post = match body {
+        "" => String::new(),
+        _ => format!("wrk.method = 'POST'\nwrk.body = [==[{body}]==]\n"),
+    };
+    std::fs::write(&script, post + SCRIPT)?;
     let mut command = Command::new(&subjects.wrk);
     command
         .args(["-t1", &format!("-c{connections}"), &format!("-d{seconds}s"), "-s"])
         .arg(script);
-    command.arg(format!("http://{address}/plain"));
+    command.arg(format!("http://{address}{path}"));
     let text = sh::read(Duration::from_secs(u64::from(seconds) + 30), &mut command)?;
     let line = text
         .lines()
@@ -138,16 +186,20 @@ pub(super) fn ratio(weft: &[Load], yardstick: &[Load]) -> f64 {
 fn row(connections: u32, kind: Kind, yardstick: &[Load], ours: Kind, weft: &[Load]) -> Row {
     let ratio = ratio(weft, yardstick);
     let (reach, least) = match (connections, kind, ours) {
-        (32, Kind::WasmtimeTuned, _) => ("at least 2 times", Some(2.0)),
-        (32, Kind::Native, Kind::WeftReuse) => ("at least 0.4 times", Some(0.4)),
-        (32, Kind::Native, _) => ("at least 0.3 times", Some(0.3)),
+        (MAIN_CONNECTIONS, Kind::WasmtimeTuned | Kind::WasmtimeNewest, Kind::Weft) => {
+            ("at least 3 times", Some(3.0))
+        }
+        (MAIN_CONNECTIONS, Kind::Native, Kind::Weft) => ("at least 0.5 times", Some(0.5)),
+        (MAIN_CONNECTIONS, Kind::Native, Kind::WeftReuse) => ("at least 0.4 times", Some(0.4)),
         _ => ("", None),
     };
+    let instances = match ours {
+        Kind::WeftReuse => "reused",
+        Kind::WeftNew => "new",
+        _ => "restored",
+    };
     Row {
-        what: match ours {
-            Kind::WeftReuse => format!("HTTP hello, {connections} connections, instances reused"),
-            _ => format!("HTTP hello, {connections} connections"),
-        },
+        what: format!("HTTP hello, {connections} connections, {instances}"),
         weft: figure(weft),
         yardstick: format!("{} {}", kind.name(), figure(yardstick)),
         ratio: Some(ratio),
@@ -164,6 +216,7 @@ pub(super) fn rounds(loads: &[Load]) -> Value {
             "p50_us": load.p50_us,
             "p99_us": load.p99_us,
             "cpu_us_per_request": load.cpu_us_per_request,
+            "kernel_us_per_request": load.kernel_us_per_request,
         })
     });
     Value::Array(each.collect())

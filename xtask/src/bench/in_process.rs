@@ -31,6 +31,8 @@ fn run_with(subjects: &Subjects, part: &str, number: usize) -> anyhow::Result<Va
     let data = subjects.scratch.join(format!("{part}-data"));
     let _ = fs::remove_dir_all(&data);
     let mut command = Command::new(&subjects.in_process);
+    // As `weft` runs.
+    command.env("MIMALLOC_ALLOW_THP", "0");
     command.arg(part).args([&subjects.weft, &subjects.guests, &data]);
     let text = sh::read(LIMIT, command.arg(number.to_string()))?;
     serde_json::from_str(&text).context("failed to read what weft-bench printed")
@@ -59,13 +61,17 @@ pub(super) fn invocation(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Re
     rows.push(Row {
         reach: "at most 1.15 times",
         met: Some(number(one, "ratio") <= 1.15),
-        ..row("invocation in process, 1 thread".to_owned(), "bare wasmtime", one)
+        ..row(
+            "invocation in process, restored, 1 thread".to_owned(),
+            "bare wasmtime, new",
+            one,
+        )
     });
     rows.push(Row {
         reach: "two threads scale",
         ..row(
-            "invocation in process, 2 threads".to_owned(),
-            "bare wasmtime",
+            "invocation in process, restored, 2 threads".to_owned(),
+            "bare wasmtime, new",
             &result["two_threads_us"],
         )
     });
@@ -92,10 +98,19 @@ pub(super) fn calls(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<
             len => format!("{} MiB", len >> 20),
         };
         let times = &size["us"];
+        // With more bytes, copying them outweighs the instance.
+        let (reach, most) = match size["len"].as_u64() {
+            Some(0..=1_024) => ("at most 0.6 times", 0.6),
+            _ => ("at most 1.3 times", 1.3),
+        };
         rows.push(Row {
-            reach: "at most 1.3 times",
-            met: Some(number(times, "ratio") <= 1.3),
-            ..row(format!("actor to actor, {len}, p50"), "bare wasmtime", times)
+            reach,
+            met: Some(number(times, "ratio") <= most),
+            ..row(
+                format!("actor to actor, restored, {len}, p50"),
+                "bare wasmtime, new",
+                times,
+            )
         });
     }
     Ok(result)
@@ -142,13 +157,17 @@ pub(super) fn servers(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         });
         let rate = |side| format!("{:.1}k/s", 16e3 / number(many, side));
         let ratio = 1.0 / number(many, "ratio");
+        let (reach, least) = match name {
+            "redis_set" => ("at least 0.85 times", 0.85),
+            _ => ("at least 0.8 times", 0.8),
+        };
         rows.push(Row {
             what: "the same, 16 invocations at once".to_owned(),
             weft: rate("weft"),
             yardstick: format!("{yardstick} {}", rate("bare")),
             ratio: Some(ratio),
-            reach: "at least 0.8 times",
-            met: Some(ratio >= 0.8),
+            reach,
+            met: Some(ratio >= least),
         });
     }
     Ok(result)

@@ -206,7 +206,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         let bare = figures(&text, len, "bare")?;
         let ways = [
             ("weft", "native code", 0.8),
-            ("actor", "an actor, a fresh instance each", 0.5),
+            ("actor", "an actor, restored", 0.55),
         ];
         for (way, what, share) in ways {
             let Figures {
@@ -231,7 +231,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
                 reach: if way == "weft" {
                     "at least 0.8 times"
                 } else {
-                    "at least 0.5 times"
+                    "at least 0.55 times"
                 },
                 met: Some(ratios[1] >= share),
             });

@@ -18,7 +18,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     let mut planner = Command::new(&subjects.in_process);
     planner.args(["planner", &subjects.rounds().to_string()]);
     let mut raw: Value = serde_json::from_str(&sh::read(Duration::from_secs(600), &mut planner)?)?;
-    raw["push_ms"] = json!(pushes(subjects)?);
+    raw["push_ms"] = json!(pushes(subjects, HOSTS, subjects.rounds())?);
     for (key, what, reach, bound) in [
         ("all_ms", "plan for 1,000 hosts and 10,000 actors", "1 s", 1_000.0),
         ("one_ms", "the same after one host is lost", "50 ms", 50.0),
@@ -43,7 +43,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
 }
 
 /// The milliseconds from the start of `weft deploy` until each host has answered with a component that none has seen.
-fn pushes(subjects: &Subjects) -> anyhow::Result<Vec<f64>> {
+pub(super) fn pushes(subjects: &Subjects, hosts: usize, rounds: usize) -> anyhow::Result<Vec<f64>> {
     let folder = subjects.scratch.join("placement");
     cache::remove(&folder)?;
     fs::create_dir_all(&folder)?;
@@ -52,7 +52,7 @@ fn pushes(subjects: &Subjects) -> anyhow::Result<Vec<f64>> {
         &folder,
         "nats",
     )?;
-    let hosts = (1..=HOSTS).map(|number| {
+    let hosts = (1..=hosts).map(|number| {
         let name = format!("h{number}");
         let mut command = Command::new(&subjects.weft);
         // Each compiles for itself, as on a machine of its own.
@@ -68,7 +68,7 @@ fn pushes(subjects: &Subjects) -> anyhow::Result<Vec<f64>> {
     });
     let hosts = hosts.collect::<anyhow::Result<Vec<_>>>()?;
     let (hello, file) = (fs::read(subjects.guest("hello"))?, folder.join("hello.wasm"));
-    let times = (1..=subjects.rounds()).map(|revision| {
+    let times = (1..=rounds).map(|revision| {
         fs::write(&file, padded(&hello, revision as u8))?;
         let started = Instant::now();
         hosts[0].cli(&subjects.weft, &["deploy", &file.display().to_string()])?;

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,8 @@ use serde_json::{Value, json};
 use super::{Row, Subjects, http, median};
 use crate::hosts::free_address;
 
-const START_LIMIT: Duration = Duration::from_secs(30);
+/// Under valgrind, a start takes a minute.
+const START_LIMIT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_micros(500);
 const STARTS: usize = 15;
 /// The settings of wasmtime that weft uses by itself where they are safe.
@@ -27,12 +29,17 @@ pub(super) enum Kind {
     Native,
     WasmtimeStock,
     WasmtimeTuned,
+    /// The newest release, tuned.
+    WasmtimeNewest,
+    /// With restored instances, the default.
     Weft,
+    WeftNew,
     WeftReuse,
     /// The build that `--before` names.
     WeftBefore,
     Shop,
     Arena,
+    Echo,
 }
 
 impl Kind {
@@ -41,7 +48,9 @@ impl Kind {
             Self::Native => "native hyper",
             Self::WasmtimeStock => "wasmtime serve",
             Self::WasmtimeTuned => "wasmtime serve tuned",
-            Self::Weft => "weft",
+            Self::WasmtimeNewest => "newest wasmtime serve tuned",
+            Self::Weft | Self::Echo => "weft",
+            Self::WeftNew => "weft with new instances",
             Self::WeftReuse => "weft with reuse",
             Self::WeftBefore => "weft before",
             Self::Shop => "weft with the shop",
@@ -54,51 +63,59 @@ impl Kind {
         match self {
             Self::Shop => "/",
             Self::Arena => "/hello/plain",
+            Self::Echo => "/headers",
             _ => "/plain",
         }
     }
 
+    /// What it adds to `weft up`.
+    pub(super) fn flags(self) -> &'static [&'static str] {
+        match self {
+            Self::WeftNew => &["--no-restore"],
+            Self::WeftReuse => &["--reuse", "1000000"],
+            _ => &[],
+        }
+    }
+
     fn command(self, subjects: &Subjects, address: SocketAddr) -> anyhow::Result<Command> {
-        let address = address.to_string();
-        let command = match self {
+        let hello = subjects.guest("hello");
+        let mut command = match self {
             Self::Native => {
                 let mut command = Command::new(&subjects.native);
-                command.arg(address);
+                command.arg(address.to_string());
                 command
             }
-            Self::WasmtimeStock | Self::WasmtimeTuned => {
-                let mut command = wasmtime_serve(subjects, &address)?;
-                if self == Self::WasmtimeTuned {
+            Self::WasmtimeStock | Self::WasmtimeTuned | Self::WasmtimeNewest => {
+                let program = match self {
+                    Self::WasmtimeNewest => &subjects.tools.newest_wasmtime,
+                    _ => &subjects.tools.wasmtime,
+                };
+                let mut command = wasmtime_serve(program.as_ref(), address)?;
+                if self != Self::WasmtimeStock {
                     command.args(TUNED);
                 }
-                command.arg(subjects.guest("hello"));
+                command.arg(hello);
                 command
             }
-            Self::Weft | Self::WeftReuse | Self::WeftBefore | Self::Shop | Self::Arena => {
-                let (file, data) = match self {
-                    Self::Shop => (subjects.shop.join("app.yaml"), "shop-data"),
-                    Self::Arena => (subjects.arena(), "arena-data"),
-                    Self::WeftBefore => (subjects.guest("hello"), "before-data"),
-                    _ => (subjects.guest("hello"), "data"),
-                };
-                let before = subjects.before.as_ref().filter(|_| self == Self::WeftBefore);
-                let mut command = Command::new(before.unwrap_or(&subjects.weft));
-                command.arg("up").arg(file).args(["--http", &address, "--data"]);
-                command.arg(subjects.scratch.join(data));
-                if self == Self::WeftReuse {
-                    command.args(["--reuse", "1000000"]);
-                }
+            Self::WeftBefore => {
+                let mut command = Command::new(subjects.before.as_ref().context("--before is missing")?);
+                command.args(subjects.up(&hello, address, "before-data").get_args());
                 command
             }
+            Self::Shop => subjects.up(&subjects.shop.join("app.yaml"), address, "shop-data"),
+            Self::Arena => subjects.up(&subjects.arena(), address, "arena-data"),
+            Self::Echo => subjects.up(&subjects.guest("echo"), address, "echo-data"),
+            Self::Weft | Self::WeftNew | Self::WeftReuse => subjects.up(&hello, address, "data"),
         };
+        command.args(self.flags());
         Ok(command)
     }
 }
 
 /// `wasmtime serve`, without its component.
-pub(super) fn wasmtime_serve(subjects: &Subjects, address: &str) -> anyhow::Result<Command> {
-    let mut command = Command::new(subjects.wasmtime.as_ref().context("wasmtime was not set up")?);
-    command.args(["serve", "-S", "cli=y", "--addr", address]);
+pub(super) fn wasmtime_serve(program: Option<&PathBuf>, address: SocketAddr) -> anyhow::Result<Command> {
+    let mut command = Command::new(program.context("wasmtime was not set up")?);
+    command.args(["serve", "-S", "cli=y", "--addr", &address.to_string()]);
     Ok(command)
 }
 
@@ -147,8 +164,12 @@ impl Server {
         Ok(server)
     }
 
-    /// The processor time that the process has used so far.
-    pub(super) fn cpu(&self) -> anyhow::Result<Duration> {
+    pub(super) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// The processor time that the process has used so far, in user space and in the kernel.
+    pub(super) fn cpu(&self) -> anyhow::Result<[Duration; 2]> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id()))?;
         // The name in brackets may contain anything, so fields are counted after it.
         let (_, fields) = stat.rsplit_once(')').context("failed to read /proc/PID/stat")?;
@@ -158,11 +179,11 @@ impl Server {
                 .nth(n)
                 .and_then(|field| field.parse::<u64>().ok())
         };
-        let ticks = field(11).zip(field(12)).map(|(user, system)| user + system);
+        let (user, system) = field(11)
+            .zip(field(12))
+            .context("failed to read /proc/PID/stat")?;
         // USER_HZ is 100 on every Linux system that this runs on.
-        Ok(Duration::from_millis(
-            ticks.context("failed to read /proc/PID/stat")? * 10,
-        ))
+        Ok([user, system].map(|ticks| Duration::from_millis(ticks * 10)))
     }
 
     /// Resident memory in MiB.
@@ -202,11 +223,41 @@ pub(super) fn get(address: SocketAddr, path: &str) -> anyhow::Result<()> {
 
 /// Like [`get`], and returns the response without its first line.
 pub(super) fn get_text(address: SocketAddr, path: &str) -> anyhow::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, START_LIMIT)?;
+    send(address, "GET", path, &[])
+}
+
+/// Sends `count` requests one after another over one connection. Each response must be a 200 with one line of text.
+pub(super) fn get_many(address: SocketAddr, path: &str, count: u32) -> anyhow::Result<()> {
+    let (stream, request) = (
+        connect(address)?,
+        format!("GET {path} HTTP/1.1\r\nhost: {address}\r\n\r\n"),
+    );
+    let mut lines = BufReader::new(&stream).lines();
+    let mut next = || anyhow::Ok(lines.next().context("the server closed the connection")??);
+    for _ in 0..count {
+        (&stream).write_all(request.as_bytes())?;
+        let status = next()?;
+        anyhow::ensure!(status.starts_with("HTTP/1.1 200"), "answered {status}");
+        while !next()?.is_empty() {}
+        next()?;
+    }
+    Ok(())
+}
+
+fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&address, START_LIMIT)?;
     stream.set_read_timeout(Some(START_LIMIT))?;
-    stream.write_all(
-        format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n").as_bytes(),
-    )?;
+    Ok(stream)
+}
+
+/// Like [`get_text`], with any method and a body.
+pub(super) fn send(address: SocketAddr, method: &str, path: &str, body: &[u8]) -> anyhow::Result<String> {
+    let (mut stream, len) = (connect(address)?, body.len());
+    let head = format!(
+        "{method} {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\ncontent-length: {len}\r\n\r\n"
+    );
+    stream.write_all(head.as_bytes())?;
+    stream.write_all(body)?;
     let mut reader = BufReader::new(stream);
     let mut line = String::new();
     reader.read_line(&mut line)?;
@@ -265,8 +316,8 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
             weft: format!("{weft:.1} MiB"),
             yardstick: format!("wasmtime serve tuned {wasmtime:.1} MiB"),
             ratio: Some(weft / wasmtime),
-            reach: "at most 64 MB for an app of 12",
-            met: None,
+            reach: if when == "idle" { "at most 28 MiB" } else { "" },
+            met: (when == "idle").then_some(weft <= 28.0),
         });
     }
     Ok(json!({ "start_ms": { "wasmtime serve": wasmtime, "weft": weft }, "resident_mib": memory }))

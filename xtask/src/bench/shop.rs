@@ -10,8 +10,7 @@ use super::process::{Kind, Server};
 use super::{Row, Subjects, median};
 use crate::sh;
 
-/// The design's target: 64 MB.
-const IDLE_MIB_MAX: f64 = 64e6 / 1_048_576.0;
+const IDLE_MIB_MAX: f64 = 40.0;
 const LOAD_SECONDS: u64 = 10;
 const LOAD_SECONDS_QUICK: u64 = 2;
 
@@ -61,7 +60,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
             weft: format!("{rss:.1} MiB (PSS {pss:.1})"),
             yardstick: format!("wasmtime serve, hello {yardstick:.1} MiB"),
             ratio: Some(rss / yardstick),
-            reach: if mib_max.is_some() { "at most 64 MB" } else { "" },
+            reach: if mib_max.is_some() { "at most 40 MiB" } else { "" },
             met: mib_max.map(|most| rss <= most),
         });
         json!({ "rss": rss, "pss": pss })

@@ -1,6 +1,5 @@
 //! HTTP hello of WASI 0.3, beside tuned `wasmtime serve` with the same component and the same use of instances.
-
-use std::process::Command;
+//! Where Weft restores them, it makes new ones.
 
 use serde_json::{Value, json};
 
@@ -10,7 +9,7 @@ use crate::hosts::free_address;
 
 const CONNECTIONS: u32 = 32;
 /// The requests that an instance serves, in all and at once. The last are the defaults of `wasmtime serve`.
-const USES: [(&str, u32, u32); 3] = [("new", 1, 1), ("reused", 128, 1), ("shared", 128, 16)];
+const USES: [(&str, u32, u32); 3] = [("restored", 1, 1), ("reused", 128, 1), ("shared", 128, 16)];
 
 pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
     let (component, manifest) = (subjects.guest("hello-async"), subjects.scratch.join("async.yaml"));
@@ -28,17 +27,13 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         let (mut weft, mut yardstick) = (Vec::new(), Vec::new());
         for _ in 0..subjects.rounds() {
             let address = free_address()?;
-            let mut serve = wasmtime_serve(subjects, &address.to_string())?;
+            let mut serve = wasmtime_serve(subjects.tools.wasmtime.as_ref(), address)?;
             serve
                 .args(TUNED)
                 .arg(format!("--max-instance-reuse-count={reuse}"))
                 .arg(format!("--max-instance-concurrent-reuse-count={at_once}"))
                 .arg(&component);
-            let mut up = Command::new(&subjects.weft);
-            up.arg("up")
-                .arg(&manifest)
-                .args(["--http", &address.to_string(), "--data"])
-                .arg(subjects.scratch.join("async-data"));
+            let mut up = subjects.up(&manifest, address, "async-data");
             for (kind, command, loads) in [
                 (Kind::WasmtimeTuned, &mut serve, &mut yardstick),
                 (Kind::Weft, &mut up, &mut weft),

@@ -1,0 +1,92 @@
+//! Work that only computes: `actors/bench-compute` with SIMD under `weft run`, beside the same code built natively.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+
+use super::{Row, Subjects, median};
+use crate::cache::Cache;
+use crate::project::Project;
+use crate::setup::wasm;
+use crate::sh;
+
+const BUILD_LIMIT: Duration = Duration::from_secs(15 * 60);
+const RUN_LIMIT: Duration = Duration::from_secs(120);
+const WORK: [(&str, &str); 2] = [
+    ("thumbnail", "thumbnail of a JPEG of 2 megapixels"),
+    ("classify", "class of a text of 300 words"),
+];
+
+pub(super) fn measure(project: &Project, subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
+    let (component, native) = build(project)?;
+    let mut raw = serde_json::Map::new();
+    for (work, what) in WORK {
+        eprintln!("Measuring the {what}");
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for _ in 0..subjects.rounds() {
+            let (us, expected) = run(Command::new(&native).arg(work))?;
+            theirs.push(us);
+            let (us, result) = run(Command::new(&subjects.weft)
+                .arg("run")
+                .arg(&component)
+                .args(["--", work]))?;
+            ensure!(
+                result == expected,
+                "the component computed {result}, the native program {expected}"
+            );
+            ours.push(us);
+        }
+        let ratio = median(
+            std::iter::zip(&theirs, &ours)
+                .map(|(theirs, ours)| theirs / ours)
+                .collect(),
+        );
+        raw.insert(work.to_owned(), json!({ "weft_us": ours, "native_us": theirs }));
+        rows.push(Row {
+            what: what.to_owned(),
+            weft: format!("{:.1} us", median(ours)),
+            yardstick: format!("native {:.1} us", median(theirs)),
+            ratio: Some(ratio),
+            reach: "at least 0.7 of its speed",
+            met: Some(ratio >= 0.7),
+        });
+    }
+    Ok(raw.into())
+}
+
+/// The component and the native program, both optimized for speed.
+fn build(project: &Project) -> anyhow::Result<(PathBuf, PathBuf)> {
+    let (tools, target) = (
+        wasm::ensure(&Cache::open()?)?,
+        project.root().join("target/bench/compute"),
+    );
+    let simd = r#"target.wasm32-wasip2.rustflags=["-Ctarget-feature=+simd128"]"#;
+    for arguments in [&["--target", "wasm32-wasip2", "--config", simd][..], &[]] {
+        let mut cargo = tools.cargo()?;
+        cargo
+            .current_dir(project.actors())
+            .env("CARGO_TARGET_DIR", &target);
+        cargo.args(["build", "--release", "--locked", "--package", "bench-compute"]);
+        cargo
+            .args(["--config", "profile.release.opt-level=3"])
+            .args(arguments);
+        sh::run("Building bench-compute", BUILD_LIMIT, &mut cargo)?;
+    }
+    Ok((
+        target.join("wasm32-wasip2/release/bench-compute.wasm"),
+        target.join("release/bench-compute"),
+    ))
+}
+
+/// The microseconds of one piece of work, and the digest of its result.
+fn run(command: &mut Command) -> anyhow::Result<(f64, String)> {
+    let text = sh::read(RUN_LIMIT, command)?;
+    let (us, digest) = text
+        .trim()
+        .split_once(' ')
+        .context("bench-compute printed no result")?;
+    Ok((us.parse()?, digest.to_owned()))
+}

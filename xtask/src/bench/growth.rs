@@ -1,0 +1,151 @@
+//! How time grows with the size of a job: the exponent is 1 if ten times the size costs ten times as much, 2 if a hundred.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use super::process::{Kind, Server, get_many, send};
+use super::{Row, Subjects, median, placement};
+use crate::hosts::free_address;
+use crate::{cache, sh};
+
+const LIMIT: Duration = Duration::from_secs(120);
+/// Leaves room for sorting, and for caches that the larger job does not fit into.
+const EXPONENT_MAX: f64 = 1.2;
+const ACTORS_PER_APP: usize = 100;
+
+/// The milliseconds that a job of a size takes.
+type Job = fn(&Subjects, usize) -> anyhow::Result<f64>;
+
+/// Each with its usual size. An app may have 1,000 records.
+const JOBS: [(&str, usize, Job); 8] = [
+    ("upload, KiB", 4_096, body),
+    ("check of a manifest, actors", 100, manifest),
+    ("deploy, routes", 90, deploy_routes),
+    ("1,000 requests, routes", 90, request_routes),
+    ("deploy of apps in turn, actors", 500, deploy_actors),
+    ("deploy of one more, actors", 500, deploy_one_more),
+    ("start, actors", 500, start_actors),
+    ("deploy until all serve, hosts", 2, hosts),
+];
+
+pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
+    let mut raw = serde_json::Map::new();
+    for (what, size, job) in JOBS {
+        eprintln!("Measuring growth: {what}");
+        let (mut small, mut large) = (Vec::new(), Vec::new());
+        for _ in 0..super::ROUNDS_QUICK {
+            small.push(job(subjects, size)?);
+            large.push(job(subjects, 10 * size)?);
+        }
+        let exponent = median(
+            std::iter::zip(&large, &small)
+                .map(|(large, small)| (large / small).log10())
+                .collect(),
+        );
+        raw.insert(
+            what.to_owned(),
+            json!({ "size": size, "ms": small, "ten_times_ms": large }),
+        );
+        rows.push(Row {
+            what: format!("growth: {what}"),
+            weft: format!("{}: {:.1} ms", 10 * size, median(large)),
+            yardstick: format!("{size}: {:.1} ms", median(small)),
+            ratio: Some(exponent),
+            reach: "an exponent of at most 1.2",
+            met: Some(exponent <= EXPONENT_MAX),
+        });
+    }
+    Ok(raw.into())
+}
+
+fn millis<T>(job: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<f64> {
+    let started = Instant::now();
+    let _done = job()?;
+    Ok(started.elapsed().as_secs_f64() * 1e3)
+}
+
+fn data(subjects: &Subjects) -> PathBuf {
+    subjects.scratch.join("growth-data")
+}
+
+/// A host with `guest`, and with what earlier hosts were given unless `is_new`.
+fn host(subjects: &Subjects, guest: &str, is_new: bool) -> anyhow::Result<Server> {
+    if is_new {
+        cache::remove(&data(subjects))?;
+    }
+    let address = free_address()?;
+    let kind = if guest == "echo" { Kind::Echo } else { Kind::Weft };
+    Server::run(
+        kind,
+        &mut subjects.up(&subjects.guest(guest), address, "growth-data"),
+        address,
+    )
+}
+
+/// Writes the manifest of an app whose routes `/NAME/NUMBER` go to its actors in turn.
+fn app(subjects: &Subjects, name: &str, actors: usize, routes: usize) -> anyhow::Result<PathBuf> {
+    let actor = |at| (format!("a{at}"), json!({ "component": subjects.guest("hello") }));
+    let route = |at| json!({ "actor": format!("a{}", at % actors), "path": format!("/{name}/{at}"), "stripPrefix": true });
+    let app = json!({
+        "apiVersion": "weft/v1",
+        "name": name,
+        "actors": (0..actors).map(actor).collect::<serde_json::Map<_, _>>(),
+        "routes": (0..routes).map(route).collect::<Vec<_>>(),
+    });
+    let file = subjects.scratch.join("growth.yaml");
+    fs::write(&file, format!("{app:#}"))?;
+    Ok(file)
+}
+
+fn deploy(subjects: &Subjects, name: &str, actors: usize, routes: usize) -> anyhow::Result<f64> {
+    let mut command = Command::new(&subjects.weft);
+    command.arg("deploy").arg(app(subjects, name, actors, routes)?);
+    millis(|| sh::read(LIMIT, command.arg("--data").arg(data(subjects))))
+}
+
+fn body(subjects: &Subjects, kib: usize) -> anyhow::Result<f64> {
+    let (host, body) = (host(subjects, "echo", true)?, vec![b'x'; kib << 10]);
+    millis(|| send(host.address, "POST", "/count", &body))
+}
+
+fn manifest(subjects: &Subjects, actors: usize) -> anyhow::Result<f64> {
+    let file = app(subjects, "app", actors, actors)?;
+    millis(|| sh::read(LIMIT, Command::new(&subjects.weft).arg("validate").arg(file)))
+}
+
+fn deploy_routes(subjects: &Subjects, routes: usize) -> anyhow::Result<f64> {
+    let _host = host(subjects, "hello", true)?;
+    deploy(subjects, "app", 1, routes)
+}
+
+fn request_routes(subjects: &Subjects, routes: usize) -> anyhow::Result<f64> {
+    let host = host(subjects, "hello", true)?;
+    deploy(subjects, "app", 1, routes)?;
+    millis(|| get_many(host.address, &format!("/app/{}/plain", routes - 1), 1_000))
+}
+
+fn deploy_actors(subjects: &Subjects, actors: usize) -> anyhow::Result<f64> {
+    let _host = host(subjects, "hello", true)?;
+    let apps = 0..actors / ACTORS_PER_APP;
+    apps.map(|at| deploy(subjects, &format!("app{at}"), ACTORS_PER_APP, ACTORS_PER_APP))
+        .sum()
+}
+
+fn deploy_one_more(subjects: &Subjects, actors: usize) -> anyhow::Result<f64> {
+    deploy_actors(subjects, actors)?;
+    let _host = host(subjects, "hello", false)?;
+    deploy(subjects, "app", 1, 1)
+}
+
+fn start_actors(subjects: &Subjects, actors: usize) -> anyhow::Result<f64> {
+    deploy_actors(subjects, actors)?;
+    Ok(host(subjects, "hello", false)?.start.as_secs_f64() * 1e3)
+}
+
+fn hosts(subjects: &Subjects, hosts: usize) -> anyhow::Result<f64> {
+    Ok(median(placement::pushes(subjects, hosts, 1)?))
+}

@@ -1,0 +1,93 @@
+//! A handler as apps have them: JSON in, three key-value reads, a call of another actor, JSON out. The yardstick is
+//! both actors composed into one component, under `wasmtime serve` with its store in memory.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+
+use super::http::{self, Request};
+use super::process::{Kind, Server, TUNED, get, send, wasmtime_serve};
+use super::{Row, Subjects};
+use crate::hosts::free_address;
+use crate::sh;
+
+const CONNECTIONS: u32 = 32;
+const PRICES: [(&str, u32); 3] = [("scarf", 4_900), ("blanket", 12_900), ("towel", 1_500)];
+const REQUEST: Request = Request {
+    path: "/quote",
+    body: r#"{"customer":"c-1042","lines":[{"product":"scarf","quantity":1},{"product":"blanket","quantity":3},{"product":"towel","quantity":12}]}"#,
+};
+/// How both servers must end their answer.
+const TOTAL: &str = r#""total_cents":57865}"#;
+
+pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
+    eprintln!(
+        "Measuring a handler with a store and a call, {} rounds",
+        subjects.rounds()
+    );
+    let (quote, pricing) = (subjects.guest("bench-quote"), subjects.guest("pricing"));
+    let (composed, manifest) = (
+        subjects.scratch.join("composed.wasm"),
+        subjects.scratch.join("quote.yaml"),
+    );
+    let mut plug = Command::new(subjects.tools.wac.as_ref().context("wac was not set up")?);
+    plug.arg("plug")
+        .arg(&quote)
+        .arg("--plug")
+        .arg(&pricing)
+        .arg("-o")
+        .arg(&composed);
+    sh::read(Duration::from_secs(60), &mut plug)?;
+    let links = json!({ "wasi:keyvalue": { "provider": "prices", "bucket": "prices" }, "shop:api/pricing": { "actor": "pricing" } });
+    let app = json!({
+        "apiVersion": "weft/v1",
+        "name": "quote",
+        "actors": { "quote": { "component": quote, "links": links }, "pricing": { "component": pricing } },
+        "providers": { "prices": { "capability": "key-value", "backend": "memory" } },
+        "routes": [{ "actor": "quote" }],
+    });
+    std::fs::write(&manifest, app.to_string())?;
+
+    let (mut weft, mut yardstick) = (Vec::new(), Vec::new());
+    for _ in 0..subjects.rounds() {
+        let address = free_address()?;
+        let mut serve = wasmtime_serve(subjects.tools.wasmtime.as_ref(), address)?;
+        serve.args(TUNED).args(["-S", "keyvalue"]);
+        for (product, cents) in PRICES {
+            serve.args(["-S", &format!("keyvalue-in-memory-data={product}={cents}")]);
+        }
+        serve.arg(&composed);
+        for (kind, mut command, loads) in [
+            (Kind::WasmtimeTuned, serve, &mut yardstick),
+            (
+                Kind::Weft,
+                subjects.up(&manifest, address, "quote-data"),
+                &mut weft,
+            ),
+        ] {
+            let server = Server::run(kind, &mut command, address)?;
+            for (product, cents) in PRICES {
+                get(address, &format!("/fill?product={product}&cents={cents}"))?;
+            }
+            let answer = send(address, "POST", REQUEST.path, REQUEST.body.as_bytes())?;
+            ensure!(answer.ends_with(TOTAL), "{} answered {answer}", kind.name());
+            loads.push(http::load_with(subjects, &server, CONNECTIONS, REQUEST)?);
+        }
+    }
+    let ratio = http::ratio(&weft, &yardstick);
+    rows.push(Row {
+        what: "JSON, 3 reads and a call, restored".to_owned(),
+        weft: http::figure(&weft),
+        yardstick: format!(
+            "composed, {} {}",
+            Kind::WasmtimeTuned.name(),
+            http::figure(&yardstick)
+        ),
+        ratio: Some(ratio),
+        reach: "at least 3 times",
+        met: Some(ratio >= 3.0),
+    });
+    Ok(json!({ "weft": http::rounds(&weft), "wasmtime": http::rounds(&yardstick) }))
+}
