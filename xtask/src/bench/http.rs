@@ -199,7 +199,7 @@ fn row(connections: u32, kind: Kind, yardstick: &[Load], ours: Kind, weft: &[Loa
         _ => "restored",
     };
     Row {
-        what: format!("HTTP hello, {connections} connections, {instances}"),
+        what: format!("HTTP hello, {connections} at once, {instances}"),
         weft: figure(weft),
         yardstick: format!("{} {}", kind.name(), figure(yardstick)),
         ratio: Some(ratio),

@@ -17,16 +17,14 @@ const WARM_UP: u32 = 500;
 const REQUESTS: u32 = 2_000;
 const LIMIT: Duration = Duration::from_secs(120);
 /// Each function belongs to the first part of which its name has a word. What was inlined counts for its caller.
+/// Valgrind knows no file and no names for the code of guests.
 const PARTS: [(&str, &[&str]); 10] = [
     ("allocator", &["mi_", "__rust_alloc", "__rust_dealloc"]),
     (
         "copying memory",
         &["memcpy", "memmove", "memset", "memcmp", "bcmp"],
     ),
-    (
-        "guest and its trampolines",
-        &[".cwasm", "wasm[", "component-trampoline"],
-    ),
+    ("guest and its trampolines", &["???"]),
     ("restoring", &["weft_runtime::restore", "weft_runtime::instance"]),
     ("metrics and spans", &["weft_observability"]),
     ("WASI", &["wasmtime_wasi", "weft_runtime::bindings"]),
@@ -121,9 +119,9 @@ fn by_part(profile: &str) -> Vec<(&'static str, f64)> {
     let (mut lines, mut object, mut part) = (profile.lines(), "", PARTS.len());
     while let Some(line) = lines.next() {
         match line.split_once('=') {
-            Some(("ob", path)) => object = path.rsplit('/').next().unwrap_or_default(),
+            Some(("ob", path)) => object = path,
             Some(("fn", name)) => {
-                let has = |word: &&str| name.contains(word) || object.ends_with(word);
+                let has = |word: &&str| name.contains(word) || object == *word;
                 part = PARTS
                     .iter()
                     .position(|(_, words)| words.iter().any(has))
@@ -149,7 +147,7 @@ mod tests {
     #[test]
     fn function_counts_without_what_it_calls() {
         let profile = "summary: 9\nob=/weft\nfn=hyper::read\n3 4000\ncfn=mi_free\ncalls=1 7\n* 2000\n+1 4000\n\n\
-                       fn=mi_free\n7 2000\nob=/aot/x.cwasm\nfn=0x0000\n0 6000\n";
+                       fn=mi_free\n7 2000\nob=???\nfn=0x0000\n0 6000\n";
         let counts = by_part(profile);
         assert_eq!(
             counts[..3],
