@@ -118,7 +118,7 @@ async fn calls_to_a_killed_host_succeed_or_fail_before_their_deadline() {
         while !get(host.monitor, "/metrics")
             .await
             .text()
-            .contains("calls/callee")
+            .contains(r#"weft_invocation_count_total{weft_outcome="ok",weft_actor="default/calls/callee"}"#)
         {
             assert_eq!(first.get("/mix").await.text(), "same\n");
         }

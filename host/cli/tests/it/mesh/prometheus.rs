@@ -159,9 +159,10 @@ async fn each_panel_and_each_selector_of_an_alert_has_series() {
     lattice.cli(&["rollback", "shop"]);
     let fault = format!("\nactors:\n  fault: {{ component: {} }}\n", component(FAULT));
     let with_trap = |pricing| {
-        manifest(pricing)
-            .replace("\nactors:\n", &fault)
-            .replace("\nroutes:\n", "\nroutes:\n  - { actor: fault, path: /trap }\n")
+        manifest(pricing).replace("\nactors:\n", &fault).replace(
+            "\nroutes:\n",
+            "\nroutes:\n  - { actor: fault, path: /trap }\n  - { actor: fault, path: /log }\n",
+        )
     };
     lattice.deploy(&AppFile::new(&with_trap("pricing"))).await;
     shop.write(&(with_trap("pricing-sale") + "rollout: { steps: [50%], each: 1h, maxErrors: 100% }"));
@@ -205,6 +206,8 @@ async fn each_panel_and_each_selector_of_an_alert_has_series() {
             edge.send("POST", "/api/orders", ORDER).await;
             edge.send("POST", "/post/publish/orders.new", "rug").await;
             edge.get("/trap").await;
+            // Its memory grows, so its instance is discarded.
+            edge.get("/log?n=0&len=4000000").await;
             // This commits an event.
             edge.cli(&["get", "messages", "reader", "--payloads"]).await;
             tokio::time::sleep(Duration::from_millis(300)).await;
