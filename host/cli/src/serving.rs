@@ -71,7 +71,7 @@ pub(super) struct Serving {
     instances: Option<u32>,
     /// Create a new instance for each invocation, instead of restoring used ones.
     #[arg(long)]
-    no_restore: bool,
+    no_instance_restore: bool,
     /// Time without a call after which a component is unloaded until its next call.
     #[arg(long, value_name = "DURATION", default_value = duration_text(Residency::IDLE), value_parser = duration)]
     unload_after: Duration,
@@ -158,7 +158,7 @@ impl Serving {
             purpose: Purpose::Service,
             profile: self.profile.into(),
             instances: self.instances,
-            restore: !self.no_restore,
+            restore: !self.no_instance_restore,
             unload_after: self.unload_after,
             components_loaded: self.loaded_components,
             artifact_bytes: self.artifact_bytes,

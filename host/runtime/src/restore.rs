@@ -25,7 +25,7 @@ use crate::store::{HANDLES_MAX, InstanceState};
 use image::Image;
 
 /// Bytes that are written back to one instance in its life. A page that one invocation changed is written after each
-/// later one, so an instance is replaced from time to time: a plain one after some 10,000 invocations.
+/// later one, so an instance is replaced from time to time.
 const WRITTEN_LEN_MAX: usize = 256 << 20;
 /// Handles that an invocation may leave open. Standard libraries keep two for each standard stream.
 const OPEN_HANDLES_MAX: usize = 16;

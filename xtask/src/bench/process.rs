@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{Row, Subjects, http, median};
 use crate::hosts::free_address;
 
-/// Under valgrind, a start takes a minute.
+/// Long enough to compile a component under valgrind.
 const START_LIMIT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_micros(500);
 const STARTS: usize = 15;
@@ -71,7 +71,7 @@ impl Kind {
     /// What it adds to `weft up`.
     pub(super) fn flags(self) -> &'static [&'static str] {
         match self {
-            Self::WeftNew => &["--no-restore"],
+            Self::WeftNew => &["--no-instance-restore"],
             Self::WeftReuse => &["--reuse", "1000000"],
             _ => &[],
         }

@@ -1,5 +1,5 @@
 //! HTTP hello of WASI 0.3, beside tuned `wasmtime serve` with the same component and the same use of instances.
-//! Where Weft restores them, it makes new ones.
+//! Where Weft restores instances, the yardstick makes new ones.
 
 use serde_json::{Value, json};
 

@@ -460,7 +460,7 @@ async fn guests_of_all_languages_are_restored() {
 
 #[tokio::test]
 async fn no_instance_is_restored_if_the_host_is_told_so() {
-    let weft = serve(&[&ATTACKS[0]], false, "", &["--no-restore"]);
+    let weft = serve(&[&ATTACKS[0]], false, "", &["--no-instance-restore"]);
     assert_eq!(call(&weft, "memory", "repeat", 4).await, Some(0));
     assert_eq!(restored(&weft, "memory").await, 0);
 }

@@ -12,7 +12,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use weft_observability::metrics::DiscardReason;
 
-/// Bytes that may be written back at once, and that an idle instance holds at most. Python changes some 2 MiB.
+/// Bytes that may be written back at once, and that an idle instance holds at most. With 128 for each thread, that is 1 GiB.
 const DIRTY_LEN_MAX: usize = 8 << 20;
 /// Ranges that one system call returns.
 const RANGES_PER_SCAN: usize = 32;
