@@ -17,8 +17,10 @@ use anyhow::{Context as _, bail};
 const TAIL_LINES: usize = 30;
 /// How often a long step prints a line if there is no terminal for the spinner, as in a log file.
 const STILL_WORKING: Duration = Duration::from_secs(15);
-/// The first pause is short, so that a quick program costs no wait; the longest is one turn of the spinner.
-const POLL_MIN: Duration = Duration::from_millis(1);
+/// A pause between two looks at a program is its time so far divided by this, so benchmarks can time it to a per cent.
+const POLL_DIVISOR: u32 = 100;
+const POLL_MIN: Duration = Duration::from_micros(100);
+/// One turn of the spinner.
 const POLL_MAX: Duration = Duration::from_millis(100);
 
 /// Runs one step, and prints how long it took.
@@ -118,7 +120,7 @@ fn spawn(command: &mut Command, stdout: Stdio, stderr: Stdio) -> anyhow::Result<
 /// Waits for the child to exit. Returns `None` if the limit ran out, after killing it.
 fn wait(mut child: Child, limit: Duration, mut tick: impl FnMut()) -> anyhow::Result<Option<ExitStatus>> {
     let start = Instant::now();
-    let mut pause = POLL_MIN;
+    let mut ticked = start;
     loop {
         if let Some(status) = child.try_wait()? {
             return Ok(Some(status));
@@ -128,9 +130,11 @@ fn wait(mut child: Child, limit: Duration, mut tick: impl FnMut()) -> anyhow::Re
             child.wait()?;
             return Ok(None);
         }
-        std::thread::sleep(pause);
-        pause = (pause * 2).min(POLL_MAX);
-        tick();
+        std::thread::sleep((start.elapsed() / POLL_DIVISOR).clamp(POLL_MIN, POLL_MAX));
+        if ticked.elapsed() >= POLL_MAX {
+            ticked = Instant::now();
+            tick();
+        }
     }
 }
 
