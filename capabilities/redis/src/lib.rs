@@ -211,6 +211,13 @@ enum SendError {
     Unanswered,
 }
 
+/// A command with room for `len` bytes of a key and a value, and for the options of a `SET`.
+fn command(name: &str, len: usize) -> Cmd {
+    let mut command = Cmd::with_capacity(6, len + 32);
+    command.arg(name);
+    command
+}
+
 fn bytes_of(answer: Value, command: &'static str) -> Result<Option<Bytes>, KeyValueError> {
     match answer {
         Value::Nil => Ok(None),
@@ -223,7 +230,7 @@ fn bytes_of(answer: Value, command: &'static str) -> Result<Option<Bytes>, KeyVa
 impl RedisKeyValue {
     async fn get(&self, bucket: &Bucket, key: &str) -> Result<Option<Bytes>, KeyValueError> {
         let key = Names::of(bucket)?.value(bucket, key)?;
-        let mut get = redis::cmd("GET");
+        let mut get = command("GET", key.len());
         get.arg(&key);
         bytes_of(self.send(&get, &key, 0).await?, "GET")
     }
@@ -234,7 +241,7 @@ impl RedisKeyValue {
         let stored = names.value(bucket, key)?;
         if value.len() <= VALUE_LEN_ASKED {
             // An existing key is already in the index.
-            let mut set = redis::cmd("SET");
+            let mut set = command("SET", stored.len() + value.len());
             set.arg(&stored).arg(&*value).arg("XX");
             if self.has_ttl() {
                 set.arg("PX").arg(&self.ttl_ms);

@@ -300,22 +300,11 @@ enum Command {
     },
 }
 
-/// Several threads create and drop tens of thousands of instances a second, and mimalloc gives each thread a heap of its
-/// own. `weft_runtime::memory` has it return free memory after a peak.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// With huge pages each thread that allocates takes 2 MiB, and a guest that changes one byte has as much restored. An
-/// operator who sets mimalloc's own variable decides.
-fn disable_huge_pages() {
-    if !matches!(std::env::var("MIMALLOC_ALLOW_THP").as_deref(), Ok("1")) {
-        // If the kernel refuses, the host only takes more memory.
-        let _ = rustix::thread::disable_transparent_huge_pages(true);
-    }
-}
+static ALLOCATOR: weft_runtime::memory::Allocator = weft_runtime::memory::Allocator;
 
 fn main() -> ExitCode {
-    disable_huge_pages();
+    weft_runtime::memory::disable_huge_pages();
     let Cli { output, command } = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() && wants_json() => {

@@ -11,7 +11,7 @@ pub mod remote;
 mod typed;
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -27,7 +27,7 @@ use crate::bindings::spin;
 use crate::component::imports::ActorImport;
 use crate::component::inspect::is_replaceable;
 use crate::component::lazy::ComponentGuard;
-use crate::instance::LiveInstance;
+use crate::instance::{LiveInstance, watch_threads};
 use crate::invocation::record::{Record, classify};
 use crate::invocation::{Call, CallError, ErrorKind, Metered};
 use crate::link::{Import, Linked};
@@ -362,7 +362,8 @@ async fn resolve_and_run<'a, S: SerializableStep>(
                 &observed.span,
                 step,
             );
-            let called = without_cpu_charge(caller, called).await;
+            // Boxed, so that the future of a call on this host is no larger for it.
+            let called = without_cpu_charge(caller, Box::pin(called)).await;
             called.map(|(output, ring)| {
                 observed.path = ring;
                 output
@@ -423,8 +424,7 @@ fn choose_revision(
 }
 
 /// Awaits a call on another host, whose time is not charged to the caller.
-async fn without_cpu_charge<T>(caller: &Call, called: impl Future<Output = T>) -> T {
-    let mut called = pin!(called);
+async fn without_cpu_charge<T>(caller: &Call, mut called: Pin<Box<impl Future<Output = T>>>) -> T {
     poll_fn(|cx| {
         caller.runner().cpu.end_poll();
         let polled = called.as_mut().poll(cx);
@@ -484,10 +484,19 @@ pub async fn run<S: Step>(call: Arc<Call>, function: usize, step: S) -> Result<S
     };
     let mut live = LiveInstance::of(&call, &component);
     record.instance = Some(live.origin());
-    let ended = instantiate_and_step(&mut live, component, function, step, &mut record).await;
+    let (ended, ran_on) = {
+        let work = pin!(instantiate_and_step(
+            &mut live,
+            component,
+            function,
+            step,
+            &mut record
+        ));
+        watch_threads(work).await
+    };
     let result = ended.map_err(|error| classify(error, &live.store));
     record.peak_memory = Some(match result {
-        Ok(_) => live.keep(&call),
+        Ok(_) => live.keep(&call, ran_on),
         Err(_) => live.store.data().memory.peak(),
     });
     record.finish(result)

@@ -14,7 +14,7 @@ pub fn process_cpu_time() -> Duration {
 }
 
 /// The processor time that this thread has used.
-pub(crate) fn thread_cpu_time() -> Duration {
+pub fn thread_cpu_time() -> Duration {
     read(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 

@@ -24,6 +24,7 @@ use crate::component::lazy::ComponentGuard;
 use crate::invocation::Call;
 use crate::memory::guests;
 use crate::restore::Restorer;
+pub use crate::restore::faults::{RanOn, watch_threads};
 use crate::store::{InstanceState, new_store};
 use idle::{Holds, Policy, RestoredSlot, ReusableSlot, ReusableSlots};
 
@@ -145,12 +146,12 @@ impl LiveInstance {
 
     /// Makes the instance idle if it may serve another invocation; otherwise drops it. Returns the peak memory of `call`,
     /// which it served. To be called only if that ended without error.
-    pub fn keep(mut self, call: &Call) -> u64 {
+    pub fn keep(mut self, call: &Call, ran_on: RanOn) -> u64 {
         let idle = &call.target().actor.idle;
         let holds = match &idle.policy {
             Policy::Drop => None,
             Policy::Restore => self
-                .restore()
+                .restore(ran_on)
                 .inspect_err(|reason| call.actor.metrics.instance_discarded(*reason))
                 .ok(),
             Policy::Reuse { slots, .. } => self
@@ -164,11 +165,11 @@ impl LiveInstance {
         peak_memory
     }
 
-    fn restore(&mut self) -> Result<Holds, DiscardReason> {
+    fn restore(&mut self, ran_on: RanOn) -> Result<Holds, DiscardReason> {
         let restorer = self.restorer.as_ref().ok_or(DiscardReason::Component)?;
         let slot = RestoredSlot::take().filter(|_| guests::have_room());
         let _slot = slot.ok_or(DiscardReason::Full)?;
-        restorer.restore(&mut self.store)?;
+        restorer.restore(&mut self.store, ran_on)?;
         self.store.data_mut().clear();
         Ok(Holds::Nothing { _slot })
     }

@@ -8,6 +8,7 @@
 //! Neither happens by itself: mimalloc returns what a thread has freed only when that thread allocates again, and
 //! wasmtime 48 keeps the pages of every slot that was ever used until the component that used it last is dropped.
 
+mod allocator;
 pub mod guests;
 
 use std::cell::Cell;
@@ -20,6 +21,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub use self::allocator::Allocator;
 use crate::artifact::Components;
 use crate::bindings;
 use crate::component::LoadedComponent;
@@ -37,6 +39,15 @@ const UNUSED_BYTES_MAX: u64 = WARM_SLOTS_MAX as u64 * (70 << 10);
 
 /// Number of the current round.
 static CURRENT_ROUND: AtomicU32 = AtomicU32::new(0);
+
+/// To be called when the process starts. With huge pages each thread that allocates takes 2 MiB, a guest that changes one
+/// byte has as much restored, and each restore needs a scan. mimalloc's own variable leaves them to the system.
+pub fn disable_huge_pages() {
+    if !matches!(std::env::var("MIMALLOC_ALLOW_THP").as_deref(), Ok("1")) {
+        // If the kernel refuses, the host only takes more memory and time.
+        let _ = rustix::thread::disable_transparent_huge_pages(true);
+    }
+}
 
 /// Returns what this thread has freed, once a round. To be called by a runtime's threads before they park.
 pub fn on_thread_park() {

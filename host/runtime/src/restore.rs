@@ -7,6 +7,7 @@
 //! wasmtime has no public way to the memory and the handles of a component's instance. It shows them to the code that
 //! lowers an argument, which is an interface for its own macros: it may change with any version.
 
+pub(crate) mod faults;
 pub(crate) mod image;
 
 use std::mem::MaybeUninit;
@@ -22,7 +23,8 @@ use weft_observability::metrics::DiscardReason;
 
 use crate::component::rewrite::{EXPORT_PREFIX, PAGE_LEN};
 use crate::store::{HANDLES_MAX, InstanceState};
-use image::Image;
+use faults::RanOn;
+use image::{DirtyPages, Image};
 
 /// Bytes that are written back to one instance in its life. A page that one invocation changed is written after each
 /// later one, so an instance is replaced from time to time.
@@ -75,6 +77,7 @@ struct Shared {
 }
 
 struct Progress {
+    dirty: DirtyPages,
     written_len: usize,
     /// Handles that were removed with their tables, which the store goes on counting.
     removed_handles: usize,
@@ -103,6 +106,7 @@ impl Restorer {
                 withheld,
                 own_handles: store.concurrent_resource_table().is_some().into(),
                 progress: Mutex::new(Progress {
+                    dirty: DirtyPages::default(),
                     written_len: 0,
                     removed_handles: 0,
                     result: Ok(()),
@@ -110,7 +114,7 @@ impl Restorer {
             }),
         };
         if withheld > 0 || component.image.get().is_none() {
-            this.call(store, false)?;
+            this.call(store, None)?;
             store.set_epoch_deadline(1);
         }
         Ok(is_wanted.then_some(this))
@@ -120,7 +124,11 @@ impl Restorer {
     ///
     /// # Errors
     /// The instance must then be dropped.
-    pub(crate) fn restore(&self, store: &mut Store<InstanceState>) -> Result<(), DiscardReason> {
+    pub(crate) fn restore(
+        &self,
+        store: &mut Store<InstanceState>,
+        ran_on: RanOn,
+    ) -> Result<(), DiscardReason> {
         if store.data().memory.has_grown() {
             return Err(DiscardReason::Grown);
         }
@@ -132,16 +140,18 @@ impl Restorer {
         {
             return Err(DiscardReason::Tasks);
         }
-        let used = self.call(store, true).map_err(|_| DiscardReason::Failed)?;
+        let used = self
+            .call(store, Some(ran_on))
+            .map_err(|_| DiscardReason::Failed)?;
         store.data_mut().memory.used_reserve(u64::from(used) * PAGE_LEN);
         self.shared.progress().result
     }
 
     /// Returns the pages of the reserve that were used.
-    fn call(&self, store: &mut Store<InstanceState>, has_run: bool) -> wasmtime::Result<u32> {
+    fn call(&self, store: &mut Store<InstanceState>, ran_on: Option<RanOn>) -> wasmtime::Result<u32> {
         store.set_epoch_deadline(NO_DEADLINE);
         let shared = self.shared.clone();
-        let mut call = pin!(self.function.call_async(store, (Argument { shared, has_run },)));
+        let mut call = pin!(self.function.call_async(store, (Argument { shared, ran_on },)));
         for _ in 0..POLLS_MAX {
             if let Poll::Ready(used) = call.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 return Ok(used?.0);
@@ -160,13 +170,15 @@ impl Shared {
         &self,
         cx: &mut LowerContext<'_, T>,
         resource: TypeResourceTableIndex,
+        ran_on: RanOn,
         progress: &mut Progress,
     ) -> Result<(), DiscardReason> {
         let image = self.component.image.get().ok_or(DiscardReason::Failed)?;
-        progress.written_len += image
-            .as_ref()
-            .map_err(|reason| *reason)?
-            .write_to(cx.as_slice_mut())?;
+        progress.written_len += image.as_ref().map_err(|reason| *reason)?.write_to(
+            cx.as_slice_mut(),
+            &mut progress.dirty,
+            ran_on,
+        )?;
         if progress.written_len > WRITTEN_LEN_MAX {
             return Err(DiscardReason::Age);
         }
@@ -200,7 +212,8 @@ fn count_handles<T>(
 /// The argument of the added function. The host does its part while that is lowered.
 struct Argument {
     shared: Arc<Shared>,
-    has_run: bool,
+    /// `None` if the instance has not run yet.
+    ran_on: Option<RanOn>,
 }
 
 // SAFETY: a handle is represented as a `u32` is.
@@ -227,9 +240,9 @@ unsafe impl Lower for Argument {
         let InterfaceType::Own(resource) = ty else {
             wasmtime::bail!("expected a handle");
         };
-        if self.has_run {
+        if let Some(ran_on) = self.ran_on {
             let mut progress = shared.progress();
-            progress.result = shared.restore(cx, resource, &mut progress);
+            progress.result = shared.restore(cx, resource, ran_on, &mut progress);
         } else {
             shared
                 .component

@@ -37,13 +37,31 @@ impl Attack {
     }
 }
 
-const ATTACKS: [Attack; 14] = [
+const ATTACKS: [Attack; 16] = [
     // Every other page, of zeros and of data, is more ranges than one scan returns.
     attack(
         "memory",
         r#"(data (i32.const 70000) "first") (data (i32.const 200000) "second")"#,
         "(local.set $seen (call $hash (i32.const 0) (i32.const 8)))
          (call $scribble (i32.mul (local.get $mark) (i32.const 4104)) (i32.const 8) (i32.const 8192))",
+    ),
+    // The same page often enough that it is restored without a scan, and then another one.
+    attack(
+        "late-page",
+        "",
+        "(local.set $seen (call $hash (i32.const 0) (i32.const 1)))
+         (i32.store (i32.shl (i32.div_u (local.get $mark) (i32.const 6)) (i32.const 12)) (local.get $mark))",
+    ),
+    // The same between two stretches that are longer than a tick, at which a guest may change its thread.
+    attack(
+        "other-thread",
+        "(func $spin (local $turns i32)
+             (loop $more
+                 (br_if $more (i32.ne (local.tee $turns (i32.add (local.get $turns) (i32.const 1))) (i32.const 5000000)))))",
+        "(local.set $seen (call $hash (i32.const 0) (i32.const 1)))
+         (call $spin)
+         (i32.store (i32.shl (i32.div_u (local.get $mark) (i32.const 3)) (i32.const 12)) (local.get $mark))
+         (call $spin)",
     ),
     attack(
         "beyond-size",
@@ -139,6 +157,10 @@ const ATTACKS: [Attack; 14] = [
     )
     .discarded("component"),
 ];
+
+fn named(name: &str) -> &'static Attack {
+    ATTACKS.iter().find(|attack| attack.name == name).unwrap()
+}
 
 /// Those that need an event loop.
 const ASYNC_ATTACKS: [Attack; 2] = [
@@ -384,7 +406,7 @@ async fn memory_grows_exactly_to_its_limit_within_and_beyond_the_reserve() {
 #[tokio::test]
 async fn restored_instances_give_way_to_calls_of_other_actors() {
     // Each attack leaves two instances, which is half of the pool.
-    let attacks = Vec::from_iter(&ATTACKS[..3]);
+    let attacks = ["memory", "beyond-size", "grown"].map(named);
     let weft = serve(&attacks, false, "", &["--instances", "4"]);
     for attack in attacks.iter().cycle().take(6) {
         assert_eq!(call(&weft, attack.name, "repeat", 4).await, Some(0));
@@ -434,7 +456,7 @@ routes: [{{ actor: memo }}, {{ actor: echo, path: /sse }}]",
 
 #[tokio::test]
 async fn idle_instance_is_not_called_with_the_exports_of_a_component_that_was_loaded_again() {
-    let attacks = [&ATTACKS[4], &ATTACKS[5]];
+    let attacks = ["globals", "other-module"].map(named);
     let weft = serve(&attacks, false, "", &["--loaded-components", "1"]);
     for suffix in ["", "-reused"] {
         for attack in attacks.repeat(3) {
@@ -460,7 +482,7 @@ async fn guests_of_all_languages_are_restored() {
 
 #[tokio::test]
 async fn no_instance_is_restored_if_the_host_is_told_so() {
-    let weft = serve(&[&ATTACKS[0]], false, "", &["--no-instance-restore"]);
+    let weft = serve(&[named("memory")], false, "", &["--no-instance-restore"]);
     assert_eq!(call(&weft, "memory", "repeat", 4).await, Some(0));
     assert_eq!(restored(&weft, "memory").await, 0);
 }
@@ -468,7 +490,7 @@ async fn no_instance_is_restored_if_the_host_is_told_so() {
 #[test]
 fn inspect_says_why_instances_are_new() {
     let file = AppFile::new("");
-    let table = file.beside("table.wasm", component(&ATTACKS[10], false));
+    let table = file.beside("table.wasm", component(named("table"), false));
     for (path, line) in [
         (
             table,

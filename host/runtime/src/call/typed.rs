@@ -38,11 +38,16 @@ where
     type Output = R;
 
     fn show_arguments(&self) -> Vec<Json> {
-        self.params.to_values().iter().map(json_of_value).collect()
+        self.params
+            .clone()
+            .into_values()
+            .iter()
+            .map(json_of_value)
+            .collect()
     }
 
     fn show_result(result: &R) -> Option<Json> {
-        result.to_values().first().map(json_of_value)
+        result.clone().into_values().first().map(json_of_value)
     }
 
     async fn run(
@@ -62,7 +67,7 @@ where
     R: ComponentNamedList + Lift + CodecValues + Send + Sync + 'static,
 {
     fn encode(&self, types: &Signature) -> Result<Bytes, WireError> {
-        types.encode_args(&self.params.to_values())
+        types.encode_args(&self.params.clone().into_values())
     }
 
     fn decode(self, types: &Signature, result: &[u8]) -> Result<R, WireError> {
@@ -186,7 +191,7 @@ where
         let params = P::of_values(args).ok_or(ValueError::Mismatch)?;
         let results = std::marker::PhantomData;
         let output: R = Typed { params, results }.run(store, instance, export).await?;
-        Ok(output.to_values())
+        Ok(output.into_values())
     }
     .boxed()
 }

@@ -16,7 +16,7 @@ use wasmtime::component::Accessor;
 
 use super::{Answer, Handler, Request, exchange, handler};
 use crate::component::lazy::ComponentGuard;
-use crate::instance::LiveInstance;
+use crate::instance::{LiveInstance, RanOn};
 use crate::invocation::record::{Record, classify};
 use crate::invocation::{Call, CallError, ErrorKind};
 use crate::store::InstanceState;
@@ -202,7 +202,7 @@ async fn run(
         Ok((further, last)) => {
             let call = live.store.data().call().clone();
             live.served += further;
-            release(last, live.keep(&call));
+            release(last, live.keep(&call, RanOn::default()));
             None
         }
         Err(error) => Some(classify(error, &live.store)).map(|error| (error.kind, error.detail())),

@@ -161,6 +161,10 @@ impl Body for RequestBody {
             Source::Host(body) => Pin::new(body).poll_frame(cx),
         };
         let Poll::Ready(frame) = polled else {
+            // hyper ends a body of announced length only when its connection is polled again.
+            if this.is_end_stream() {
+                return Poll::Ready(None);
+            }
             ready!(this.rate.poll_silent(cx));
             let error = this.cut_off("sent nothing for longer than --body-pause");
             return Poll::Ready(Some(Err(error)));

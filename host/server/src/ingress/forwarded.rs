@@ -36,7 +36,7 @@ impl TrustedProxies {
 
 /// What is added to the headers of a connection's requests. Created once per connection.
 #[derive(Debug, Clone)]
-pub struct Peer {
+pub(super) struct Peer {
     trusted: bool,
     ip: IpAddr,
     port: u16,
@@ -55,7 +55,12 @@ impl Peer {
     }
 
     /// A client at `address`, speaking `scheme` (`http` or `https`) to this host's address `own`.
-    pub fn new(address: SocketAddr, scheme: &'static str, own: SocketAddr, proxies: &TrustedProxies) -> Self {
+    pub(super) fn new(
+        address: SocketAddr,
+        scheme: &'static str,
+        own: SocketAddr,
+        proxies: &TrustedProxies,
+    ) -> Self {
         let (address, port) = (address.ip(), address.port());
         let address_text = address.to_canonical().to_string();
         // An address only has characters that are allowed in headers.
@@ -76,7 +81,7 @@ impl Peer {
     }
 
     /// The client's address, for people.
-    pub fn address(&self) -> &str {
+    pub(super) fn address(&self) -> &str {
         &self.address_text
     }
 
@@ -110,7 +115,7 @@ impl Peer {
     }
 
     /// Sets `X-Forwarded-For` and `-Proto`, and keeps what a trusted proxy has set.
-    pub fn apply(&self, headers: &mut HeaderMap) {
+    pub(super) fn apply(&self, headers: &mut HeaderMap) {
         if !self.trusted {
             for name in [
                 X_FORWARDED_HOST,

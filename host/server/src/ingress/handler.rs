@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use futures::future::Either;
 use http::header::{CONTENT_LENGTH, HOST, UPGRADE};
 use http::uri::Authority;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
@@ -31,6 +32,7 @@ use super::forwarded::Peer;
 use super::invoke::{GuestTasks, answer};
 use super::revision::Choice;
 use super::spin_headers;
+use super::streams::OpenStream;
 
 /// What all requests of a host share.
 pub struct Handler {
@@ -61,38 +63,55 @@ const fn refuse(status: StatusCode, code: &'static str, detail: &'static str) ->
     Refusal { status, code, detail }
 }
 
-impl Handler {
-    /// Handles one request.
-    pub async fn handle(
-        self: Arc<Self>,
-        peer: Arc<Peer>,
-        mut request: Request<Incoming>,
-    ) -> Result<Response<ResponseBody>, Infallible> {
-        let _active = Active::enter(&self.active);
-        let state = self.state.load_full();
-        let method = request.method().clone();
-        let (route, info, choice) = match self.route(&state, &peer, &mut request) {
-            Ok(found) => found,
-            Err(refusal) => {
-                self.metrics.request_rejected(refusal.code);
-                let refused = problem(refusal.status, refusal.code, refusal.detail, None);
-                return Ok(without_forbidden_content(&method, refused));
-            }
-        };
-        let (mut response, timing) = self.call(&state, route, &peer, request).await;
-        if let Some(choice) = choice {
-            choice.finish(&mut response);
-        }
-        let status = response.status().as_u16();
-        info.metrics.record_http(&method, status, timing);
-        info.metrics.record_route(
-            [route.host.as_deref().unwrap_or_default(), &route.path],
-            status,
-            timing,
-        );
-        Ok(without_forbidden_content(&method, response))
-    }
+/// What the requests of one connection share.
+pub(super) struct Client {
+    pub(super) handler: Arc<Handler>,
+    pub(super) peer: Peer,
+}
 
+impl Client {
+    /// Handles one request.
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "its future would have room for the request twice"
+    )]
+    pub(super) fn handle(
+        self: Arc<Self>,
+        stream: OpenStream,
+        mut request: Request<Incoming>,
+    ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> {
+        async move {
+            let Self { handler, peer } = &*self;
+            let _active = Active::enter(&handler.active);
+            let state = handler.state.load_full();
+            let method = request.method().clone();
+            let finish = |response| {
+                Ok(without_forbidden_content(&method, response).map(|body| body.of_stream(stream)))
+            };
+            let (route, info, choice) = match handler.route(&state, peer, &mut request) {
+                Ok(found) => found,
+                Err(refusal) => {
+                    handler.metrics.request_rejected(refusal.code);
+                    return finish(problem(refusal.status, refusal.code, refusal.detail, None));
+                }
+            };
+            let (mut response, timing) = handler.call(&state, route, peer, request).await;
+            if let Some(choice) = choice {
+                choice.finish(&mut response);
+            }
+            let status = response.status().as_u16();
+            info.metrics.record_http(&method, status, timing);
+            info.metrics.record_route(
+                [route.host.as_deref().unwrap_or_default(), &route.path],
+                status,
+                timing,
+            );
+            finish(response)
+        }
+    }
+}
+
+impl Handler {
     /// The route and the actor of a request, unless it can't be served at all.
     fn route<'a>(
         &self,
@@ -149,13 +168,14 @@ impl Handler {
         Ok((route, info, choice))
     }
 
-    async fn call(
-        &self,
-        state: &Arc<State>,
-        route: &Route,
+    /// Prepares the request before it returns, so that the future has only what waiting needs.
+    fn call<'a>(
+        &'a self,
+        state: &'a Arc<State>,
+        route: &'a Route,
         peer: &Peer,
         request: Request<Incoming>,
-    ) -> (Response<ResponseBody>, Timing) {
+    ) -> impl Future<Output = (Response<ResponseBody>, Timing)> + use<'a> {
         let arrived = Instant::now();
         let (mut head, body) = request.into_parts();
         peer.apply(&mut head.headers);
@@ -182,7 +202,7 @@ impl Handler {
             context.inject(&mut head.headers);
         }
         let path = head.uri.path_and_query().cloned();
-        let respond = |span: &Span, response: Response<ResponseBody>| {
+        let respond = move |span: &Span, response: Response<ResponseBody>| {
             let timing = span.respond(response.status().as_u16(), Instant::now());
             span.describe(|| {
                 [
@@ -197,18 +217,20 @@ impl Handler {
         let request = Request::from_parts(head, body);
         match target {
             RequestTarget::Local(at) => {
-                let call = Call::root(state.clone(), at, span);
-                let scheme = if secure { Scheme::Https } else { Scheme::Http };
-                let answered = answer(&self.tasks, &call, scheme, request).await;
-                respond(
-                    &call.span,
-                    answered.unwrap_or_else(|error| failed(&error, call.id)),
-                )
+                let (call, request) = (Call::root(state.clone(), at, span), Box::new(request));
+                Either::Left(async move {
+                    let scheme = if secure { Scheme::Https } else { Scheme::Http };
+                    let answered = answer(&self.tasks, &call, scheme, request).await;
+                    respond(
+                        &call.span,
+                        answered.unwrap_or_else(|error| failed(&error, call.id)),
+                    )
+                })
             }
             // Boxed, as the future is large and few requests need it.
-            RequestTarget::Remote(remote) => {
-                Box::pin(async move { respond(&span, forwarded(remote, &span, secure, request).await) }).await
-            }
+            RequestTarget::Remote(remote) => Either::Right(Box::pin(async move {
+                respond(&span, forwarded(remote, &span, secure, request).await)
+            })),
         }
     }
 }
@@ -327,5 +349,20 @@ impl<'a> Active<'a> {
 impl Drop for Active<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// It is moved for each request, and each one that waits holds it.
+    #[test]
+    fn future_of_a_request_stays_small() {
+        fn size_of_result<A, B, C, R>(_: fn(A, B, C) -> R) -> usize {
+            size_of::<R>()
+        }
+        let size = size_of_result(Client::handle);
+        assert!(size <= 1_536, "{size} bytes: box what is large and rare");
     }
 }

@@ -28,7 +28,7 @@ use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _};
 use weft_runtime::admission::Permit;
 use weft_runtime::component::lazy::ComponentGuard;
 use weft_runtime::engine::EPOCH_TICK;
-use weft_runtime::instance::LiveInstance;
+use weft_runtime::instance::{LiveInstance, watch_threads};
 use weft_runtime::invocation::record::{Record, classify};
 use weft_runtime::invocation::{COMPUTED_LONG, Call, CallError, ErrorKind, Metered};
 use weft_runtime::service::{self, shared};
@@ -67,12 +67,19 @@ impl GuestTasks {
     ///
     /// # Errors
     /// [`CallError`]; it has been logged and counted.
-    pub async fn run<T: Send + 'static>(
+    pub fn run<T: Send + 'static>(
         &self,
         call: &Arc<Call>,
         guest: impl Future<Output = Result<T, CallError>> + Send + 'static,
+    ) -> impl Future<Output = Result<T, CallError>> {
+        self.run_boxed(call, Box::pin(Metered::new(call.clone(), guest)))
+    }
+
+    async fn run_boxed<T: Send + 'static>(
+        &self,
+        call: &Arc<Call>,
+        mut guest: GuestFuture<Result<T, CallError>>,
     ) -> Result<T, CallError> {
-        let mut guest: GuestFuture<_> = Box::pin(Metered::new(call.clone(), guest));
         let mut timer = pin!(tokio::time::sleep_until(call.deadline.into()));
         let is_tried = !call.actor.cpu_bound.is_likely();
         if is_tried {
@@ -230,7 +237,8 @@ impl Guest {
     }
 }
 
-/// Calls the actor of `call` with `request` and waits for the head of its response.
+/// Calls the actor of `call` with `request` and waits for the head of its response. The request is boxed, as each future on
+/// its way would otherwise have room for a copy.
 ///
 /// Dropping the future, which hyper does when the client disconnects, ends the guest and frees its slot. If its actor
 /// ignores that, the guest continues to its end.
@@ -241,7 +249,7 @@ pub(crate) async fn answer(
     tasks: &GuestTasks,
     call: &Arc<Call>,
     scheme: Scheme,
-    request: Request<RequestBody>,
+    request: Box<Request<RequestBody>>,
 ) -> Result<Response<ResponseBody>, CallError> {
     if !call.actor.limits.ignore_client_abort {
         return invoke(tasks, call, scheme, request).await;
@@ -268,7 +276,7 @@ async fn invoke(
     tasks: &GuestTasks,
     call: &Arc<Call>,
     scheme: Scheme,
-    request: Request<RequestBody>,
+    request: Box<Request<RequestBody>>,
 ) -> Result<Response<ResponseBody>, CallError> {
     let mut record = Record::new(call.clone());
     let admission = &call.target().actor.admission;
@@ -468,7 +476,7 @@ async fn run_guest(
     slot: Permit,
     cell: ResponseCell,
     scheme: Scheme,
-    request: Request<RequestBody>,
+    request: Box<Request<RequestBody>>,
 ) -> Result<(), CallError> {
     let _slot = slot;
     let component = match record.call.target().actor.component.get().await {
@@ -481,7 +489,17 @@ async fn run_guest(
     }
     let mut live = LiveInstance::of(&record.call, &component);
     record.instance = Some(live.origin());
-    let ended = handle(&mut live, component, &mut record, cell.clone(), scheme, request).await;
+    let (ended, ran_on) = {
+        let work = pin!(handle(
+            &mut live,
+            component,
+            &mut record,
+            cell.clone(),
+            scheme,
+            request
+        ));
+        watch_threads(work).await
+    };
     let has_returned = ended.is_ok();
     let result = match ended {
         // `exit(0)` ends a guest as well as a return does.
@@ -496,7 +514,7 @@ async fn run_guest(
         record.call.fail();
     }
     record.peak_memory = Some(match result.is_ok() && has_returned {
-        true => live.keep(&record.call),
+        true => live.keep(&record.call, ran_on),
         false => live.store.data().memory.peak(),
     });
     record.finish(result)
@@ -508,10 +526,10 @@ async fn run_shared(
     mut record: Record,
     cell: ResponseCell,
     scheme: Scheme,
-    request: Request<RequestBody>,
+    request: Box<Request<RequestBody>>,
 ) -> Result<(), CallError> {
     let capture = record.capture.clone();
-    let request = service_request(capture.as_ref(), &scheme, request);
+    let request = service_request(capture.as_ref(), &scheme, *request);
     let spawn = |shared::InstanceTask { call, future, unused }| {
         let (end, future) = (
             call.deadline,
@@ -567,23 +585,26 @@ async fn handle(
     record: &mut Record,
     cell: ResponseCell,
     scheme: Scheme,
-    request: Request<RequestBody>,
+    request: Box<Request<RequestBody>>,
 ) -> wasmtime::Result<()> {
     let capture = record.capture.clone();
     if component.service.is_some() {
-        let request = service_request(capture.as_ref(), &scheme, request);
         // Boxed, so that the future of a request of WASI 0.2 is no larger for it.
-        return Box::pin(service::serve(live, component, record, request, |answer| {
-            cell.put(capture.as_ref(), answer)
-        }))
+        return Box::pin(async {
+            let request = service_request(capture.as_ref(), &scheme, *request);
+            service::serve(live, component, record, request, |answer| {
+                cell.put(capture.as_ref(), answer)
+            })
+            .await
+        })
         .await;
     }
     let (handler, store) = live.http(component).await?;
     record.started = Some(record.call.arrived.elapsed());
     let mut http = store.data_mut().http();
     let request = match &capture {
-        Some(capture) => http.new_incoming_request(scheme, capture::request(capture, request))?,
-        None => http.new_incoming_request(scheme, request)?,
+        Some(capture) => http.new_incoming_request(scheme, capture::request(capture, *request))?,
+        None => http.new_incoming_request(scheme, *request)?,
     };
     let outparam =
         http.new_response_outparam_from_callback(move |response| cell.put(capture.as_ref(), response))?;

@@ -194,7 +194,7 @@ impl Invoker {
         let request = request.header(USER_AGENT, format!("weft-{agent}"));
         let body = RequestBody::of_host(whole(Bytes::new()), call.actor.clone(), &self.limits);
         let request = request.body(body).map_err(|error| refused(&error.to_string()))?;
-        let response = answer(&self.tasks, call, Scheme::Http, request).await;
+        let response = answer(&self.tasks, call, Scheme::Http, Box::new(request)).await;
         let (head, mut body) = response.map_err(|error| failed(&error))?.into_parts();
         // A guest is ended if its response is dropped.
         let read = async {

@@ -3,7 +3,6 @@
 //! Owns the accept loops and each connection's task. An accept loop only waits for the next client: a connection over
 //! the limit is answered with 503 on its own task, and closed.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::forwarded::{Peer, TrustedProxies};
-use super::handler::Handler;
+use super::handler::{Client, Handler};
 use super::io::TimedIo;
 use super::streams::{Streams, until_stalled};
 use super::tls::TlsAcceptor;
@@ -161,7 +160,7 @@ impl Ingress {
             let Ok(stream) = TcpStream::from_std(stream) else {
                 return;
             };
-            let aborted = ingress.abort.clone();
+            let aborted = ingress.abort.child_token();
             tokio::select! {
                 () = aborted.cancelled() => {}
                 () = ingress.connection(stream, peer, tls) => {}
@@ -197,18 +196,18 @@ impl Ingress {
         let streams: Arc<Streams> = Arc::default();
         let io = TimedIo::new(stream, limits.head_timeout, limits.write_stall);
         let io = TokioIo::new(io.with_streams(streams.clone(), limits.idle_timeout));
-        let peer = Arc::new(peer);
-        let handler = &self.handler;
+        let handler = self.handler.clone();
+        let client = Arc::new(Client { handler, peer });
         let service = service_fn(|request: Request<Incoming>| {
-            let stream = streams.open(request.version());
-            let answer = handler.clone().handle(peer.clone(), request);
-            async move { Ok::<_, Infallible>(answer.await?.map(|body| body.of_stream(stream))) }
+            client.clone().handle(streams.open(request.version()), request)
         });
+        // A token is locked whenever it is polled, so threads don't share one.
+        let drain = self.drain.child_token();
         let connection = self.builder.serve_connection(io, service);
         tokio::pin!(connection);
         let ended = tokio::select! {
             ended = connection.as_mut() => ended,
-            () = self.drain.cancelled() => {
+            () = drain.cancelled() => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }
@@ -223,7 +222,7 @@ impl Ingress {
         };
         if let Err(error) = ended {
             tracing::debug!(
-                address = peer.address(),
+                address = client.peer.address(),
                 error = error.to_string(),
                 "a connection ended early"
             );
@@ -266,6 +265,8 @@ impl Drop for Open {
 
 #[cfg(test)]
 mod tests {
+    use std::convert::Infallible;
+
     use bytes::Bytes;
     use http::Response;
     use tokio::io::{AsyncReadExt as _, DuplexStream};

@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 use std::future::{pending, poll_fn};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::task::Poll;
@@ -40,8 +40,9 @@ pub(super) fn set_waiting_for(other: WaitingFor) {
 
 /// Runs the task of a stream to its end, or until its client has received nothing for [`PIECE_MAX`]. Hyper resets a
 /// stream whose task is dropped.
-pub(super) async fn until_stalled(stream: impl Future) {
-    let mut stream = pin!(stream);
+pub(super) fn until_stalled(stream: impl Future) -> impl Future<Output = ()> {
+    // An `async fn` would have room for it twice.
+    let mut stream = Box::pin(stream);
     let mut stall: Option<Pin<Box<Sleep>>> = None;
     poll_fn(move |cx| {
         WAITING_FOR.set(None);
@@ -58,7 +59,6 @@ pub(super) async fn until_stalled(stream: impl Future) {
             None => Poll::Pending,
         }
     })
-    .await;
 }
 
 /// The streams of one connection.

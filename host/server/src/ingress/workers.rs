@@ -1,8 +1,8 @@
 //! Threads that serve connections, one for each core.
 //!
 //! Owns the threads. A connection stays on its thread: its buffers, its timers and the instances that serve it are then
-//! in one core's cache, which serves more requests than work-stealing threads do (docs/performance.md, "Effects of
-//! design choices"). A guest that computes for long is moved to threads for that; see [`super::busy`].
+//! in one core's cache, which serves more requests than work-stealing threads do
+//! (docs/adr/0002-hot-path.md). A guest that computes for long is moved to threads for that; see [`super::busy`].
 
 use std::io;
 use std::sync::Arc;

@@ -87,17 +87,15 @@ pub struct HostServiceHandle(pub Arc<HostService>);
 
 impl Service for HostServiceHandle {
     fn call(&self, invocation: Invocation) -> BoxFuture<'static, Result<Bytes, Failure>> {
-        let host = self.0.clone();
-        let running = host.tasks.tracker.token();
-        let answer = async move {
-            let _running = running;
-            host.answer(invocation).await
-        };
-        let answer = AssertUnwindSafe(answer).catch_unwind();
+        let running = self.0.tasks.tracker.token();
+        let answer = AssertUnwindSafe(self.0.clone().answer(invocation)).catch_unwind();
         // The panic hook has logged the panic by then.
         let broken = || Failure::started(FailureKind::Unavailable, "the host failed at this call");
         answer
-            .map(move |answered| answered.unwrap_or_else(|_| Err(broken())))
+            .map(move |answered| {
+                drop(running);
+                answered.unwrap_or_else(|_| Err(broken()))
+            })
             .boxed()
     }
 
@@ -113,29 +111,38 @@ impl Service for HostServiceHandle {
 }
 
 impl HostService {
-    async fn answer(self: Arc<Self>, invocation: Invocation) -> Result<Bytes, Failure> {
+    /// Each kind of call has a future of its own: one for all would be as large as the largest.
+    fn answer(self: Arc<Self>, invocation: Invocation) -> BoxFuture<'static, Result<Bytes, Failure>> {
         match invocation.origin {
             CallOrigin::Host => {}
-            CallOrigin::Front => return self.front(invocation).await,
-            CallOrigin::ApiRead | CallOrigin::ApiWrite => return self.tool(invocation).await,
+            CallOrigin::Front => return self.front(invocation).boxed(),
+            CallOrigin::ApiRead | CallOrigin::ApiWrite => {
+                return async move { self.tool(invocation).await }.boxed();
+            }
         }
         match invocation.interface.as_str() {
-            RECORDS => self.records(&invocation).await,
-            API => self.api(invocation).await,
-            ADDRESS => self.address(),
-            HTTP => self.http(invocation).await,
-            SCHEDULE => self.schedule(&invocation).await,
-            KEY_VALUE | SQL | BLOB_STORE | PARTS | MIGRATION => self.provider(invocation).await,
-            // A drain does not wait for a change that may not come.
-            WATCH => match self.drain.run_until_cancelled(self.provider(invocation)).await {
-                Some(answered) => answered,
-                None => Err(Failure::started(
-                    FailureKind::Unavailable,
-                    "this host is stopping",
-                )),
-            },
-            _ => self.actor(invocation).await,
+            RECORDS => async move { self.records(&invocation).await }.boxed(),
+            API => async move { self.api(invocation).await }.boxed(),
+            ADDRESS => async move { self.address() }.boxed(),
+            HTTP => self.http(invocation).boxed(),
+            SCHEDULE => async move { self.schedule(&invocation).await }.boxed(),
+            KEY_VALUE | SQL | BLOB_STORE | PARTS | MIGRATION => {
+                async move { self.provider(invocation).await }.boxed()
+            }
+            WATCH => self.watch(invocation).boxed(),
+            _ => self.actor(invocation).boxed(),
         }
+    }
+
+    /// A drain does not wait for a change that may not come.
+    async fn watch(self: Arc<Self>, invocation: Invocation) -> Result<Bytes, Failure> {
+        let answered = self.drain.run_until_cancelled(self.provider(invocation)).await;
+        answered.unwrap_or_else(|| {
+            Err(Failure::started(
+                FailureKind::Unavailable,
+                "this host is stopping",
+            ))
+        })
     }
 
     async fn records(&self, invocation: &Invocation) -> Result<Bytes, Failure> {
@@ -253,7 +260,7 @@ impl HostService {
         let limits = &self.limits;
         let request = request.map(|body| RequestBody::of_host(body, call.actor.clone(), limits));
         let scheme = if secure { Scheme::Https } else { Scheme::Http };
-        let answered = answer(&self.tasks, &call, scheme, request).await;
+        let answered = answer(&self.tasks, &call, scheme, Box::new(request)).await;
         let response = answered.map_err(|error| failure_of(&error))?;
         call.span.respond(response.status().as_u16(), Instant::now());
         self.respond(response, writer, stream).await

@@ -213,11 +213,9 @@ impl Answers {
                 (format!("{answers}.{number}").into(), self.sender.client.current())
             }
         };
-        // The caller notices a missing reply by its deadline.
-        if let Err(Unsent::TooLarge) = self
-            .sender
-            .send_on(connection, message(reply, None, answer))
-            .await
+        // Boxed, as the task of each request would have room for it. The caller notices a missing reply by its deadline.
+        if let Err(Unsent::TooLarge) =
+            Box::pin(self.sender.send_on(connection, message(reply, None, answer))).await
         {
             warn!(len, "could not send a reply that is longer than a message may be");
         }

@@ -3,19 +3,19 @@
 use weft_lattice::codec::{Type, Value};
 
 /// Arguments or results that convert to a list of values.
-pub(super) trait CodecValues: Sized {
+pub(super) trait CodecValues: Clone {
     /// Their types.
     fn types() -> Vec<Type>;
     /// Converts them to values.
-    fn to_values(&self) -> Vec<Value>;
+    fn into_values(self) -> Vec<Value>;
     /// Converts values back, if they have these types.
     fn of_values(values: Vec<Value>) -> Option<Self>;
 }
 
 /// A single argument or result.
-trait CodecValue: Sized {
+trait CodecValue: Clone {
     fn ty() -> Type;
-    fn to_value(&self) -> Value;
+    fn into_value(self) -> Value;
     fn of_value(value: Value) -> Option<Self>;
 }
 
@@ -24,8 +24,8 @@ impl<A: CodecValue> CodecValues for (A,) {
         vec![A::ty()]
     }
 
-    fn to_values(&self) -> Vec<Value> {
-        vec![self.0.to_value()]
+    fn into_values(self) -> Vec<Value> {
+        vec![self.0.into_value()]
     }
 
     fn of_values(values: Vec<Value>) -> Option<Self> {
@@ -39,8 +39,8 @@ impl<A: CodecValue, B: CodecValue> CodecValues for (A, B) {
         vec![A::ty(), B::ty()]
     }
 
-    fn to_values(&self) -> Vec<Value> {
-        vec![self.0.to_value(), self.1.to_value()]
+    fn into_values(self) -> Vec<Value> {
+        vec![self.0.into_value(), self.1.into_value()]
     }
 
     fn of_values(values: Vec<Value>) -> Option<Self> {
@@ -54,8 +54,8 @@ impl CodecValue for String {
         Type::String
     }
 
-    fn to_value(&self) -> Value {
-        Value::String(self.clone())
+    fn into_value(self) -> Value {
+        Value::String(self)
     }
 
     fn of_value(value: Value) -> Option<Self> {
@@ -71,8 +71,8 @@ impl CodecValue for Vec<u8> {
         Type::Bytes
     }
 
-    fn to_value(&self) -> Value {
-        Value::Bytes(self.clone())
+    fn into_value(self) -> Value {
+        Value::Bytes(self)
     }
 
     fn of_value(value: Value) -> Option<Self> {
@@ -88,8 +88,8 @@ impl CodecValue for u32 {
         Type::U32
     }
 
-    fn to_value(&self) -> Value {
-        Value::U32(*self)
+    fn into_value(self) -> Value {
+        Value::U32(self)
     }
 
     fn of_value(value: Value) -> Option<Self> {
@@ -105,8 +105,8 @@ impl<T: CodecValue> CodecValue for Option<T> {
         Type::Option(Box::new(T::ty()))
     }
 
-    fn to_value(&self) -> Value {
-        Value::Option(self.as_ref().map(|some| Box::new(some.to_value())))
+    fn into_value(self) -> Value {
+        Value::Option(self.map(|some| Box::new(some.into_value())))
     }
 
     fn of_value(value: Value) -> Option<Self> {
@@ -124,10 +124,10 @@ impl<T: CodecValue, E: CodecValue> CodecValue for Result<T, E> {
         Type::Result { ok, err }
     }
 
-    fn to_value(&self) -> Value {
+    fn into_value(self) -> Value {
         Value::Result(match self {
-            Ok(ok) => Ok(Some(Box::new(ok.to_value()))),
-            Err(err) => Err(Some(Box::new(err.to_value()))),
+            Ok(ok) => Ok(Some(Box::new(ok.into_value()))),
+            Err(err) => Err(Some(Box::new(err.into_value()))),
         })
     }
 
