@@ -110,11 +110,11 @@ impl Part {
         )
     }
 
-    /// Whether this part needs `wasmtime serve` as its yardstick.
+    /// Whether this part needs `wasmtime` as its yardstick.
     fn beside_wasmtime(self) -> bool {
         matches!(
             self,
-            Self::Http | Self::Wasi0_3 | Self::Handler | Self::Process | Self::Shop
+            Self::Http | Self::Wasi0_3 | Self::Handler | Self::Compute | Self::Process | Self::Shop
         )
     }
 }

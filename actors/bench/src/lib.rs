@@ -74,13 +74,13 @@ impl Guest for Bench {
 
     fn sets(rows: Vec<u32>) -> u64 {
         let bucket = bucket();
-        let pairs: Vec<_> = rows
-            .into_iter()
-            .map(|row| (key(row), value(row).into_bytes()))
-            .collect();
+        // One value for all: formatting each would be a seventh of the time of concurrent invocations.
+        let (keys, value): (Vec<_>, _) = (rows.into_iter().map(key).collect(), value(0));
         let start = Instant::now();
-        for (key, value) in &pairs {
-            bucket.set(key, value).expect("the store takes a value");
+        for key in &keys {
+            bucket
+                .set(key, value.as_bytes())
+                .expect("the store takes a value");
         }
         nanos(start, Instant::now())
     }

@@ -5,6 +5,7 @@
 //! user. With a shared Postgres connection one side would wait, and the plain client would pipeline its statements. As
 //! in a host, providers are opened on another runtime than the one that runs guests.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio_postgres::{Client, Config, NoTls, Statement};
 use wasmtime::{Result, ensure};
 use weft_compose::Capability;
+use weft_runtime::clock::thread_cpu_time;
 use weft_servers::{Postgres, Redis};
 
 use crate::capabilities::{INTERFACE, link, nanos, open};
@@ -89,23 +91,39 @@ pub(crate) async fn measure(weft: &Weft, own: &Handle, data: &Path, rounds: usiz
             let (bare, rows) = (bare.clone(), rows.clone());
             async move { bare.run(kind, user, &rows).await }
         };
-        let (mut alone, mut many) = (Pairs::default(), Pairs::default());
+        let [mut alone, mut many, mut cpu] = <[Pairs; 3]>::default();
         for _ in 0..rounds {
             alone.add(
                 round(async || each(bare(0).await?)).await?,
                 round(async || each(call(0).await?)).await?,
             );
-            many.add(
-                round(async || each(at_once(bare).await?)).await?,
-                round(async || each(at_once(call).await?)).await?,
-            );
+            let (of_bare, of_weft) = (round_at_once(bare).await?, round_at_once(call).await?);
+            many.add(of_bare.0, of_weft.0);
+            cpu.add(of_bare.1, of_weft.1);
         }
-        all.push(json!({ "alone_us": alone.report(), "many_us": many.report() }));
+        all.push(
+            json!({ "alone_us": alone.report(), "many_us": many.report(), "many_cpu_us": cpu.report() }),
+        );
     }
     for provider in providers.values() {
         provider.close().await;
     }
     Ok(json!({ "redis_get": all[0], "redis_set": all[1], "postgres_one": all[2] }))
+}
+
+/// The microseconds of an operation while [`AT_ONCE`] run, and those of this thread's processor time for each.
+async fn round_at_once<F>(one: impl Fn(usize) -> F) -> Result<(f64, f64)>
+where
+    F: Future<Output = Result<u64>> + Send + 'static,
+{
+    let (started, operations) = (thread_cpu_time(), Cell::new(0));
+    let time = round(async || {
+        operations.update(|count| count + OPERATIONS * AT_ONCE as u32);
+        each(at_once(&one).await?)
+    })
+    .await?;
+    let cpu = thread_cpu_time().saturating_sub(started);
+    Ok((time, cpu.as_secs_f64() * 1e6 / f64::from(operations.get())))
 }
 
 /// The time in nanoseconds until [`AT_ONCE`] concurrent tasks have ended.
@@ -174,15 +192,15 @@ impl Bare {
     async fn run(&self, kind: Kind, user: usize, rows: &[u32]) -> Result<u64> {
         let mut redis = self.redis.clone();
         let (postgres, one) = &self.postgres[user % CONNECTIONS];
-        let pairs: Vec<_> = rows.iter().map(|row| (key(*row), value(*row))).collect();
+        let (keys, value): (Vec<_>, _) = (rows.iter().copied().map(key).collect(), value(0));
         let start = Instant::now();
-        for (key, value) in &pairs {
+        for key in &keys {
             match kind {
                 Kind::Get => {
                     let found = redis.get(key).await?;
                     ensure!(found.is_some_and(|found| found.len() == 100), "a key is missing");
                 }
-                Kind::Set => redis.set(key, value).await?,
+                Kind::Set => redis.set(key, &value).await?,
                 Kind::One => {
                     let found = postgres.query(one, &[]).await?;
                     ensure!(found.len() == 1, "a row is missing");

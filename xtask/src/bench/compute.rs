@@ -22,37 +22,55 @@ const WORK: [(&str, &str); 2] = [
 
 pub(super) fn measure(project: &Project, subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
     let (component, native) = build(project)?;
+    let wasmtime = subjects
+        .tools
+        .wasmtime
+        .as_ref()
+        .context("wasmtime was not set up")?;
     let mut raw = serde_json::Map::new();
     for (work, what) in WORK {
         eprintln!("Measuring the {what}");
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let [mut theirs, mut ours, mut unchecked] = [const { Vec::new() }; 3];
         for _ in 0..subjects.rounds() {
             let (us, expected) = run(Command::new(&native).arg(work))?;
             theirs.push(us);
-            let (us, result) = run(Command::new(&subjects.weft)
-                .arg("run")
-                .arg(&component)
-                .args(["--", work]))?;
-            ensure!(
-                result == expected,
-                "the component computed {result}, the native program {expected}"
-            );
-            ours.push(us);
+            for (program, arguments, times) in [
+                (&subjects.weft, &["--", work][..], &mut ours),
+                (wasmtime, &[work], &mut unchecked),
+            ] {
+                let (us, result) = run(Command::new(program).arg("run").arg(&component).args(arguments))?;
+                ensure!(
+                    result == expected,
+                    "the component computed {result}, the native program {expected}"
+                );
+                times.push(us);
+            }
         }
-        let ratio = median(
-            std::iter::zip(&theirs, &ours)
-                .map(|(theirs, ours)| theirs / ours)
-                .collect(),
-        );
-        raw.insert(work.to_owned(), json!({ "weft_us": ours, "native_us": theirs }));
-        rows.push(Row {
+        let row = |what: &str, times: &[f64]| Row {
             what: what.to_owned(),
-            weft: format!("{:.1} us", median(ours)),
-            yardstick: format!("native {:.1} us", median(theirs)),
-            ratio: Some(ratio),
+            weft: format!("{:.1} us", median(times.to_vec())),
+            yardstick: format!("native {:.1} us", median(theirs.clone())),
+            ratio: Some(median(
+                std::iter::zip(&theirs, times)
+                    .map(|(theirs, us)| theirs / us)
+                    .collect(),
+            )),
+            ..Row::default()
+        };
+        let own = row(what, &ours);
+        rows.push(Row {
             reach: "at least 0.7 of its speed",
-            met: Some(ratio >= 0.7),
+            met: own.ratio.map(|ratio| ratio >= 0.7),
+            ..own
         });
+        rows.push(row(
+            "the same by `wasmtime run`, which can't interrupt it",
+            &unchecked,
+        ));
+        raw.insert(
+            work.to_owned(),
+            json!({ "weft_us": ours, "native_us": theirs, "wasmtime_us": unchecked }),
+        );
     }
     Ok(raw.into())
 }

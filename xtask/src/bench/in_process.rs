@@ -31,8 +31,6 @@ fn run_with(subjects: &Subjects, part: &str, number: usize) -> anyhow::Result<Va
     let data = subjects.scratch.join(format!("{part}-data"));
     let _ = fs::remove_dir_all(&data);
     let mut command = Command::new(&subjects.in_process);
-    // As `weft` runs.
-    command.env("MIMALLOC_ALLOW_THP", "0");
     command.arg(part).args([&subjects.weft, &subjects.guests, &data]);
     let text = sh::read(LIMIT, command.arg(number.to_string()))?;
     serde_json::from_str(&text).context("failed to read what weft-bench printed")
@@ -155,7 +153,10 @@ pub(super) fn servers(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
             met: Some(ratio <= 1.3),
             ..row(what.to_owned(), yardstick, alone)
         });
-        let rate = |side| format!("{:.1}k/s", 16e3 / number(many, side));
+        let rate = |side| {
+            let cpu = number(&result[name]["many_cpu_us"], side);
+            format!("{:.1}k/s, {cpu:.1} us cpu", 16e3 / number(many, side))
+        };
         let ratio = 1.0 / number(many, "ratio");
         let (reach, least) = match name {
             "redis_set" => ("at least 0.85 times", 0.85),

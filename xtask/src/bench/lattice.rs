@@ -200,6 +200,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     eprintln!("Measuring calls over NATS to native code and to an actor, beside bare async-nats");
     let mut program = Command::new(&subjects.calls);
     program.args([&lattice.url, "default", &lattice.address_of(subjects, "h2")?]);
+    program.arg(lattice.hosts[1].0.id().to_string());
     let text = sh::read(EXAMPLE_LIMIT, &mut program)?;
     let mut raw = serde_json::Map::new();
     for len in LENS {
@@ -213,6 +214,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
                 p50,
                 p99,
                 rate,
+                cpu,
                 ratios,
             } = figures(&text, len, way)?;
             rows.push(Row {
@@ -225,8 +227,12 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
             });
             rows.push(Row {
                 what: "the same, calls a second".to_owned(),
-                weft: format!("{:.1}k/s", rate / 1e3),
-                yardstick: format!("bare async-nats {:.1}k/s", bare.rate / 1e3),
+                weft: format!("{:.1}k/s, {cpu:.1} us cpu", rate / 1e3),
+                yardstick: format!(
+                    "bare async-nats {:.1}k/s, {:.1} us cpu",
+                    bare.rate / 1e3,
+                    bare.cpu
+                ),
                 ratio: Some(ratios[1]),
                 reach: if way == "weft" {
                     "at least 0.8 times"
@@ -400,6 +406,8 @@ struct Figures {
     p99: f64,
     /// Calls per second.
     rate: f64,
+    /// Microseconds of the callee's processor time for each of them.
+    cpu: f64,
     /// The ratios of p50 and of the rate to those of plain calls.
     ratios: [f64; 2],
 }
@@ -413,10 +421,11 @@ fn figures(text: &str, len: usize, way: &str) -> anyhow::Result<Figures> {
         .filter_map(|word| word.parse().ok())
         .collect();
     match numbers[..] {
-        [p50, p99, rate, to_p50, _, to_rate] => Ok(Figures {
+        [p50, p99, rate, cpu, to_p50, _, to_rate] => Ok(Figures {
             p50,
             p99,
             rate,
+            cpu,
             ratios: [to_p50, to_rate],
         }),
         _ => bail!("failed to read {line}"),

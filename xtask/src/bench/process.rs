@@ -191,6 +191,11 @@ impl Server {
         self.mib("status", "VmRSS:")
     }
 
+    /// The part of that which is not pages of files.
+    pub(super) fn own_mib(&self) -> anyhow::Result<f64> {
+        self.mib("status", "RssAnon:")
+    }
+
     /// Proportional memory in MiB: pages that several processes share are divided between them.
     pub(super) fn proportional_mib(&self) -> anyhow::Result<f64> {
         self.mib("smaps_rollup", "Pss:")
@@ -298,23 +303,26 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     eprintln!("Measuring memory");
     for kind in [Kind::Native, Kind::WasmtimeTuned, Kind::Weft] {
         let server = Server::start(kind, subjects)?;
-        let idle = server.resident_mib()?;
+        let mib = || anyhow::Ok(json!({ "all": server.resident_mib()?, "own": server.own_mib()? }));
+        let idle = mib()?;
         http::load(subjects, &server, 32)?;
         memory.insert(
             kind.name().to_owned(),
-            json!({ "idle": idle, "after_load": server.resident_mib()? }),
+            json!({ "idle": idle, "after_load": mib()? }),
         );
     }
-    let mib = |kind: Kind, when: &str| memory[kind.name()][when].as_f64().unwrap_or(f64::NAN);
+    let mib = |kind: Kind, when: &str| {
+        ["all", "own"].map(|part| memory[kind.name()][when][part].as_f64().unwrap_or(f64::NAN))
+    };
     for (what, when) in [
         ("resident memory, one actor, idle", "idle"),
         ("resident memory after load", "after_load"),
     ] {
-        let (weft, wasmtime) = (mib(Kind::Weft, when), mib(Kind::WasmtimeTuned, when));
+        let ([weft, own], [wasmtime, its_own]) = (mib(Kind::Weft, when), mib(Kind::WasmtimeTuned, when));
         rows.push(Row {
             what: what.to_owned(),
-            weft: format!("{weft:.1} MiB"),
-            yardstick: format!("wasmtime serve tuned {wasmtime:.1} MiB"),
+            weft: format!("{weft:.1} MiB, {own:.1} not of files"),
+            yardstick: format!("wasmtime serve tuned {wasmtime:.1} MiB, {its_own:.1} not of files"),
             ratio: Some(weft / wasmtime),
             reach: if when == "idle" { "at most 28 MiB" } else { "" },
             met: (when == "idle").then_some(weft <= 28.0),

@@ -1,9 +1,10 @@
 //! Compares calls over NATS with request and reply of plain async-nats on the same server.
 //!
-//! `lattice-calls nats://127.0.0.1:4222 LATTICE ADDRESS` starts itself again as a callee process, which echoes in
+//! `lattice-calls nats://127.0.0.1:4222 LATTICE ADDRESS HOST-PID` starts itself again as a callee process, which echoes in
 //! native code, by plain async-nats and by Weft's transport. It measures both, and the actor `default/far/callee` on
 //! the host ADDRESS, in turn: one call at a time, and 256 at once (32 with 64 KiB). It prints one line for each length
-//! and way: p50 and p99 in us, calls per second, and the medians over all rounds of the ratios to plain calls.
+//! and way: p50 and p99 in us, calls per second, the callee's processor time for each, and the medians over all rounds of
+//! the ratios to plain calls.
 
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -142,9 +143,9 @@ impl Way {
         Ok([at(50), at(99)])
     }
 
-    /// Calls per second with many concurrent calls.
-    async fn throughput(&self, body: &Bytes, calls: usize) -> anyhow::Result<f64> {
-        let begin = Instant::now();
+    /// Calls per second with many concurrent calls, and the microseconds of processor time that `callee` uses for each.
+    async fn throughput(&self, body: &Bytes, calls: usize, callee: u32) -> anyhow::Result<[f64; 2]> {
+        let (cpu, begin) = (cpu_us(callee)?, Instant::now());
         let at_once = at_once(body.len());
         let mut callers = JoinSet::new();
         for _ in 0..at_once {
@@ -161,8 +162,22 @@ impl Way {
         }
         #[expect(clippy::cast_precision_loss, reason = "for people")]
         let calls = (calls / at_once * at_once) as f64;
-        Ok(calls / begin.elapsed().as_secs_f64())
+        Ok([
+            calls / begin.elapsed().as_secs_f64(),
+            (cpu_us(callee)? - cpu) / calls,
+        ])
     }
+}
+
+/// The processor time that the threads of a process have used.
+fn cpu_us(process: u32) -> anyhow::Result<f64> {
+    let mut nanos = 0.0;
+    for thread in std::fs::read_dir(format!("/proc/{process}/task"))? {
+        // It may have ended since.
+        let text = std::fs::read_to_string(thread?.path().join("schedstat")).unwrap_or_default();
+        nanos += text.split_whitespace().next().map_or(Ok(0.0), str::parse)?;
+    }
+    Ok(nanos / 1e3)
 }
 
 fn median(mut numbers: Vec<f64>) -> f64 {
@@ -187,7 +202,7 @@ async fn caller(url: &str, lattice: &str, callee: Address) -> anyhow::Result<(Cl
 }
 
 #[expect(clippy::print_stdout, reason = "it is what the program is for")]
-async fn measure(url: &str, lattice: &str, actor: &str) -> anyhow::Result<()> {
+async fn measure(url: &str, lattice: &str, actor: &str, [own, host]: [u32; 2]) -> anyhow::Result<()> {
     let (native, to_native) = caller(url, "bench", address("callee")?).await?;
     let (far, to_actor) = caller(url, lattice, Address::parse(actor)?).await?;
     let ways = [
@@ -210,23 +225,26 @@ async fn measure(url: &str, lattice: &str, actor: &str) -> anyhow::Result<()> {
         } else {
             (2_000, 40_000)
         };
-        let mut all = [const { [const { Vec::new() }; 3] }; 3];
+        let mut all = [const { [const { Vec::new() }; 4] }; 3];
         for _ in 0..ROUNDS {
-            for ((_, way), numbers) in ways.iter().zip(&mut all) {
-                let [p50, p99] = way.latency(&body, calls).await?;
-                numbers[0].push(p50);
-                numbers[1].push(p99);
-                numbers[2].push(way.throughput(&body, many).await?);
+            for (((_, way), callee), numbers) in ways.iter().zip([own, own, host]).zip(&mut all) {
+                let figures = [
+                    way.latency(&body, calls).await?,
+                    way.throughput(&body, many, callee).await?,
+                ];
+                for (numbers, figure) in numbers.iter_mut().zip(figures.as_flattened()) {
+                    numbers.push(*figure);
+                }
             }
         }
         for ((name, _), numbers) in ways.iter().zip(&all) {
-            let [p50, p99, rate] = numbers.each_ref().map(|numbers| median(numbers.clone()));
+            let [p50, p99, rate, cpu] = numbers.each_ref().map(|numbers| median(numbers.clone()));
             let ratio = |at: usize| {
                 let pairs = std::iter::zip(&numbers[at], &all[0][at]);
                 median(pairs.map(|(own, bare)| own / bare).collect())
             };
             println!(
-                "{len:>6} B  {name:5}  p50 {p50:7.1} us  p99 {p99:7.1} us  {rate:8.0} calls/s  ratios {:.2} {:.2} {:.2}",
+                "{len:>6} B  {name:5}  p50 {p50:7.1} us  p99 {p99:7.1} us  {rate:8.0} calls/s  {cpu:5.1} us cpu  ratios {:.2} {:.2} {:.2}",
                 ratio(0),
                 ratio(1),
                 ratio(2)
@@ -252,13 +270,13 @@ async fn main() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["callee", url] => callee(url).await,
-        [url, lattice, actor] => {
+        [url, lattice, actor, host] => {
             let mut command = Command::new(std::env::current_exe()?);
             let callee = Process(command.args(["callee", url]).stdin(Stdio::null()).spawn()?);
-            let measured = measure(url, lattice, actor).await;
+            let measured = measure(url, lattice, actor, [callee.0.id(), host.parse()?]).await;
             drop(callee);
             measured
         }
-        _ => anyhow::bail!("usage: lattice-calls NATS-URL LATTICE ADDRESS"),
+        _ => anyhow::bail!("usage: lattice-calls NATS-URL LATTICE ADDRESS HOST-PID"),
     }
 }
