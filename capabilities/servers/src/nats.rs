@@ -1,6 +1,7 @@
 //! NATS servers.
 
 use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -37,7 +38,7 @@ impl Nats {
         Self::start_in(folder, &jetstream)
     }
 
-    /// Starts `N` servers of one cluster with these lines in their configuration, and waits until they know each other.
+    /// Starts `N` servers of one cluster with these lines in their configuration, and waits until each announces all.
     ///
     /// # Panics
     /// Same as [`Nats::start`].
@@ -48,22 +49,25 @@ impl Nats {
             .join(", ");
         let servers = ports.map(|port| {
             let cluster = format!("name: one, listen: \"127.0.0.1:{port}\", routes: [{routes}]");
-            Self::start(&format!("debug: true\ncluster {{ {cluster} }}\n{config}"))
+            Self::start(&format!("cluster {{ {cluster} }}\n{config}"))
         });
+        let addresses = servers
+            .each_ref()
+            .map(|server| format!("\"127.0.0.1:{}\"", server.port));
         for server in &servers {
-            wait_for("the servers know each other", || {
-                let log = server.log();
-                let known = log
-                    .lines()
-                    .filter_map(|line| line.split_once("Registering remote route "));
-                known
-                    .map(|(_, id)| id)
-                    .collect::<std::collections::HashSet<_>>()
-                    .len()
-                    >= N - 1
+            wait_for("the servers announce each other", || {
+                let info = server.info().unwrap_or_default();
+                addresses.iter().all(|address| info.contains(address))
             });
         }
         servers
+    }
+
+    /// The first line that a client gets.
+    fn info(&self) -> io::Result<String> {
+        let mut line = String::new();
+        BufReader::new(TcpStream::connect(("127.0.0.1", self.port))?).read_line(&mut line)?;
+        Ok(line)
     }
 
     /// Has the server announce that it shuts down.

@@ -18,8 +18,13 @@ use crate::connect::{Connection, Connector};
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait for a round trip, which never ends if the user may not publish to its inbox. Senders wait meanwhile.
 const BARRIER_WAIT: Duration = Duration::from_millis(500);
+/// How long senders wait for the old server to pass on their last messages. NATS keeps their order only within one
+/// connection, and does not tell when other servers have them.
+const SEND_PAUSE: Duration = Duration::from_millis(100);
 /// How long both connections are subscribed: twice the time in which a subscription reaches another continent.
 const OVERLAP: Duration = Duration::from_millis(500);
+/// How much later than on the old connection a message may arrive on the new one.
+const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 /// The longest wait for requests of the old connection: the default `lame_duck_duration`, by which its server has ended.
 const LINGER_MAX: Duration = Duration::from_secs(120);
 const LINGER_POLL: Duration = Duration::from_millis(50);
@@ -67,6 +72,7 @@ async fn replace(shared: &Shared, old: &Arc<Connection>, new: Arc<Connection>, i
     };
     // So that no message overtakes an earlier one of its sender.
     barrier(old, inbox).await;
+    sleep(SEND_PAUSE).await;
     new.open();
     let (from, to) = (old.client.server_info(), new.client.server_info());
     tracing::info!(
@@ -76,6 +82,9 @@ async fn replace(shared: &Shared, old: &Arc<Connection>, new: Arc<Connection>, i
     );
     sleep(OVERLAP).await;
     moving.leave(old, barrier(old, inbox)).await;
+    sleep(DUPLICATE_WINDOW).await;
+    barrier(&new, inbox).await;
+    moving.finish();
 }
 
 /// Closes a connection once nobody holds it for a reply.

@@ -14,12 +14,10 @@ use std::time::Duration;
 use async_nats::{HeaderMap, HeaderValue, Message, SubscribeError, UnsubscribeError};
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use tokio::task::coop::unconstrained;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::Connection;
 
-/// How much later than on the old connection a message may arrive on the new one.
-const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 /// The longest wait for room in the queue of the old connection, which has none once its server is gone.
 const UNSUBSCRIBE_WAIT: Duration = Duration::from_secs(1);
 
@@ -35,8 +33,6 @@ struct State {
     backlog: VecDeque<(Message, Arc<Connection>)>,
     /// The hashes of messages of the old source that the new one may have too, with their counts.
     seen: HashMap<u64, u32>,
-    /// Set when the old source is left.
-    seen_until: Option<Instant>,
     waker: Waker,
     /// Whether it ends, and so does not move.
     is_ending: bool,
@@ -47,6 +43,8 @@ struct Source {
     messages: async_nats::Subscriber,
     connection: Arc<Connection>,
     received: u64,
+    /// Whether its messages may arrive on a newer connection too.
+    is_old: bool,
 }
 
 impl Source {
@@ -64,6 +62,7 @@ impl Source {
             messages,
             connection,
             received: 0,
+            is_old: false,
         })
     }
 
@@ -90,8 +89,8 @@ impl State {
             match source.messages.poll_next_unpin(cx) {
                 Poll::Ready(Some(message)) => {
                     source.received += 1;
-                    let connection = source.connection.clone();
-                    if self.is_new(&message, self.sources.len() > 1) {
+                    let (connection, is_old) = (source.connection.clone(), source.is_old);
+                    if self.is_new(&message, is_old) {
                         return Poll::Ready(Some((message, connection)));
                     }
                 }
@@ -130,8 +129,6 @@ impl State {
         let hash = self.seen.hasher().hash_one(content);
         if is_of_old {
             *self.seen.entry(hash).or_default() += 1;
-        } else if self.seen_until.is_some_and(|until| until < Instant::now()) {
-            self.seen = HashMap::new();
         } else if let Some(count @ 1..) = self.seen.get_mut(&hash) {
             *count -= 1;
             return false;
@@ -146,13 +143,20 @@ impl State {
     }
 
     /// Moves what a source has received to the backlog.
-    fn empty(&mut self, source: &mut Source, is_old: bool) {
+    fn empty(&mut self, source: &mut Source) {
         while let Some(message) = source.try_next() {
-            if self.is_new(&message, is_old) {
+            if self.is_new(&message, source.is_old) {
                 self.backlog.push_back((message, source.connection.clone()));
             }
         }
         self.waker.wake_by_ref();
+    }
+
+    /// Moves what the newest source has received to the backlog. Returns that source.
+    fn empty_newest(&mut self) -> Option<&mut Source> {
+        let mut newest = self.sources.pop()?;
+        self.empty(&mut newest);
+        Some(self.sources.push_mut(newest))
     }
 }
 
@@ -221,7 +225,6 @@ impl Subscriptions {
             group: group.map(str::to_owned),
             backlog: VecDeque::new(),
             seen: HashMap::new(),
-            seen_until: None,
             waker: Waker::noop().clone(),
             is_ending: false,
         }));
@@ -239,11 +242,9 @@ impl Subscriptions {
         for state in self.0.iter().filter_map(Weak::upgrade) {
             let (subject, group) = {
                 let mut state = lock(&state);
-                state.seen.clear();
                 // What has arrived by now has no copy on `new`.
-                if let Some(mut old) = state.sources.pop() {
-                    state.empty(&mut old, false);
-                    state.sources.push(old);
+                if let Some(source) = state.empty_newest() {
+                    source.is_old = true;
                 }
                 (state.subject.clone(), state.group.clone())
             };
@@ -265,21 +266,16 @@ pub(crate) struct Moving(Vec<Weak<Mutex<State>>>);
 
 impl Moving {
     /// Ends them on `old`. After `barrier`, its server has processed what was sent before.
-    pub(crate) async fn leave(self, old: &Arc<Connection>, barrier: impl Future<Output = ()>) {
+    pub(crate) async fn leave(&self, old: &Arc<Connection>, barrier: impl Future<Output = ()>) {
         let mut groups = Vec::new();
         for shared in self.0.iter().filter_map(Weak::upgrade) {
             let mut state = lock(&shared);
             let Some(mut source) = state.take(old) else {
                 continue;
             };
-            state.empty(&mut source, true);
+            state.empty(&mut source);
             if state.group.is_some() {
                 groups.push((Arc::downgrade(&shared), source));
-            } else if let Some(mut new) = state.sources.pop() {
-                // At once, as its reader may come later than the window of duplicates lasts.
-                state.seen_until = Some(Instant::now() + DUPLICATE_WINDOW);
-                state.empty(&mut new, false);
-                state.sources.push(new);
             }
         }
         let unsubscribed = async {
@@ -293,7 +289,18 @@ impl Moving {
         barrier.await;
         for (state, mut source) in groups {
             if let Some(state) = state.upgrade() {
-                lock(&state).empty(&mut source, true);
+                lock(&state).empty(&mut source);
+            }
+        }
+    }
+
+    /// Skips the duplicates that have arrived, however much later a subscription is read, and expects no more.
+    pub(crate) fn finish(self) {
+        for state in self.0.iter().filter_map(Weak::upgrade) {
+            let mut state = lock(&state);
+            if !state.seen.is_empty() {
+                state.empty_newest();
+                state.seen = HashMap::new();
             }
         }
     }

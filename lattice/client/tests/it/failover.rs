@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use weft_nats_client::{Subscriber, Tls};
-use weft_servers::{Certificate, Nats};
+use weft_nats_client::{Client, Settings, Subscriber, Tls};
+use weft_servers::{Certificate, Nats, Proxy};
 
 use super::{LONG, connect, publish, settings, until_reached};
 
@@ -23,6 +23,16 @@ async fn numbers(messages: &mut Subscriber, count: usize) -> Vec<usize> {
         );
     }
     numbers
+}
+
+/// Has `server` enter lame duck mode, and waits until `peer` reaches the subscriptions of `moving` on the next one.
+async fn leave(server: &Nats, moving: &Client, peer: &Client) {
+    let old = moving.current();
+    server.enter_lame_duck_mode();
+    while Arc::ptr_eq(&old, &moving.current()) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    until_reached(peer, moving).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,6 +75,39 @@ async fn no_message_is_lost_repeated_or_reordered_when_a_lame_duck_is_left() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn late_copy_on_the_new_connection_is_skipped_whenever_it_is_read() {
+    let [leaving, second] = Nats::start_cluster("lame_duck_grace_period: \"25s\"");
+    let line = Proxy::to(second.port()).await;
+    let servers = [leaving.url(), format!("127.0.0.1:{}", line.port())];
+    let (moving, _) = connect(Settings {
+        servers: servers.map(|url| url.parse().unwrap()).into(),
+        options: Arc::new(|options, _| options.retain_servers_order().ignore_discovered_servers()),
+        ..settings(&leaving.url())
+    })
+    .await;
+    let (peer, _) = connect(settings(&second.url())).await;
+    let mut eager = moving.subscribe("numbers", None).await.unwrap();
+    let mut slow = moving.subscribe("numbers", None).await.unwrap();
+    leave(&leaving, &moving, &peer).await;
+
+    let sent = async {
+        line.cut();
+        for number in 0..10 {
+            publish(&peer, "numbers", number.to_string()).await.unwrap();
+        }
+        // The copies arrive after the overlap, and the slow reader comes after the window of duplicates.
+        tokio::time::sleep(Duration::from_millis(750)).await;
+        line.heal();
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        publish(&peer, "numbers", "10").await.unwrap();
+    };
+    let (read_at_once, ()) = tokio::join!(numbers(&mut eager, 11), sent);
+    let expected = Vec::from_iter(0..11);
+    assert_eq!(read_at_once, expected);
+    assert_eq!(numbers(&mut slow, 11).await, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn equal_messages_are_no_duplicates_and_a_held_connection_stays_for_its_reply() {
     let [leaving, second] = Nats::start_cluster("lame_duck_grace_period: \"25s\"");
     let (moving, peer) = (
@@ -78,10 +121,7 @@ async fn equal_messages_are_no_duplicates_and_a_held_connection_stays_for_its_re
     }
     until_reached(&peer, &moving).await;
     let old = moving.current();
-    leaving.enter_lame_duck_mode();
-    while Arc::ptr_eq(&old, &moving.current()) {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    leave(&leaving, &moving, &peer).await;
     // Through the overlap and the window of duplicates, and for as long as a slow call takes.
     for _ in 0..100 {
         publish(&peer, "ticks", "7").await.unwrap();
@@ -104,18 +144,14 @@ async fn announced_server_is_accepted_with_a_certificate_for_the_configured_name
         files.certificate, files.key
     );
     let [mut first, _second] = Nats::start_cluster(&config);
-    let with_tls = |host: &str| weft_nats_client::Settings {
+    let with_tls = |host: &str| Settings {
         tls: Tls {
             authorities: vec![files.authority.clone()],
             ..Tls::default()
         },
         ..settings(&format!("tls://{host}:{}", first.port()))
     };
-    assert!(
-        weft_nats_client::Client::connect(with_tls("127.0.0.1"), |_| {})
-            .await
-            .is_err()
-    );
+    assert!(Client::connect(with_tls("127.0.0.1"), |_| {}).await.is_err());
     let (client, losses) = connect(with_tls("localhost")).await;
     first.kill();
     let is_back = async {
