@@ -1,4 +1,4 @@
-//! A client's connection, with limits on how long it may stall.
+//! A client's connection, with limits on how long it may stall, and on how long it may keep its thread.
 //!
 //! These cover what hyper does not limit, or only together with the time between requests: a connection that never
 //! sends a byte, a head that takes too long from its first byte on, and a client that does not read.
@@ -10,12 +10,16 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::coop;
 use tokio::time::{Instant, Sleep};
 
 use super::streams::Streams;
 
 /// The first bytes of an HTTP/2 connection (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Bytes that cost one of the 128 units of a task's cooperative budget, so a connection yields after 256 KiB: copying
+/// them takes about a tenth of a millisecond.
+const BYTES_PER_UNIT: usize = 2 << 10;
 
 /// A connection that fails with `TimedOut` when the other side stalls.
 pub struct TimedIo<S> {
@@ -112,9 +116,13 @@ impl<S> TimedIo<S> {
         }
     }
 
-    fn count_written(&self, polled: &Poll<io::Result<usize>>) {
-        if let (Poll::Ready(Ok(len)), Some(streams)) = (polled, &self.streams) {
-            streams.count_written(*len);
+    fn count_written(&self, polled: &Poll<io::Result<usize>>, cx: &mut Context<'_>) {
+        let Poll::Ready(Ok(len)) = *polled else {
+            return;
+        };
+        consume_budget(len, cx);
+        if let Some(streams) = &self.streams {
+            streams.count_written(len);
         }
     }
 
@@ -133,6 +141,17 @@ impl<S> TimedIo<S> {
             io::ErrorKind::TimedOut,
             "the client does not read what it is sent",
         )))
+    }
+}
+
+/// tokio counts operations, whatever their size, and looks at other sockets only every 61 polls while a task is ready. A
+/// fast download would keep the other connections of its thread waiting for hundreds of megabytes.
+fn consume_budget(bytes: usize, cx: &mut Context<'_>) {
+    for _ in 0..bytes / BYTES_PER_UNIT {
+        match coop::poll_proceed(cx) {
+            Poll::Ready(unit) => unit.made_progress(),
+            Poll::Pending => return,
+        }
     }
 }
 
@@ -158,6 +177,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedIo<S> {
             ready!(timer.as_mut().poll(cx));
             return timed_out("the client sends nothing");
         }
+        consume_budget(received, cx);
         polled
     }
 }
@@ -165,7 +185,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedIo<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for TimedIo<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.inner).poll_write(cx, buf);
-        self.count_written(&polled);
+        self.count_written(&polled, cx);
         self.limit_stall(polled, cx)
     }
 
@@ -175,7 +195,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TimedIo<S> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.inner).poll_write_vectored(cx, bufs);
-        self.count_written(&polled);
+        self.count_written(&polled, cx);
         self.limit_stall(polled, cx)
     }
 
@@ -196,11 +216,33 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TimedIo<S> {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
+
+    #[tokio::test]
+    async fn connection_that_is_always_ready_yields_after_256_kib() {
+        let mut chunk = vec![0; 64 << 10];
+        for operation in ["read", "write", "write_vectored"] {
+            let endless = tokio::io::join(tokio::io::repeat(0), tokio::io::sink());
+            let mut io = TimedIo::new(endless, SECOND, SECOND);
+            // Renews the budget.
+            tokio::task::yield_now().await;
+            let at_once = std::iter::from_fn(|| match operation {
+                "read" => io.read(&mut chunk).now_or_never(),
+                "write" => io.write(&chunk).now_or_never(),
+                _ => io.write_vectored(&[io::IoSlice::new(&chunk)]).now_or_never(),
+            });
+            assert_eq!(
+                at_once.map(Result::unwrap).sum::<usize>(),
+                256 << 10,
+                "{operation}"
+            );
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn client_that_sends_nothing_is_disconnected() {
