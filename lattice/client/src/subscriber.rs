@@ -1,7 +1,10 @@
 //! Subscriptions that move to another connection, without losing or repeating a message.
 //!
-//! For a while a subscription is on both. A group gets each message on one of them. Any other subscription gets it on both:
-//! it reads the old one to its end, and then skips on the new one what it has seen.
+//! For a while a subscription is on both. A group gets each message on one of them, so in any order. Any other subscription
+//! gets it on both: it reads the old one to its end, and then skips on the new one what it has seen.
+//!
+//! NATS has no message ids, so copies are known by their content. If a message is sent before the new subscription has
+//! reached its sender, one with the same subject, reply, headers and payload in the second after the move is skipped too.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;

@@ -62,6 +62,7 @@ async fn no_message_is_lost_repeated_or_reordered_when_a_lame_duck_is_left() {
         }
     }
     let mut of_group = numbers(&mut group, count).await;
+    // NATS splits the messages of a group between the two connections, so they have no order.
     of_group.sort_unstable();
     for (name, found) in [
         ("plain", numbers(&mut plain, count).await),
