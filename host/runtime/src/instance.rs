@@ -22,7 +22,7 @@ use weft_observability::metrics::DiscardReason;
 use crate::component::LoadedComponent;
 use crate::component::lazy::ComponentGuard;
 use crate::invocation::Call;
-use crate::memory::guests;
+use crate::memory::guests::{self, Share};
 use crate::restore::Restorer;
 pub use crate::restore::faults::{RanOn, watch_threads};
 use crate::store::{InstanceState, new_store};
@@ -46,6 +46,16 @@ pub struct LiveInstance {
     pub(crate) served: u32,
     // Taken when a reused instance becomes idle for the first time.
     slot: Option<ReusableSlot>,
+    /// Empty until this is dropped. It must be declared after `store`.
+    share: Share,
+}
+
+impl Drop for LiveInstance {
+    /// Keeps the memory counted until the kernel has it back. wasmtime drops a store's data first, and other guests would
+    /// grow into memory that is still in use.
+    fn drop(&mut self) {
+        self.share = self.store.data_mut().memory.take_share();
+    }
 }
 
 impl LiveInstance {
@@ -75,6 +85,7 @@ impl LiveInstance {
             restorer: None,
             served: 0,
             slot: None,
+            share: Share::default(),
         }
     }
 

@@ -268,6 +268,11 @@ impl MemoryAccount {
         (self.peak, self.refused, self.is_shed) = (self.used, false, false);
     }
 
+    /// Takes its part of what all guests may use, to release it later than the account.
+    pub(crate) fn take_share(&mut self) -> Share {
+        std::mem::take(&mut self.share)
+    }
+
     /// Bytes of the reserve that the guest must not use.
     pub(crate) fn reserve_beyond_limit(&self) -> u64 {
         (self.used + self.reserve).saturating_sub(self.max)
