@@ -41,6 +41,10 @@ pub const HOPS_MAX: u8 = 32;
 /// notify the other hosts within two seconds; another second covers requests in transit.
 pub(crate) const DRAIN_LINGER: Duration = Duration::from_secs(3);
 
+/// The start of the caller's name in a client's call. The host that accepts the call adds it, and keeps it when it
+/// forwards the call, so the next host knows the origin. Hosts of all released versions add it too.
+pub const CLIENT_CALLER: &str = "front:";
+
 /// Runs the calls of other hosts.
 pub trait Service: Send + Sync + 'static {
     /// Runs one call. The future is dropped at the deadline, and when the caller has gone.
@@ -95,6 +99,8 @@ pub enum CallOrigin {
     Host,
     /// [`Subjects::fronts`](crate::subject::Subjects::fronts): a client calls the actor that the subject names.
     Front,
+    /// Another host accepted a [`Self::Front`] call and forwarded it. It has the permissions of the client.
+    Forwarded,
     /// [`Subjects::apis`](crate::subject::Subjects::apis): a tool reads the state of the subject's namespace.
     ApiRead,
     /// The same, for requests that write.

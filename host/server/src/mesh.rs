@@ -18,6 +18,7 @@ pub(crate) mod homes;
 pub mod http;
 mod join;
 mod monitoring;
+mod permissions;
 mod providers;
 mod records;
 pub mod service;

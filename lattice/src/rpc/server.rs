@@ -16,7 +16,7 @@ use tracing::debug;
 
 use super::clocks::{Clocks, DeadlineCheck, Times};
 use super::ids::{DedupResult, Ids, LATE_MAX_MS};
-use super::{CallOrigin, DRAIN_LINGER, HOPS_MAX, Invocation, MonotonicClock, Service};
+use super::{CLIENT_CALLER, CallOrigin, DRAIN_LINGER, HOPS_MAX, Invocation, MonotonicClock, Service};
 use crate::envelope::{
     Control, ControlReply, EnvelopeError, Failure, FailureKind, InvocationId, Reply, Request, StreamId,
 };
@@ -443,12 +443,11 @@ impl Server {
         }
         // A timeout of centuries must not overflow the deadline.
         let deadline = Instant::now() + left.min(Duration::from_hours(24));
-        Admitted::Run(
-            Box::new(request),
-            scope.origin(),
-            deadline,
-            wants_echo.then_some(now),
-        )
+        let origin = match scope.origin() {
+            CallOrigin::Host if request.caller.starts_with(CLIENT_CALLER) => CallOrigin::Forwarded,
+            origin => origin,
+        };
+        Admitted::Run(Box::new(request), origin, deadline, wants_echo.then_some(now))
     }
 
     fn handle(&self, request: Bytes, scope: &Scope<'_>) -> BoxFuture<'static, Option<Bytes>> {
@@ -634,7 +633,7 @@ impl ClientHandler {
     fn scope<'s>(&self, subject: &'s str) -> Scope<'s> {
         let namespace = |writes| self.subjects.api_namespace(subject, writes);
         let found = match self.origin {
-            CallOrigin::Host => None,
+            CallOrigin::Host | CallOrigin::Forwarded => None,
             CallOrigin::Front => self.subjects.front_target(subject).map(Scope::Actor),
             CallOrigin::ApiRead => namespace(false).map(|name| Scope::Namespace(self.origin, name)),
             CallOrigin::ApiWrite => namespace(true).map(|name| Scope::Namespace(self.origin, name)),

@@ -10,7 +10,7 @@ use http::{HeaderValue, Method};
 use tokio::time::Instant;
 use weft_compose::ActorName;
 use weft_lattice::envelope::{Failure, FailureKind};
-use weft_lattice::rpc::{Call, CallOrigin, Invocation};
+use weft_lattice::rpc::{CLIENT_CALLER, Call, CallOrigin, Invocation};
 use weft_observability::Outcome;
 use weft_observability::trace::{Name, Span};
 use weft_runtime::call::remote::{failed, failure_of, path, wire_trace};
@@ -19,7 +19,7 @@ use weft_runtime::state::{Callee, State};
 
 use super::continuation::{CONTINUATION, CONTINUATION_FUNCTION, Continuation, PARTS};
 use super::http::{request_of, response_of};
-use super::service::{ADDRESS, API, HostService};
+use super::service::{ADDRESS, HostService};
 use crate::admin::scope::NAMESPACE;
 
 /// Characters that are recorded of what a client says about itself.
@@ -28,7 +28,7 @@ const DECLARED_LEN_MAX: usize = 64;
 impl HostService {
     /// Handles a client's call of the actor that its subject names.
     pub(super) async fn front(self: Arc<Self>, mut invocation: Invocation) -> Result<Bytes, Failure> {
-        invocation.caller = format!("front:{}", declared(&invocation.caller));
+        invocation.caller = format!("{CLIENT_CALLER}{}", declared(&invocation.caller));
         // Nested calls have their own share of the pool, which a client must not get by claiming to make one.
         invocation.hops = 0;
         // Nor may it claim to be part of another request.
@@ -90,13 +90,6 @@ impl HostService {
         let refused = |kind, detail: String| Failure::not_started(kind, detail);
         if invocation.interface == ADDRESS {
             return self.address();
-        }
-        if invocation.interface != API {
-            let detail = format!(
-                "`{}` is not served on this subject: {API} is",
-                cut(&invocation.interface)
-            );
-            return Err(refused(FailureKind::NotFound, detail));
         }
         let starting = || refused(FailureKind::Unavailable, "this host is still starting".to_owned());
         let api = self.api.get().ok_or_else(starting)?;
@@ -167,7 +160,7 @@ fn route(state: &State, callee: Callee) -> Option<&Arc<RemoteActor>> {
     elsewhere.filter(|there| here.actor.admission.is_full() && there.hosts.reach().is_some())
 }
 
-/// Passes a call on under its own id.
+/// Forwards a call under its own id. The caller's name tells the next host that the call is a client's.
 async fn pass(remote: &RemoteActor, span: &Span, invocation: Invocation) -> Result<Bytes, Failure> {
     let reach = remote.reach().map_err(|error| failure_of(&error))?;
     let call = Call {

@@ -26,7 +26,7 @@ use weft_runtime::call::remote::{failure_of, parent_of};
 use weft_runtime::invocation::{Call, CallError, RemoteCall};
 use weft_runtime::state::{ActorIndex, ActorState, State};
 
-use super::Mesh;
+use super::{Mesh, permissions};
 use super::continuation::CONTINUATION_FUNCTION;
 use super::control_store::COPY;
 use super::http::{HTTP, HostBody, IncomingRequest, PartialBody, request_of, response_of, send_body};
@@ -113,8 +113,12 @@ impl Service for HostServiceHandle {
 impl HostService {
     /// Each kind of call has a future of its own: one for all would be as large as the largest.
     fn answer(self: Arc<Self>, invocation: Invocation) -> BoxFuture<'static, Result<Bytes, Failure>> {
+        if let Err(denied) = permissions::check(invocation.origin, &invocation.caller, &invocation.interface) {
+            return std::future::ready(Err(denied)).boxed();
+        }
         match invocation.origin {
             CallOrigin::Host => {}
+            CallOrigin::Forwarded => return self.actor(invocation).boxed(),
             CallOrigin::Front => return self.front(invocation).boxed(),
             CallOrigin::ApiRead | CallOrigin::ApiWrite => {
                 return async move { self.tool(invocation).await }.boxed();

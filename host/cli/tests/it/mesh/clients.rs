@@ -263,6 +263,50 @@ async fn counted(lattice: &Lattice, name: &str, label: &str) -> u64 {
     sum
 }
 
+/// A host once forwarded a client's call as its own, so the next host served the admin API to that client.
+#[tokio::test]
+async fn client_reaches_no_interface_of_hosts_or_providers_directly_or_forwarded() {
+    let restricted = RestrictedLattice::of(2).await;
+    restricted.deploy(&calls()).await;
+    restricted.done("operator", &["actor", "place", "callee", "--host", "h2"]);
+    restricted.lattice.settle().await;
+    let (client, _) = restricted.client().await;
+    let hosts = hosts_of(&restricted.lattice.hosts[0]).await;
+    let second = hosts.iter().find(|host| host["name"] == "h2").unwrap();
+    let of_second = format!("weft.default.h.{}.call.default", second["address"].as_str().unwrap());
+    // This connection forwards calls as a released host does, which checks no interface.
+    let seed = std::fs::read_to_string(restricted.key("operator")).unwrap();
+    let options = ConnectOptions::with_nkey(seed).custom_inbox_prefix("_INBOX_cli");
+    let old_host = options.connect(restricted.lattice.nats.url()).await.unwrap();
+    let forwarded = |request| Request {
+        caller: "front:a test".to_owned(),
+        ..request
+    };
+    assert!(call_at(&old_host, &of_second, &forwarded(sum())).await.is_ok());
+
+    let of_hosts = ["api", "address", "records", "http", "schedule", "watch", "migration"];
+    let of_providers = ["key-value", "sql", "blob-store", "parts"];
+    let of_hosts = of_hosts.map(|name| format!("weft:host/{name}@1.0.0"));
+    let of_providers = of_providers.map(|name| format!("weft:provider/{name}@1.0.0"));
+    for interface in of_hosts.iter().chain(&of_providers) {
+        let request = || Request {
+            target: sum().target,
+            interface: interface.clone(),
+            ..request_of_tool("/v1/apps", false)
+        };
+        let mut outcomes = vec![call_at(&old_host, &of_second, &forwarded(request())).await];
+        // Either host may accept the client's call.
+        for _ in 0..20 {
+            outcomes.push(call(&client, &request()).await);
+        }
+        for outcome in outcomes {
+            let failure = outcome.unwrap_err();
+            assert_eq!((failure.kind, failure.may_have_started), (FailureKind::Denied, false));
+            assert!(failure.detail.contains("a client may call only"), "{failure}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn nats_client_calls_actors_by_subject_and_reaches_nothing_else() {
     let restricted = RestrictedLattice::of(2).await;
