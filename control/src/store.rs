@@ -35,7 +35,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 use weft_lattice::control::{
     CommandId, CommitError, ControlStore, Entry, History, Index, Origin, ReadError, Replica, StorageError,
-    TakeOver, Transaction, Watch,
+    TakeOver, Transaction, Watch, room_in_message,
 };
 
 use self::codec::{MemberChange, MemberChanges};
@@ -71,6 +71,11 @@ fn closed() -> String {
 pub trait Peers: Send + Sync {
     /// Sends `message` to the controller `to`, without waiting.
     fn send(&self, to: NodeId, message: Bytes);
+
+    /// The longest message that can be sent at the moment, in bytes.
+    fn message_len_max(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// A controller's control store. Clones are handles to the same store; dropping the last one closes the file.
@@ -123,6 +128,13 @@ impl Shared {
             on_sync: std::sync::OnceLock::new(),
         };
         (Arc::new(shared), Arc::new(sender))
+    }
+
+    /// The bytes of commands or rows that fit into one message to another host.
+    fn message_room(&self) -> usize {
+        let peers = self.peers.load();
+        let len_max = peers.as_ref().map_or(usize::MAX, |peers| peers.message_len_max());
+        room_in_message(len_max)
     }
 
     /// Sends a message to another controller at once, also while the disk is being written.
@@ -223,7 +235,34 @@ impl Store {
         Ok(last.unwrap_or(index))
     }
 
-    /// The same for a host that has, or may find, other controllers. A new store waits for [`Store::form`] or
+    /// Creates the file `path` as a store of `host` alone, with the records of `copy`. Returns the copy's last commit.
+    ///
+    /// The new store replaces the copied store only up to that commit. A host with a newer copy therefore keeps its
+    /// records and reports a condition, instead of going back to older records.
+    ///
+    /// # Errors
+    /// As [`Store::open`].
+    pub fn recover_from(path: &Path, host: &str, copy: &Replica) -> Result<Index, OpenError> {
+        let failed = |error: redb::Error| open_error(path, error);
+        let db = create(path).and_then(|()| builder().open(path));
+        let db = db.map_err(|error| failed(error.into()))?;
+        let (wanted, index) = (copy.take_over(), copy.position().index);
+        node::recover(&db, &wanted, host).map_err(failed)?;
+        Ok(index)
+    }
+
+    /// Reads the history and the last commit of the store in the file `path`, without starting it.
+    ///
+    /// # Errors
+    /// As [`Store::open`].
+    pub fn inspect(path: &Path, host: &str) -> Result<(Origin, Index), OpenError> {
+        let db = builder().open(path);
+        let db = db.map_err(|error| open_error(path, error.into()))?;
+        let Opened { index, origin, .. } = checked(db, path, host)?;
+        Ok((origin, index))
+    }
+
+    /// Like [`Store::open`], for a host that has, or may find, other controllers. A new store waits for [`Store::form`] or
     /// [`Store::join`].
     ///
     /// # Errors

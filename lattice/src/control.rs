@@ -31,6 +31,15 @@ pub const OPS_MAX: usize = 1_000;
 /// The longest transaction, in bytes of its keys and values: it must fit into one message between voters.
 pub const TRANSACTION_LEN_MAX: usize = 768 << 10;
 
+/// The most bytes that the encoding adds to a key and its value in a message.
+pub const ROW_OVERHEAD: usize = 24;
+
+/// Returns how many bytes of records fit into a message of `message_len_max` bytes, beside its envelope.
+#[must_use]
+pub fn room_in_message(message_len_max: usize) -> usize {
+    message_len_max - (message_len_max / 4).min(4 << 10)
+}
+
 /// The longest name of a sender, in bytes.
 pub(crate) const SENDER_LEN_MAX: usize = 256;
 

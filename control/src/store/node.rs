@@ -161,6 +161,8 @@ pub(super) struct Node {
     waiting: BTreeMap<u128, Waiting>,
     reads: BTreeMap<u64, Read>,
     next_read: u64,
+    /// How often the library was asked for the index of a read.
+    read_attempts: u64,
     incoming: Option<Incoming>,
     /// Whom to ask for a place among the controllers, while this node has none, and the store that it belongs to once
     /// that is known.
@@ -269,6 +271,7 @@ impl Node {
             reads: BTreeMap::new(),
             // An answer to a read of an earlier run must not be taken for one of this run.
             next_read: random_id() << 32,
+            read_attempts: 0,
             incoming: None,
             joining: None,
             digests,
@@ -299,9 +302,9 @@ impl Node {
         self.consensus().members.is_only(self.id())
     }
 
-    /// Whether nothing waits for time to pass: no other controller is there, and this one leads.
+    /// Whether this node needs no ticks: it is the only controller, it leads, and no change or read is waiting.
     pub(super) fn is_idle(&self) -> bool {
-        self.is_only() && self.is_leader()
+        self.is_only() && self.is_leader() && self.waiting.is_empty() && self.reads.is_empty()
     }
 
     /// Whether `node` is this one, or was heard from lately. The library's own mark is reset at times.
@@ -350,6 +353,7 @@ impl Node {
         let mut opened = Self::open(db, shared, committed, &self.name, true)?;
         (opened.waiting, opened.reads) = (std::mem::take(&mut self.waiting), std::mem::take(&mut self.reads));
         (opened.next_read, opened.now) = (self.next_read, self.now);
+        opened.read_attempts = self.read_attempts;
         for read in opened.reads.keys().copied().collect::<Vec<_>>() {
             opened.ask_for_index(read);
         }
@@ -391,9 +395,23 @@ impl Node {
             answer.send(Err(CommitError::Unavailable(reason))).ok();
             return Ok(());
         }
+        let row_lens = transaction.ops.iter();
+        let row_lens = row_lens.map(|op| op.key().len() + op.value().map_or(0, Bytes::len));
+        let longest_row = row_lens.max().unwrap_or_default();
         let epoch = self.epoch;
+        let command = Command::Commit { epoch, transaction }.encode();
+        // The library sends an entry whole, so an entry that fits into no message would block all later entries. A
+        // controller that is alone sends no entries, but other hosts still have to copy each row.
+        let len = if self.is_only() { longest_row } else { command.len() };
+        let max = self.shared.message_room();
+        if len > max {
+            let subject = "the change, which has to fit into the `max_payload` of NATS (1MB is enough for any change),";
+            let subject = subject.to_owned();
+            answer.send(Err(CommitError::TooLarge { subject, len, max })).ok();
+            return Ok(());
+        }
         let waiting = Waiting {
-            command: Command::Commit { epoch, transaction }.encode(),
+            command,
             answers: vec![answer],
             since: self.now,
             sent: None,
@@ -445,9 +463,14 @@ impl Node {
         self.ask_for_index(id);
     }
 
+    /// Asks for the log index that a read has to wait for.
+    ///
+    /// The library matches heartbeat responses by their context, and a match also releases all earlier reads. Each attempt
+    /// has a context of its own, because a late response to an earlier attempt could otherwise confirm a deposed leader.
     fn ask_for_index(&mut self, read: u64) {
-        let context = (u128::from(self.id()) << 64 | u128::from(read)).to_be_bytes();
-        self.raft.read_index(context.to_vec());
+        self.read_attempts += 1;
+        let context = [self.id(), read, self.read_attempts].map(u64::to_be_bytes);
+        self.raft.read_index(context.concat());
     }
 
     /// Takes a message of another controller. One that makes no sense is ignored.
@@ -625,6 +648,7 @@ impl Node {
     pub(super) fn run(&mut self) -> Result<()> {
         let timeout = self.election_timeout();
         self.raft.raft.set_randomized_election_timeout(timeout);
+        self.raft.raft.max_msg_size = MESSAGE_LEN_MAX.min(self.shared.message_room() as u64);
         while self.raft.has_ready() {
             let mut ready = self.raft.ready();
             // A leader's entries, which the others write while this node does.
@@ -647,18 +671,15 @@ impl Node {
                 ..Batch::default()
             })?;
             self.raft.advance_apply();
-            let deleted = self.consensus().deleted.0;
+            // A controller that is alone applies entries before the library hands them out. The library counts an entry as
+            // uncommitted until it has handed it out, so the entry has to stay readable until then.
+            let deleted = self.consensus().deleted.0.min(self.raft.raft.raft_log.applied);
             self.raft.mut_store().drop_to(deleted);
             for read in reads {
-                let Ok(context) = <[u8; 16]>::try_from(read.request_ctx.as_slice()) else {
+                let Some(Ok(id)) = read.request_ctx.get(8..16).map(<[u8; 8]>::try_from) else {
                     continue;
                 };
-                #[expect(
-                    clippy::cast_possible_truncation,
-                    reason = "the lower half is the number of the read"
-                )]
-                let id = u128::from_be_bytes(context) as u64;
-                if let Some(waiting) = self.reads.get_mut(&id) {
+                if let Some(waiting) = self.reads.get_mut(&u64::from_be_bytes(id)) {
                     waiting.index = Some(read.index);
                 }
             }

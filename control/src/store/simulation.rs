@@ -702,3 +702,39 @@ fn a_seed_gives_the_same_run_each_time() {
     };
     assert_eq!(run(7, 3, faults).commits, run(7, 3, faults).commits);
 }
+
+/// The library confirms a read by the context of its heartbeats, so a late response must not fit a later attempt.
+#[test]
+fn repeated_read_has_a_new_context_for_each_attempt() {
+    use raft::eraftpb::MessageType;
+
+    use super::codec::{Body, Envelope};
+
+    let mut hosts = [Host::new("h0".to_owned(), true), Host::new("h1".to_owned(), false)];
+    let first = NodeId(hosts[0].id);
+    hosts[1].node.as_mut().unwrap().join(first);
+    let tick = |host: &mut Host, received: Vec<(NodeId, Bytes)>| {
+        let node = host.node.as_mut().unwrap();
+        received.iter().for_each(|(_, bytes)| node.receive(bytes).unwrap());
+        node.tick().and_then(|()| node.run()).unwrap();
+        std::mem::take(&mut *host.outbox.0.lock().unwrap())
+    };
+    let mut messages = Vec::new();
+    for _ in 0..100 {
+        messages = tick(&mut hosts[0], messages);
+        messages = tick(&mut hosts[1], messages);
+    }
+    let (answer, _answered) = oneshot::channel();
+    hosts[1].node.as_mut().unwrap().sync(answer);
+    // Nothing is delivered from here on, so the read is repeated.
+    let sent = (0..8).flat_map(|_| tick(&mut hosts[1], Vec::new()));
+    let contexts = sent.filter_map(|(_, bytes)| match Envelope::decode(&bytes)?.body {
+        Body::Raft(message) if message.get_msg_type() == MessageType::MsgReadIndex => {
+            Some(message.entries[0].data.to_vec())
+        }
+        _ => None,
+    });
+    let contexts: Vec<_> = contexts.collect();
+    assert!(contexts.len() > 1, "{contexts:?}");
+    assert_eq!(BTreeSet::from_iter(&contexts).len(), contexts.len());
+}

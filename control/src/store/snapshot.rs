@@ -15,7 +15,7 @@ use weft_lattice::control::{EPOCHS_MAX, Entry, Index, Origin, REPLACED_MAX};
 use super::codec::{Cbor, MEMBERS_MAX, Written, array_of, list, optional, text};
 use super::state::{self, StoredAnswer};
 
-/// The most bytes of keys and values of a page, before its last row: a page fits into a message.
+/// The most bytes of a page, unless messages are limited to less.
 const PAGE_LEN_MAX: usize = 256 << 10;
 
 /// The most rows of a page.
@@ -94,8 +94,9 @@ impl Received {
     }
 }
 
-/// The page after `after`.
-pub(super) fn page(txn: &ReadTransaction, after: Option<&Cursor>) -> Result<Page, redb::Error> {
+/// Returns the page after `after`, which fits into `room` bytes.
+pub(super) fn page(txn: &ReadTransaction, after: Option<&Cursor>, room: usize) -> Result<Page, redb::Error> {
+    let len_max = room.min(PAGE_LEN_MAX);
     let (number, key) = match after {
         None => {
             let rows = Rows::Head(state::head(txn)?);
@@ -106,13 +107,13 @@ pub(super) fn page(txn: &ReadTransaction, after: Option<&Cursor>) -> Result<Page
         Some(Cursor::Entry(key)) => (None, Some(key.as_str())),
     };
     if key.is_none() {
-        let rows = state::answers_after(txn, number, PAGE_LEN_MAX)?;
+        let rows = state::answers_after(txn, number, len_max)?;
         if !rows.is_empty() {
             let rows = Rows::Answers(rows);
             return Ok(Page { rows, more: true });
         }
     }
-    let (rows, more) = state::entries_after(txn, key, PAGE_LEN_MAX)?;
+    let (rows, more) = state::entries_after(txn, key, len_max)?;
     let rows = Rows::Entries(rows);
     Ok(Page { rows, more })
 }

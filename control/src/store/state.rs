@@ -15,7 +15,7 @@ use redb::{
 use raft::eraftpb::{ConfState, Entry as LogEntry, HardState};
 use weft_lattice::control::{
     Change, CommitError, EPOCHS_MAX, Entry, Event, Expected, Index, Op, Origin, RANGE_LEN_MAX, REPLACED_MAX,
-    TakeOver, Transaction, is_journal,
+    ROW_OVERHEAD, TakeOver, Transaction, is_journal,
 };
 
 use super::codec::{MemberChanges, decode_entry, encode_entry};
@@ -622,7 +622,7 @@ pub(super) fn answers_after(
     Ok(found)
 }
 
-/// The entries after the key `after`, until they have `len_max` bytes, and whether others may follow.
+/// Returns the entries after the key `after` that fit into `len_max` bytes, at least one, and whether others may follow.
 pub(super) fn entries_after(
     txn: &ReadTransaction,
     after: Option<&str>,
@@ -634,11 +634,11 @@ pub(super) fn entries_after(
     for row in entries.range::<&str>((begin, Bound::Unbounded))? {
         let (key, value) = row?;
         let entry = entry(key.value(), value.value());
-        len += entry.key.len() + entry.value.len();
-        found.push(entry);
-        if len >= len_max || found.len() >= ROWS_MAX {
+        len += ROW_OVERHEAD + entry.key.len() + entry.value.len();
+        if len > len_max && !found.is_empty() || found.len() >= ROWS_MAX {
             return Ok((found, true));
         }
+        found.push(entry);
     }
     Ok((found, false))
 }

@@ -125,6 +125,8 @@ pub struct Mesh {
     was_first: AtomicBool,
     /// Whether this host has had the newest records since it started.
     has_caught_up: AtomicBool,
+    /// When a message to another controller was last too large, its length, and the limit.
+    oversized: ArcSwapOption<(tokio::time::Instant, usize, usize)>,
 }
 
 impl Mesh {
@@ -151,6 +153,7 @@ impl Mesh {
             refused: Mutex::default(),
             was_first: AtomicBool::new(false),
             has_caught_up: AtomicBool::new(false),
+            oversized: ArcSwapOption::empty(),
         })
     }
 
@@ -348,6 +351,7 @@ impl Mesh {
         let fault = self
             .fault()
             .or_else(|| self.full_disk())
+            .or_else(|| self.oversized_message())
             .or_else(|| self.silent_controller());
         let mut last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner);
         *last_error = fault.map(|fault| match last_error.take() {

@@ -36,11 +36,12 @@ impl Node {
 
     /// Sends a page of a snapshot; none if it has ended.
     pub(super) fn serve_page(&mut self, to: u64, index: u64, after: Option<Cursor>) {
+        let room = self.shared.message_room();
         let outgoing = self.raft.mut_store().outgoing();
         let found = outgoing.get_mut(&to).filter(|outgoing| outgoing.index == index);
         let page = found.and_then(|outgoing| {
             outgoing.idle = 0;
-            snapshot::page(&outgoing.txn, after.as_ref()).ok()
+            snapshot::page(&outgoing.txn, after.as_ref(), room).ok()
         });
         self.send(NodeId(to), Body::Page { index, after, page });
     }

@@ -39,6 +39,9 @@ const FIRST_WAIT: Duration = Duration::from_millis(300);
 /// How long a change waits for the election of a leader: several times its usual duration.
 const LEADER_WAIT: Duration = Duration::from_secs(8);
 
+/// How long a message that was too large stays a condition. The store sends it again at least once a second.
+const OVERSIZED_SHOWN: Duration = Duration::from_secs(5);
+
 /// First and longest wait before the connection is made again.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(5);
@@ -56,12 +59,19 @@ enum NextStep {
 }
 
 /// Sends messages to other controllers through a queue.
-struct Sender(mpsc::Sender<(NodeId, Bytes)>);
+struct Sender {
+    queue: mpsc::Sender<(NodeId, Bytes)>,
+    transport: NatsTransport,
+}
 
 impl Peers for Sender {
     fn send(&self, to: NodeId, message: Bytes) {
         // A message that finds no room is lost, and sent again.
-        self.0.try_send((to, message)).ok();
+        self.queue.try_send((to, message)).ok();
+    }
+
+    fn message_len_max(&self) -> usize {
+        self.transport.payload_len_max()
     }
 }
 
@@ -200,6 +210,18 @@ impl Mesh {
             "the control store of this host could not be written in the last minute ({cause}): look at the space on the disk of \
              its data folder"
         ))
+    }
+
+    /// Says that a message to another controller does not fit into a NATS message. That happens only if the limit was
+    /// lowered after the change was accepted, or if an older version accepted it.
+    pub(super) fn oversized_message(&self) -> Option<String> {
+        let (at, len, len_max) = *self.oversized.load_full()?;
+        (at.elapsed() < OVERSIZED_SHOWN).then(|| {
+            format!(
+                "a change of {len} bytes cannot be sent to the other controllers, because NATS accepts only {len_max} bytes \
+                 in a message, and later changes wait behind it: set `max_payload` of the NATS servers to 1MB or more"
+            )
+        })
     }
 
     /// What to do about a controller that is away, as the leader knows. The others work as they should, so this is no
@@ -424,8 +446,11 @@ impl Mesh {
             .subscribe(own, MESSAGES_MAX)
             .await
             .map_err(|error| text(&error))?;
-        let (sender, mut outgoing) = mpsc::channel(MESSAGES_MAX);
-        store.connect(Box::new(Sender(sender)));
+        let (queue, mut outgoing) = mpsc::channel(MESSAGES_MAX);
+        store.connect(Box::new(Sender {
+            queue,
+            transport: transport.clone(),
+        }));
         let receive = async {
             while let Some(message) = incoming.next().await {
                 store.receive(message);
@@ -436,6 +461,10 @@ impl Mesh {
                 let Ok(subject) = subjects.raft(&to.to_string()) else {
                     continue;
                 };
+                let (len, len_max) = (message.len(), transport.payload_len_max());
+                if len > len_max {
+                    self.oversized.store(Some(Arc::new((Instant::now(), len, len_max))));
+                }
                 match transport.publish(&subject, message).await {
                     // It is sent again once the connection is back.
                     Ok(()) | Err(TransportError::Disconnected | TransportError::Full) => {}

@@ -164,7 +164,8 @@ impl HostService {
             return Err(refused(FailureKind::Unavailable, reason));
         }
         let now = tokio::time::Instant::now();
-        let answer = |until| replica::answer(&*self.control, &invocation.body, until);
+        let len_max = self.mesh.message_len_max();
+        let answer = |until| replica::answer(&*self.control, &invocation.body, until, len_max);
         let waited = answer((now + replica::FOLLOW_WAIT).min(invocation.deadline));
         // A drain does not wait for a change that may not come.
         let answered = match self.drain.run_until_cancelled(waited).await {

@@ -13,7 +13,7 @@ use super::Replica;
 use crate::backoff::Backoff;
 use crate::control::{
     ControlStore, Entry, Event, Index, Origin, Position, RANGE_LEN_MAX, ReadError, Relation, WatchError,
-    is_journal,
+    ROW_OVERHEAD, is_journal, room_in_message,
 };
 use crate::envelope::{EVENTS_MAX, EnvelopeError, Failure, Records, RecordsReply, RecordsRequest};
 
@@ -68,7 +68,7 @@ impl From<Failure> for FollowError {
 }
 
 /// Answers a follower of `control`, at the latest at `deadline` if nothing changes. One that has other records gets its
-/// reply at once.
+/// reply at once. The reply fits into a message of `message_len_max` bytes.
 ///
 /// # Errors
 /// If the request is invalid, or the store can't be read.
@@ -76,7 +76,9 @@ pub async fn answer(
     control: &dyn ControlStore,
     request: &Bytes,
     deadline: Instant,
+    message_len_max: usize,
 ) -> Result<Bytes, AnswerError> {
+    let len_max = room_in_message(message_len_max).min(REPLY_LEN_MAX);
     let RecordsRequest { copy, page, at_once } = RecordsRequest::decode(request)?;
     let compare = async || {
         let (_, now) = control.range("", None, 0).await?;
@@ -93,11 +95,11 @@ pub async fn answer(
         (Some(key), _) => {
             let key = Some(key.as_str()).filter(|key| !key.is_empty());
             let (entries, at) = control.range("", key, RANGE_LEN_MAX).await?;
-            (page_of(entries, at.of_store(), &control.origin()), at.of_store())
+            (page_of(entries, at.of_store(), &control.origin(), len_max), at.of_store())
         }
         (None, Relation::Earlier) => {
             let deadline = if at_once { Instant::now() } else { deadline };
-            changes(control, copy.index, deadline).await?
+            changes(control, copy.index, deadline, len_max).await?
         }
         (None, Relation::Replaced | Relation::Other) => (Records::Forgotten, now),
     };
@@ -122,14 +124,14 @@ pub enum AnswerError {
     Read(#[from] ReadError),
 }
 
-fn page_of(mut entries: Vec<Entry>, at: Index, origin: &Origin) -> Records {
+fn page_of(mut entries: Vec<Entry>, at: Index, origin: &Origin, len_max: usize) -> Records {
     let whole = entries.len() < RANGE_LEN_MAX;
     let mut len = 0;
     let fits = entries
         .iter()
         .take_while(|entry| {
-            len += entry.key.len() + entry.value.len();
-            len <= REPLY_LEN_MAX
+            len += ROW_OVERHEAD + entry.key.len() + entry.value.len();
+            len <= len_max
         })
         .count()
         // There is always at least one entry.
@@ -150,6 +152,7 @@ async fn changes(
     control: &dyn ControlStore,
     after: Index,
     deadline: Instant,
+    len_max: usize,
 ) -> Result<(Records, Index), ReadError> {
     let mut watch = control.watch(after)?;
     let mut events: Vec<Arc<Event>> = Vec::new();
@@ -165,8 +168,12 @@ async fn changes(
                 let changes = event.changes.iter();
                 let own =
                     changes.map(|change| change.key.len() + change.value.as_ref().map_or(0, Bytes::len));
-                len += own.sum::<usize>();
-                if !events.is_empty() && len > REPLY_LEN_MAX {
+                len += own.sum::<usize>() + ROW_OVERHEAD * (1 + event.changes.len());
+                if len > len_max {
+                    if events.is_empty() {
+                        // The change fits into no reply, so the follower has to copy all records page by page.
+                        return Ok((Records::Forgotten, after));
+                    }
                     break;
                 }
                 events.push(event);

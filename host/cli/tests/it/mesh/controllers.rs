@@ -408,3 +408,30 @@ async fn two_stores_with_records_are_never_merged_until_an_operator_chooses() {
     let apps = lattice.hosts[1].cli(&["get", "apps"]).await;
     assert!(apps.contains("first") && !apps.contains("second"), "{apps}");
 }
+
+/// A change that fitted into no message once stayed in the leader's log, and blocked all later changes.
+#[tokio::test]
+async fn change_above_max_payload_is_rejected_and_later_changes_reach_all_hosts() {
+    let mut lattice = Lattice::of_with(1, "max_payload: 64KB", &[]).await;
+    let app = |name: &str, actors: usize| {
+        let (component, value) = (super::component(HELLO), "x".repeat(10_000));
+        let actor = |n| format!("  a{n}: {{ component: {component}, config: {{ key: {value} }} }}\n");
+        let actors: String = (0..actors).map(actor).collect();
+        crate::support::AppFile::new(&format!("apiVersion: weft/v1\nname: {name}\nactors:\n{actors}"))
+    };
+    lattice.hosts.push(Weft::host(&lattice.nats.url(), "h4", &[], fresh()));
+    // A lone controller accepts it, so the follower and the next controllers have to copy it in several pages.
+    lattice.hosts[0].cli(&["deploy", &app("before", 12).arg()]).await;
+    for name in ["h2", "h3"] {
+        lattice.hosts.push(controller(&lattice, name, fresh()));
+    }
+    wait_for_voters(&lattice.hosts[0], &["h1", "h2", "h3"]).await;
+    let refused = lattice.hosts[0].cli_fails(3, &["deploy", &app("large", 12).arg()]).await;
+    assert!(refused.contains("max_payload"), "{refused}");
+    lattice.hosts[0].cli(&["deploy", &app("small", 1).arg()]).await;
+    lattice.settle().await;
+    for host in &lattice.hosts {
+        let apps = host.cli(&["get", "apps"]).await;
+        assert!(apps.contains("before") && apps.contains("small") && !apps.contains("large"), "{apps}");
+    }
+}
