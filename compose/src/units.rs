@@ -83,6 +83,16 @@ pub fn duration_text(duration: Duration) -> String {
     text_of(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX), TIMES)
 }
 
+/// Formats an age for people, in its largest whole unit: `45s`, `12m`, `3h`, `9d`.
+pub fn age_text(age: Duration) -> String {
+    match age.as_secs() {
+        seconds @ ..120 => format!("{seconds}s"),
+        seconds @ ..7_200 => format!("{}m", seconds / 60),
+        seconds @ ..172_800 => format!("{}h", seconds / 3_600),
+        seconds => format!("{}d", seconds / 86_400),
+    }
+}
+
 /// The shortest text that [`parse_size`] reads as `bytes`.
 pub fn size_text(bytes: u64) -> String {
     text_of(bytes, SIZES)

@@ -144,6 +144,11 @@ impl Subjects {
         Subject(format!("weft.{}.traces", self.lattice).into())
     }
 
+    /// Requests to the process that runs under the name `host`. A host asks there before it joins.
+    pub fn identity(&self, host: &str) -> Result<Subject, SubjectError> {
+        self.subject(&["name", host])
+    }
+
     /// Messages between voters, to `node`.
     pub fn raft(&self, node: &str) -> Result<Subject, SubjectError> {
         self.subject(&["raft", node])

@@ -10,8 +10,8 @@ use http::Method;
 use serde_json::json;
 use weft_api::{ControllerName, Controllers, ReplaceController, Reset, Restore, TakenOver};
 
-use weft_control::Store;
 use weft_host::data::DataDir;
+use weft_host::stored_records::{self, Source};
 
 use super::admin_client::{Answer, HostArgs};
 use super::{Exit, Failure, Output, print, print_json};
@@ -69,8 +69,9 @@ enum Command {
     },
     /// Continue with one controller after the majority of them was lost.
     ///
-    /// Run this on the stopped host whose copy is to be used: `weft get hosts` shows which has applied most. Changes that only
-    /// the lost controllers had are gone.
+    /// Run this on the stopped host whose records are to be used: `weft get hosts` shows which host has applied the most. That
+    /// host need not have been a controller. Changes that only the lost controllers had are gone. Make sure first that those
+    /// controllers are down and not just cut off, because otherwise both sides accept changes.
     #[command(
         after_help = "Examples:\n  weft controller recover --data /var/lib/weft\n\nThen start the host again. Controllers that come back join it, and keep their previous store in\ncontrol.redb.before."
     )]
@@ -78,6 +79,9 @@ enum Command {
         /// Data folder of the stopped host.
         #[arg(long, value_name = "DIR", env = "WEFT_DATA")]
         data: PathBuf,
+        /// File whose records are taken, if the folder contains both. Default: the one with the newer records.
+        #[arg(long, value_enum)]
+        from: Option<RecordsFile>,
     },
     /// Remove a host from the controllers.
     #[command(
@@ -114,7 +118,7 @@ enum Command {
     ///
     /// Use this to start over with an empty controller, or to add a host that was in another lattice.
     #[command(
-        after_help = "Examples:\n  weft controller reset\n\nRecords that only the other hosts have are lost."
+        after_help = "Examples:\n  weft controller reset\n\nApps, secrets and tokens that only the other hosts know are removed. Each of those hosts keeps its\nprevious records in the file records.before."
     )]
     Reset {
         #[command(flatten)]
@@ -122,16 +126,37 @@ enum Command {
     },
 }
 
-/// Makes the store of a stopped host that of this host alone.
-fn recover(folder: &Path, output: Output) -> Result<(), Failure> {
+/// A file of the data folder that contains records.
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum RecordsFile {
+    /// `control.redb`, from the host's time as a controller.
+    Store,
+    /// `records`, from the host's time as a plain host.
+    Copy,
+}
+
+/// Makes a stopped host the only controller.
+fn recover(folder: &Path, from: Option<RecordsFile>, output: Output) -> Result<(), Failure> {
+    if !folder.join("host-id").exists() {
+        let text = format!("{} is not the data folder of a host: correct --data", folder.display());
+        return Err(Failure::text(Exit::Failed, text));
+    }
     let data = DataDir::open(folder)?;
-    let index = Store::recover(&data.control(), data.host_id())
-        .map_err(|error| Failure::new(Exit::Failed, &error))?;
+    let from = from.map(|file| match file {
+        RecordsFile::Store => Source::Store,
+        RecordsFile::Copy => Source::Copy,
+    });
+    let taken = stored_records::recover(&data, from).map_err(|error| Failure::new(Exit::Failed, &error))?;
+    let (host, index) = (data.host_id(), taken.index);
     match output {
-        Output::Json => print_json(&json!({ "host": data.host_id(), "index": index.0 })),
+        Output::Json => print_json(&json!({
+            "host": host,
+            "index": index.0,
+            "from": if taken.source == Source::Store { "store" } else { "copy" },
+            "age_s": taken.age.as_secs(),
+        })),
         Output::Text => print(&format!(
-            "{} is the only controller, with all changes up to {index}: start it with --controller",
-            data.host_id()
+            "took {taken}\n{host} is the only controller, with all changes up to {index}: start it with --controller"
         )),
     }
 }
@@ -165,7 +190,7 @@ pub(super) fn run(controller: &Controller, output: Output) -> Result<(), Failure
                 output,
             );
         }
-        Command::Recover { data } => return recover(data, output),
+        Command::Recover { data, from } => return recover(data, *from, output),
         Command::Remove { name, host } => {
             let name = name.clone();
             return change(host, "/v1/controllers/remove", &ControllerName { name }, output);

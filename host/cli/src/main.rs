@@ -155,7 +155,7 @@ impl From<HostError> for Failure {
             | HostError::Artifacts(_)
             | HostError::RootKey(_)
             | HostError::Control(_)
-            | HostError::Promote(_) => Exit::Environment,
+            | HostError::Records(_) => Exit::Environment,
             HostError::Engine(_) | HostError::Link(_) | HostError::TlsSetup(_) | HostError::Executable(_) => {
                 Exit::Failed
             }

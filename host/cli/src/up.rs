@@ -197,6 +197,8 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
     let signal = tokio::select! {
         signal = signals.next() => Some(signal),
         () = panics::fatal() => None,
+        // A drain would keep accepting writes to the stores that the other process also has.
+        duplicate = host.duplicate_found() => return Err(Failure::new(Exit::Environment, &duplicate)),
     };
     tracing::info!(target: "weft_host", signal, "draining");
     let finished = tokio::select! {

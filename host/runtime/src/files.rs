@@ -1,9 +1,10 @@
 //! Writes files atomically, and creates folders that only this user can access.
 
+use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Creates a folder (0700) if it does not exist.
 ///
@@ -56,25 +57,45 @@ pub fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync_folder(path)
 }
 
-/// Renames a file or folder, to its name with `.before` at the end, and a number if that is taken.
+/// Renames a file or folder, to its name with `.before` at the end, and a number if that is taken. Returns the new path.
 ///
 /// # Errors
 /// If it can't be renamed.
-pub fn set_aside(path: &Path) -> io::Result<()> {
-    let before = path.with_added_extension("before");
-    let numbered = (1_u32..).map(|number| before.with_added_extension(number.to_string()));
-    let free = std::iter::once(before.clone())
-        .chain(numbered)
-        .find(|path| !path.exists());
-    fs::rename(path, free.unwrap_or(before))?;
-    sync_folder(path)
+pub fn set_aside(path: &Path) -> io::Result<PathBuf> {
+    let kept = free_name(&path.with_added_extension("before"));
+    rename_with_log(path, &kept)?;
+    Ok(kept)
+}
+
+/// Returns `wanted`, or `wanted` with a number at its end if a file of that name exists.
+pub fn free_name(wanted: &Path) -> PathBuf {
+    let numbered = (1_u32..).map(|number| wanted.with_added_extension(number.to_string()));
+    let mut names = std::iter::once(wanted.to_owned()).chain(numbered);
+    names.find(|path| !path.exists()).unwrap_or_else(|| wanted.to_owned())
+}
+
+/// Renames a closed store durably. If SQLite left a write-ahead log beside it, the log is renamed too, because it may
+/// contain committed rows and must never be applied to another file of the old name.
+///
+/// # Errors
+/// If a file can't be renamed.
+pub fn rename_with_log(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    for suffix in ["-wal", "-shm"] {
+        let [from, to] = [from, to].map(|path| [path.as_os_str(), suffix.as_ref()].join(OsStr::new("")));
+        match fs::rename(from, to) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    sync_folder(to)
 }
 
 /// Syncs the folder of `path`, so that a file renamed to `path` is still there after a loss of power.
 ///
 /// # Errors
 /// If the folder can't be opened or synced.
-pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
+pub fn sync_folder(path: &Path) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
 }

@@ -10,6 +10,7 @@
 //! aot/         machine code, 0700; see component/aot.rs
 //! artifacts/   components by their digest; see artifact.rs
 //! control.redb the control store: what is deployed
+//! records      the copy of the control store on a host that is not a controller
 //! providers/   files of embedded backends, NAMESPACE/APP/NAME
 //! root.key     the root keys of secrets, 0600; --root-key can name another file
 //! admin.token  the token for the admin API over TCP, 0600; only if that is enabled
@@ -237,6 +238,11 @@ impl DataDir {
     /// The file of the control store.
     pub fn control(&self) -> PathBuf {
         self.path.join("control.redb")
+    }
+
+    /// The file with the copy of the control store.
+    pub fn records(&self) -> PathBuf {
+        self.path.join("records")
     }
 
     /// The folder for the files of embedded backends.

@@ -7,7 +7,6 @@ mod metrics;
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -60,6 +59,7 @@ use crate::panics;
 use crate::reconcile::{Parts, Progress, Reconciler};
 use crate::secret::Vault;
 use crate::shutdown::Shutdown;
+use crate::stored_records::{self, RecordsError};
 
 /// How long tasks may take to end after they were told to.
 const ABORT_MAX: Duration = Duration::from_secs(2);
@@ -118,9 +118,9 @@ pub enum HostError {
     /// The control store can't be opened.
     #[error(transparent)]
     Control(#[from] weft_control::OpenError),
-    /// The previous control store of this host can't be moved aside.
-    #[error("failed to move the previous control store aside; check the data folder's owner and rights")]
-    Promote(#[source] io::Error),
+    /// The records in the data folder can't be used.
+    #[error(transparent)]
+    Records(#[from] RecordsError),
     /// The root keys can't be used.
     #[error(transparent)]
     RootKey(#[from] weft_secrets::KeyFileError),
@@ -214,21 +214,14 @@ impl Host {
             .spawn(components.clone().run(shutdown.end.clone()));
         let mesh = config
             .lattice
-            .map(|settings| Ok::<_, HostError>(Mesh::new(settings, data.host_name()?)))
+            .map(|settings| Ok::<_, HostError>(Mesh::new(settings, data.host_name()?, started)))
             .transpose()?;
-        let records = data.path().join("records");
-        let copy = match &mesh {
-            Some(mesh) if !mesh.settings.controller => {
-                Some(mesh::replica_at_start(&records, &data.control(), data.host_id()).await)
-            }
-            _ => None,
+        let (copy, embedded) = match &mesh {
+            Some(mesh) if mesh.settings.controller => (None, Some(stored_records::for_controller(&data).await?)),
+            Some(_) => (Some(stored_records::for_plain_host(&data).await), None),
+            None => (None, Some(Store::open(&data.control(), data.host_id())?)),
         };
-        let embedded = match &copy {
-            Some(_) => None,
-            None => Some(Arc::new(
-                open_store(&data, mesh.is_some().then_some(&records)).await?,
-            )),
-        };
+        let embedded = embedded.map(Arc::new);
         if let Some(store) = &embedded {
             let metrics = metrics.clone();
             store.on_sync(move |time| metrics.synced(time));
@@ -447,7 +440,7 @@ impl Host {
                 let (caught_up, catching_up) = watch::channel(None);
                 let following = FollowedReplica {
                     copy,
-                    path: records,
+                    path: data.records(),
                     caught_up,
                 };
                 let follow = mesh::follow(mesh.clone(), following, end.clone());
@@ -597,6 +590,14 @@ impl Host {
         Ok(())
     }
 
+    /// Waits until this host has to stop at once, because an earlier process has its identity.
+    pub async fn duplicate_found(&self) -> mesh::DuplicateHost {
+        match &self.mesh {
+            Some(mesh) => mesh.duplicate_found().await,
+            None => std::future::pending().await,
+        }
+    }
+
     /// The host's identity, addresses and shared state.
     pub fn status(&self) -> &HostStatus {
         &self.status
@@ -669,21 +670,6 @@ impl Host {
     }
 }
 
-/// Opens the control store. A host that followed other controllers since it last had a store itself starts with the copy
-/// of the records at `copied`, until it has joined them.
-async fn open_store(data: &DataDir, copied: Option<&PathBuf>) -> Result<Store, HostError> {
-    let path = data.control();
-    let Some(copied) = copied else {
-        return Ok(Store::open(&path, data.host_id())?);
-    };
-    let copy = mesh::promoted_replica(copied, &path).map_err(HostError::Promote)?;
-    let store = Store::open_member(&path, data.host_id())?;
-    if let Some(copy) = copy {
-        store.seed(&copy).await;
-    }
-    Ok(store)
-}
-
 /// Marks this host as serving once it has applied the changes that it missed while it was stopped. A host that already
 /// has a copy serves from that if the controller does not answer.
 async fn serve_once_caught_up(
@@ -728,7 +714,7 @@ async fn join(
             .is_ok_and(|(entries, _)| !entries.is_empty()),
     };
     match mesh.join(links).await {
-        Err(error) if is_new => Err(error.into()),
+        Err(error) if is_new || matches!(error, JoinError::Duplicate(_)) => Err(error.into()),
         Err(error) => {
             tracing::error!(
                 error = weft_capabilities::error_chain(&error),

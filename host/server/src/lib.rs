@@ -10,7 +10,7 @@
 //! - [`migration`]: copies the data of providers to other backends.
 //! - [`mesh`]: this host among the others of its lattice.
 //! - [`admin`]: the admin API. [`logs`]: the latest log lines. [`monitoring`]: what is measured from time to time.
-//! - [`config`], [`data`], [`shutdown`], [`panics`]: the process around it.
+//! - [`config`], [`data`], [`stored_records`], [`shutdown`], [`panics`]: the process around it.
 
 pub mod admin;
 mod capacity;
@@ -31,3 +31,4 @@ pub mod panics;
 mod reconcile;
 mod secret;
 pub mod shutdown;
+pub mod stored_records;

@@ -16,6 +16,7 @@ mod copies;
 mod details;
 pub(crate) mod homes;
 pub mod http;
+mod identity;
 mod join;
 mod monitoring;
 mod permissions;
@@ -44,13 +45,13 @@ pub use self::control_store::{OwnRecords, TakeOverError};
 pub(crate) use self::controllers::silence;
 pub use self::details::Details;
 pub(crate) use self::details::{KNOWS_WASI_0_3, LEVEL};
+pub use self::identity::DuplicateHost;
 pub use self::join::{JoinContext, JoinError};
 use self::join::{Joined, Participant};
 use self::providers::Providers;
 pub use self::providers::ServedProvider;
 pub(crate) use self::providers::{ProviderLocation, store_name};
-pub(crate) use self::records::promoted_replica;
-pub use self::records::{FollowedReplica, follow, replica_at_start};
+pub use self::records::{FollowedReplica, follow};
 pub use self::settings::LatticeSettings;
 
 /// How long after joining a host knows the others: by then each has reported, and this host's previous run is gone.
@@ -125,13 +126,17 @@ pub struct Mesh {
     was_first: AtomicBool,
     /// Whether this host has had the newest records since it started.
     has_caught_up: AtomicBool,
+    /// When this process started.
+    started: Instant,
+    /// The earlier process with this host's identity, once one was found.
+    duplicate: tokio::sync::watch::Sender<Option<DuplicateHost>>,
     /// When a message to another controller was last too large, its length, and the limit.
     oversized: ArcSwapOption<(tokio::time::Instant, usize, usize)>,
 }
 
 impl Mesh {
     /// A mesh that this host has not joined yet.
-    pub fn new(settings: LatticeSettings, name: HostName) -> Arc<Self> {
+    pub fn new(settings: LatticeSettings, name: HostName, started: Instant) -> Arc<Self> {
         Arc::new(Self {
             settings,
             name,
@@ -153,6 +158,8 @@ impl Mesh {
             refused: Mutex::default(),
             was_first: AtomicBool::new(false),
             has_caught_up: AtomicBool::new(false),
+            started,
+            duplicate: tokio::sync::watch::Sender::new(None),
             oversized: ArcSwapOption::empty(),
         })
     }
@@ -295,7 +302,7 @@ impl Mesh {
         }
     }
 
-    /// Says whether another live host has this one's name.
+    /// Says whether another live host has this one's name. Only a process of an older version keeps running then.
     fn name_conflict(&self, joined: &Joined) -> Option<String> {
         if joined.since.elapsed() < SETTLED_AFTER {
             return None;

@@ -21,6 +21,7 @@ mod placement;
 mod processes;
 mod profile;
 mod prometheus;
+mod recovery;
 mod released;
 mod rollouts;
 mod schedules;
@@ -620,34 +621,6 @@ async fn conditions(host: &Weft, texts: &[&str], is_told: bool) {
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
     panic!("{texts:?}: {told}\n{}", host.log());
-}
-
-/// Regression test: hosts asked the second host of this name for the records, got an empty answer, and reported
-/// nothing.
-#[tokio::test]
-async fn hosts_with_the_same_name_report_a_condition_and_deploys_still_arrive() {
-    let lattice = Lattice::of(2).await;
-    let folder = Arc::new(tempfile::tempdir().unwrap());
-    let other = Weft::host(&lattice.nats.url(), "h1", &[], folder);
-    for host in [&lattice.hosts[0], &other] {
-        conditions(
-            host,
-            &["another host is called h1 too", "--name of its own"],
-            true,
-        )
-        .await;
-    }
-    let app = one("hello", HELLO);
-    lattice.cli(&["deploy", app.path().to_str().unwrap()]);
-    let served = async {
-        while lattice.hosts[1].get("/").await.status != 200 {
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-        }
-    };
-    let served = tokio::time::timeout(WAIT_MAX, served).await;
-    assert!(served.is_ok(), "{}", lattice.hosts[1].log());
-    other.stop();
-    conditions(&lattice.hosts[0], &["another host"], false).await;
 }
 
 #[tokio::test]

@@ -104,6 +104,8 @@ pub(super) async fn authorize(
 ) -> Result<Response, Problem> {
     let (sender, role, rights) = guard.check(request.headers()).await?;
     scope::restrict(&mut request, &role, rights)?;
+    // The request may be forwarded to another host, and the token must not travel over NATS.
+    request.headers_mut().remove(AUTHORIZATION);
     request.extensions_mut().insert(Some(sender));
     request.extensions_mut().insert(rights);
     Ok(next.run(request).await)

@@ -10,8 +10,9 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use weft_api::{Actors, Problem};
 use weft_compose::{ActorName, HostName};
+use weft_runtime::group::{GroupClient, HOST_NAMESPACE};
 
-use super::Mesh;
+use super::{Member, Mesh};
 use super::http::{send, whole};
 use super::service::HOST_TARGET;
 use crate::admin::lattice::{call, reach_soon};
@@ -22,11 +23,26 @@ const ANSWER_WAIT: Duration = Duration::from_secs(1);
 impl Mesh {
     /// The response of the host `name` to a `GET`; `None` if it fails or takes too long.
     pub async fn ask<T: DeserializeOwned>(&self, name: &HostName, path: &str) -> Option<T> {
-        let reach = self.host(name).reach()?;
+        self.get(&*self.host(name).reach()?, path).await
+    }
+
+    /// Like [`Self::ask`], for one particular process of a host.
+    pub(super) async fn ask_run<T: DeserializeOwned>(&self, run: &Member, path: &str) -> Option<T> {
+        let joined = self.joined.load_full()?;
+        let subject = self.settings.subjects.call(run.host.address.as_str(), HOST_NAMESPACE);
+        let reach = GroupClient {
+            client: joined.client().clone(),
+            streams: joined.streams.clone(),
+            targets: joined.client().subject_targets(subject.ok()?),
+        };
+        self.get(&reach, path).await
+    }
+
+    async fn get<T: DeserializeOwned>(&self, reach: &GroupClient, path: &str) -> Option<T> {
         let request = Request::get(path).header("host", "localhost");
         let request = request.body(whole(Bytes::new())).ok()?;
         let answered = async {
-            let asked = send(&reach, call(HOST_TARGET, self.name.as_str()), false, request).await;
+            let asked = send(reach, call(HOST_TARGET, self.name.as_str()), false, request).await;
             let body = asked.ok()?.0.into_body().collect().await.ok()?.to_bytes();
             serde_json::from_slice(&body).ok()
         };

@@ -198,7 +198,7 @@ impl HostService {
         let known: Option<HostName> = host.parse().ok();
         let reach = known.and_then(|host| self.mesh.host(&host).reach());
         let reach = reach.ok_or_else(|| gone(host))?;
-        let mut asked = call(HOST_TARGET, &invocation.caller);
+        let mut asked = call(HOST_TARGET, self.mesh.name.as_str());
         asked.function = CONTINUATION_FUNCTION.to_owned();
         asked.body = format!("{namespace}/{name}").into();
         asked.deadline = invocation.deadline;

@@ -26,7 +26,7 @@ pub(super) const COPY: &str = "copy";
 
 /// What an operator can do, for the text of conditions.
 const REMEDY: &str = "`weft controller restore` has the controller take the newest copy that a host has, and `weft controller \
-                      reset` has all hosts take what the controller has";
+                      reset` discards the records of all other hosts in favor of the controller's";
 
 /// The records of this host.
 pub enum OwnRecords {

@@ -171,7 +171,7 @@ impl Mesh {
             }
             if store.index() > Index(0) && store.origin().voters > 1 && !self.joins() {
                 return Some(
-                    "none of the controllers is there that decide on the records of this host: start them; if all are lost, stop \
+                    "none of the controllers is there that decide on the records of this host: start them; if all are lost, and not just cut off, stop \
                      this host, run `weft controller recover`, and start it again"
                         .to_owned(),
                 );
@@ -262,7 +262,18 @@ impl Mesh {
                 self.catch_up(&store)
             );
         };
-        let _ = stop.run_until_cancelled(part).await;
+        // A controller must not vote before it knows that no other process has its identity, nor after it has met one.
+        let part = async {
+            while self.joined.load().is_none() {
+                sleep(LOOK_INTERVAL).await;
+            }
+            part.await;
+        };
+        tokio::select! {
+            () = stop.cancelled() => {}
+            _ = self.duplicate_found() => {}
+            () = part => {}
+        }
     }
 
     /// Waits until this controller has had every change that was acknowledged before it started.

@@ -30,7 +30,7 @@ use weft_runtime::group::{HOST_NAMESPACE, RemoteHost, View};
 use super::copies;
 use super::details::{Details, LEVEL};
 use super::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HostService, HostServiceHandle};
-use super::{Member, Mesh, locality_of};
+use super::{DuplicateHost, Member, Mesh, locality_of};
 use crate::admin;
 use crate::capacity::Utilization;
 use crate::desired::Desired;
@@ -59,7 +59,7 @@ pub(super) struct Joined {
     membership: Membership,
     server: Server,
     client: Client,
-    streams: Streams,
+    pub(super) streams: Streams,
     artifacts: Artifacts,
     pub(super) transports: [NatsTransport; 3],
     /// Clients that are not hosts are served as long as these are held.
@@ -175,6 +175,9 @@ pub enum JoinError {
     /// Calls can't be served.
     #[error(transparent)]
     Serve(#[from] weft_lattice::rpc::ServeError),
+    /// Another process has this host's identity.
+    #[error(transparent)]
+    Duplicate(DuplicateHost),
     /// Membership could not be started.
     #[error(transparent)]
     Membership(#[from] MembershipError),
@@ -222,6 +225,9 @@ impl Mesh {
             stamps,
             rand_u64(),
         );
+        if let Some(duplicate) = self.find_duplicate(&client).await? {
+            return Err(JoinError::Duplicate(duplicate));
+        }
         let _ = links.service.address.set(address.to_string());
         let service = Arc::new(HostServiceHandle(links.service.clone()));
         let server = Server::new(address.clone(), stamps, service, Some(streams.clone()));
@@ -235,6 +241,7 @@ impl Mesh {
             artifacts.serve().await?,
             server.serve_control(&calls, &subjects).await?,
             server.serve(&calls, &subjects, HOST_NAMESPACE).await?,
+            server.serve_scoped(&calls, subjects.identity(name)?, HOST_NAMESPACE).await?,
         ];
         if settings.controller {
             let subject = subjects.controller();
@@ -328,7 +335,7 @@ impl Mesh {
     }
 
     /// A call that asks which host answers.
-    fn find(&self, target: &str) -> Call {
+    pub(super) fn find(&self, target: &str) -> Call {
         let mut find = admin::lattice::call(target, self.name.as_str());
         find.interface = ADDRESS.to_owned();
         find.deadline = tokio::time::Instant::now() + CONTROLLER_ANSWERS;
@@ -351,11 +358,13 @@ impl Mesh {
                         copies::maintain_second_copies(&self, members, links.progress.clone(), &stop).await;
                     }
                 };
-                tokio::join!(participant.run(&links, &stop), copies);
+                let identity = stop.run_until_cancelled(self.watch_identity());
+                tokio::join!(participant.run(&links, &stop), copies, identity);
                 return;
             }
             match self.join(&links).await {
                 Ok(()) => continue,
+                Err(JoinError::Duplicate(duplicate)) => return self.set_duplicate(duplicate),
                 Err(error) => {
                     let error = error_chain(&error);
                     tracing::error!(error, "failed to join the lattice: retrying");

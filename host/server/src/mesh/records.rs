@@ -3,22 +3,20 @@
 //! Owns the file that stores the copy, so that a host which starts without the others serves what it served before, and
 //! the calls that keep the copy up to date.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use weft_capabilities::error_chain;
-use weft_control::Store;
 use weft_lattice::control::replica::FollowResult;
-use weft_lattice::control::{Index, Replica, replica};
+use weft_lattice::control::{Index, Position, Replica, replica};
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::Call;
+use weft_runtime::files::{free_name, write_whole};
 
 use super::Mesh;
 use super::service::{HOST_TARGET, RECORDS};
@@ -37,57 +35,6 @@ pub struct FollowedReplica {
     pub caught_up: watch::Sender<Option<Index>>,
 }
 
-/// The records of a host that starts without a control store of its own: its copy in `path`, or, if the host was the
-/// controller since that was written, the store in `control`.
-pub async fn replica_at_start(path: &Path, control: &Path, host: &str) -> Replica {
-    if !is_newer(control, path) {
-        return read_replica(path);
-    }
-    let copied = async {
-        let store = Store::open(control, host).map_err(|error| error_chain(&error))?;
-        let copied = Replica::of_store(&store).await;
-        store.close().await;
-        copied.map_err(|error| error_chain(&error))
-    };
-    match copied.await {
-        Ok(copy) if copy.position().index > Index(0) => {
-            tracing::info!(
-                "this host has been the controller: it starts from the records of its control store"
-            );
-            write(&copy, path).await;
-            copy
-        }
-        Ok(_) => read_replica(path),
-        Err(error) => {
-            tracing::warn!(path = %control.display(), error, "the control store from this host's time as the controller can't be read");
-            read_replica(path)
-        }
-    }
-}
-
-/// Whether the file `path` exists and was written after `other`.
-fn is_newer(path: &Path, other: &Path) -> bool {
-    let written = |path: &Path| std::fs::metadata(path).and_then(|about| about.modified()).ok();
-    // `None` is less than any time.
-    written(path) > written(other)
-}
-
-/// Reads the copy in `path`. Returns an empty one if there is none or it can't be read, as it is only a copy.
-fn read_replica(path: &Path) -> Replica {
-    match std::fs::read(path) {
-        Ok(bytes) => Replica::from_bytes(&bytes.into()).unwrap_or_else(|error| {
-            tracing::warn!(path = %path.display(), %error, "the replica of the control store can't be read: starting a new one");
-            Replica::default()
-        }),
-        Err(error) => {
-            if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(path = %path.display(), %error, "the replica of the control store can't be read: starting a new one");
-            }
-            Replica::default()
-        }
-    }
-}
-
 /// Keeps a copy and its file up to date until `stop`.
 pub async fn follow(mesh: Arc<Mesh>, following: FollowedReplica, stop: CancellationToken) {
     let FollowedReplica {
@@ -96,13 +43,12 @@ pub async fn follow(mesh: Arc<Mesh>, following: FollowedReplica, stop: Cancellat
         caught_up,
     } = following;
     let changed = Notify::new();
-    let written = AtomicU64::new(copy.position().index.0);
+    let mut written = copy.position();
     let write_changes = async {
         loop {
             changed.notified().await;
             tokio::time::sleep(WRITE_AFTER).await;
-            written.store(copy.position().index.0, Relaxed);
-            write(&copy, &path).await;
+            write(&copy, &path, &mut written).await;
         }
     };
     let call = |body: Bytes, wait: Duration| call(mesh.clone(), body, wait).boxed();
@@ -149,8 +95,8 @@ pub async fn follow(mesh: Arc<Mesh>, following: FollowedReplica, stop: Cancellat
         () = write_changes => {}
     }
     // A host that becomes the controller next starts from the file.
-    if copy.position().index.0 != written.load(Relaxed) {
-        write(&copy, &path).await;
+    if copy.position() != written {
+        write(&copy, &path, &mut written).await;
     }
 }
 
@@ -166,25 +112,6 @@ async fn call(mesh: Arc<Mesh>, body: Bytes, wait: Duration) -> Result<Bytes, Fai
         }
     };
     Ok(answer.body)
-}
-
-/// For a host that becomes the controller: the copy to continue from, if it is newer than `control`. That is then a
-/// store from an earlier time as the controller, and is renamed.
-///
-/// # Errors
-/// If the store can't be renamed.
-pub(crate) fn promoted_replica(path: &Path, control: &Path) -> io::Result<Option<Replica>> {
-    if !is_newer(path, control) {
-        return Ok(None);
-    }
-    let copy = read_replica(path);
-    if copy.position().index == Index(0) {
-        return Ok(None);
-    }
-    match std::fs::rename(control, control.with_added_extension("before")) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(Some(copy)),
-    }
 }
 
 /// A call for a host's records.
@@ -205,10 +132,20 @@ pub(super) fn records_call(mesh: &Mesh, function: &str, body: Bytes, wait: Durat
     }
 }
 
-async fn write(copy: &Replica, path: &Path) {
+/// Writes the copy to `path`, whose records are at `written`. Records of another store are kept in a file that ends in
+/// `.before`, because after `weft controller reset` no other file may contain them.
+async fn write(copy: &Replica, path: &Path, written: &mut Position) {
+    let before = std::mem::replace(written, copy.position());
+    let is_replaced = before.index > Index(0) && before.store != written.store;
     let (bytes, to) = (copy.to_bytes(), path.to_owned());
-    let written = tokio::task::spawn_blocking(move || weft_runtime::files::write_whole(&to, &bytes)).await;
-    if let Ok(Err(error)) = written {
+    let done = tokio::task::spawn_blocking(move || {
+        if is_replaced && to.exists() {
+            std::fs::copy(&to, free_name(&to.with_added_extension("before")))?;
+        }
+        write_whole(&to, &bytes)
+    });
+    if let Ok(Err(error)) = done.await {
+        *written = before;
         tracing::warn!(path = %path.display(), %error, "the replica of the control store can't be written");
     }
 }
