@@ -4,6 +4,7 @@
 //! are written `$1`, `$2` and so on, which both SQLite and Postgres support.
 
 pub mod execution;
+pub mod lexer;
 pub mod schema;
 pub mod tables;
 

@@ -1,11 +1,15 @@
 //! Runs an operator's script, as whole texts by the simple protocol. The caller resets the session afterwards.
 
+use std::pin::pin;
 use std::time::Instant;
 
-use tokio_postgres::Client;
+use futures::StreamExt as _;
+use tokio_postgres::{Client, SimpleQueryMessage};
 use tokio_postgres::error::ErrorPosition;
 use weft_capabilities::sql::SqlError;
+use weft_capabilities::sql::lexer::{line_at, statements};
 use weft_capabilities::sql::schema::Script;
+use weft_capabilities::sql::tables::Dialect;
 
 /// How long a statement waits for a lock, unless the script sets it: actors' statements on that table queue behind it.
 const LOCK_TIMEOUT: &str = "10s";
@@ -36,15 +40,24 @@ pub(crate) async fn run(
     };
     let after = format!("SET SESSION AUTHORIZATION DEFAULT; RESET ALL; {after}; {commit}");
     for text in [&before, body, &after] {
-        client
-            .batch_execute(text)
-            .await
-            .map_err(|error| with_line(&error, text))?;
+        run_all(client, text).await?;
     }
     Ok(())
 }
 
-fn with_line(error: &tokio_postgres::Error, text: &str) -> SqlError {
+/// Runs the statements of `text`, and counts those that complete, because many errors carry no position.
+async fn run_all(client: &Client, text: &str) -> Result<(), SqlError> {
+    let messages = client.simple_query_raw(text).await;
+    let mut messages = pin!(messages.map_err(|error| with_line(&error, text, 0))?);
+    let mut completed = 0;
+    while let Some(message) = messages.next().await {
+        let message = message.map_err(|error| with_line(&error, text, completed))?;
+        completed += usize::from(matches!(message, SimpleQueryMessage::CommandComplete(_)));
+    }
+    Ok(())
+}
+
+fn with_line(error: &tokio_postgres::Error, text: &str, completed: usize) -> SqlError {
     let Some(error) = error.as_db_error() else {
         return SqlError::MayHaveCommitted;
     };
@@ -53,7 +66,10 @@ fn with_line(error: &tokio_postgres::Error, text: &str) -> SqlError {
             let line = 1 + text.chars().take(*at as usize).filter(|c| *c == '\n').count();
             format!("line {line}: {}", error.message())
         }
-        _ => error.message().to_owned(),
+        _ => match statements(text, Dialect::Postgres).get(completed) {
+            Some(statement) => format!("line {}: {}", line_at(text, statement.start), error.message()),
+            None => error.message().to_owned(),
+        },
     };
     SqlError::Syntax { message }
 }

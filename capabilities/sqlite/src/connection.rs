@@ -25,9 +25,13 @@ const BUSY_PAUSE: Duration = Duration::from_millis(2);
 const LOG_BYTES_MAX: u32 = 16 << 20;
 /// The longest wait for another process when a file is opened.
 const OPEN_WAIT: Duration = Duration::from_secs(5);
-/// Pragmas that read the schema and change nothing. `user_version` is a number for the app's own use.
-const PRAGMAS: [&str; 11] = [
+/// The modules of full-text search, which are the only virtual tables that may be created.
+const MODULES: [&str; 2] = ["fts5", "fts5vocab"];
+/// Pragmas that read the schema and change nothing. `user_version` is a number for the app's own use, and FTS5 reads
+/// `data_version`.
+const PRAGMAS: [&str; 12] = [
     "collation_list",
+    "data_version",
     "foreign_key_check",
     "foreign_key_list",
     "function_list",
@@ -190,6 +194,27 @@ impl Connection {
             .map(drop)
     }
 
+    /// Whether the database contains a virtual table, and `statement` reads one. If that is unknown, it counts as true.
+    ///
+    /// FTS5 prepares statements and parses its queries while it runs, so such a read needs a large stack.
+    pub(crate) fn reads_virtual_table(&self, statement: &str) -> bool {
+        let reads = || {
+            let any = "SELECT 1 FROM sqlite_schema WHERE type = 'table' AND rootpage = 0";
+            if !self.sqlite.prepare(any)?.exists([])? {
+                return Ok(false);
+            }
+            let mut program = self.sqlite.prepare(&format!("EXPLAIN {statement}"))?;
+            let mut steps = program.raw_query();
+            while let Some(step) = steps.next()? {
+                if step.get::<_, String>("opcode")? == "VOpen" {
+                    return Ok(true);
+                }
+            }
+            Ok::<_, rusqlite::Error>(false)
+        };
+        reads().unwrap_or(true)
+    }
+
     /// Whether a statement prepared since the last call changes the schema.
     pub(crate) fn take_changes_schema(&self) -> bool {
         self.rules.changes_schema.swap(false, Ordering::Relaxed)
@@ -294,7 +319,10 @@ fn authorize(rules: &Rules, action: AuthAction<'_>) -> Authorization {
             pragma_name: "quick_check",
             ..
         } => is_script,
-        A::CreateIndex { .. }
+        A::CreateVtable { module_name, .. } if !MODULES.iter().any(|name| name.eq_ignore_ascii_case(module_name)) => false,
+        A::CreateVtable { .. }
+        | A::DropVtable { .. }
+        | A::CreateIndex { .. }
         | A::CreateTable { .. }
         | A::CreateTrigger { .. }
         | A::CreateView { .. }
@@ -317,7 +345,7 @@ fn authorize(rules: &Rules, action: AuthAction<'_>) -> Authorization {
         | A::Delete { .. }
         | A::Recursive => true,
         // Denied are other files, transactions that would outlive their statement, whatever exists in one connection
-        // only, virtual tables (which run their own statements meanwhile), and what a newer SQLite adds.
+        // only, and what a newer SQLite adds.
         _ => false,
     };
     if allowed {

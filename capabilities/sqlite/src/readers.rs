@@ -26,7 +26,7 @@ pub(crate) const PREPARED_MAX: usize = 256;
 enum Execution {
     /// It is prepared, and was short.
     Inline(Arc<Shape>),
-    /// It is prepared, and was long.
+    /// It is prepared, and was long or reads a virtual table.
     Thread,
     /// It is not a read.
     Writer,
@@ -253,6 +253,7 @@ impl Reader {
             self.schema = schema;
         }
         let (mut writes, mut way) = (false, Execution::Writer);
+        let is_new = !self.known.contains_key(&call.statement);
         let (done, stop) =
             self.connection
                 .run_stoppable(Some(call.deadline), Some(job.job_state.clone()), |connection| {
@@ -263,7 +264,11 @@ impl Reader {
                         return Ok(Output::Rows(Rows::default()));
                     }
                     let done = statement::run(connection, &mut prepared, &call.params, Effect::Rows);
-                    way = Execution::Inline(Arc::new(Shape::of(&prepared)?));
+                    way = if is_new && connection.reads_virtual_table(&call.statement) {
+                        Execution::Thread
+                    } else {
+                        Execution::Inline(Arc::new(Shape::of(&prepared)?))
+                    };
                     done
                 });
         let is_long = matches!(self.known.get(&call.statement), Some(Execution::Thread));

@@ -8,8 +8,10 @@ use std::path::Path;
 use std::time::Instant;
 
 use rusqlite::fallible_iterator::FallibleIterator as _;
-use rusqlite::{Batch, Error, OptionalExtension as _};
+use rusqlite::{Batch, Error, ErrorCode, OptionalExtension as _};
+use weft_capabilities::sql::lexer::{line_at, statements};
 use weft_capabilities::sql::schema::Script;
+use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::sql::{ConstraintKind, SqlError};
 
 use crate::SqliteOptions;
@@ -33,7 +35,7 @@ pub(crate) fn run(
         connection.own("PRAGMA foreign_keys = OFF")?;
         connection.own("BEGIN IMMEDIATE")?;
         for text in [&script.before, &script.body, &script.after] {
-            run_all(connection, text).map_err(|error| with_line(error, text))?;
+            run_all(connection, text)?;
         }
         check_foreign_keys(connection)?;
         Ok(schema.change(|| connection.own("COMMIT"))?)
@@ -41,26 +43,43 @@ pub(crate) fn run(
     done.map_err(|failed: Failed| failed.explain(stop))
 }
 
-fn run_all(connection: &Connection, text: &str) -> rusqlite::Result<()> {
-    let mut batch = Batch::new(&connection.sqlite, text);
-    while let Some(mut statement) = batch.next()? {
-        let mut rows = statement.raw_query();
-        while rows.next()?.is_some() {}
-    }
-    Ok(())
+/// Runs the statements of `text`, and counts those that complete, because many errors carry no position.
+fn run_all(connection: &Connection, text: &str) -> Result<(), Failed> {
+    let (mut batch, mut completed) = (Batch::new(&connection.sqlite, text), 0);
+    let mut run = || {
+        while let Some(mut statement) = batch.next()? {
+            let mut rows = statement.raw_query();
+            while rows.next()?.is_some() {}
+            completed += 1;
+        }
+        Ok(())
+    };
+    run().map_err(|error| with_line(error, text, completed))
 }
 
-fn with_line(error: Error, text: &str) -> Failed {
-    // `sql` is the rest of the text, from the statement that failed.
-    let Error::SqlInputError { msg, sql, offset, .. } = &error else {
-        return error.into();
+fn with_line(error: Error, text: &str, completed: usize) -> Failed {
+    let statement = statements(text, Dialect::Sqlite).into_iter().nth(completed).unwrap_or_default();
+    let line = line_at(text, statement.start);
+    let code = match &error {
+        Error::SqliteFailure(code, _) | Error::SqlInputError { error: code, .. } => code.code,
+        _ => return error.into(),
     };
-    let at = text.len().saturating_sub(sql.len()) + usize::try_from(*offset).unwrap_or_default();
-    let line = 1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count();
-    SqlError::Syntax {
-        message: format!("line {line}: {msg}"),
-    }
-    .into()
+    let message = match (&error, code) {
+        (_, ErrorCode::AuthorizationForStatementDenied) => {
+            let first_line = text[statement].lines().next().unwrap_or_default();
+            format!("line {line}: `{first_line:.80}` is not authorized in a migration: remove this statement")
+        }
+        // `sql` is the rest of the text, from the statement that failed.
+        (Error::SqlInputError { msg, sql, offset, .. }, _) => {
+            let at = text.len().saturating_sub(sql.len()) + usize::try_from(*offset).unwrap_or_default();
+            format!("line {}: {msg}", line_at(text, at).max(line))
+        }
+        (_, ErrorCode::Unknown | ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch) => {
+            format!("line {line}: {error}")
+        }
+        _ => return error.into(),
+    };
+    SqlError::Syntax { message }.into()
 }
 
 fn check_foreign_keys(connection: &Connection) -> Result<(), Failed> {

@@ -25,6 +25,9 @@ pub struct Deploy {
     /// The files of each provider that has `migrations`, by its name in the app, in the order in which they run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub migrations: BTreeMap<String, Vec<crate::SchemaFile>>,
+    /// What happens to schema migrations that an earlier version of Weft skipped. Without it, they stay skipped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_migrations: Option<crate::SkippedFiles>,
     /// Name that the client gives itself. It is recorded after the authenticated sender, `uid:N` or `token`.
     pub by: Option<String>,
     /// Only report what would change.

@@ -66,7 +66,7 @@ pub use rollout::{
     ChangeRollout, Rollout, RolloutAction, RolloutHost, RolloutQuery, Rollouts, StartedRollout,
 };
 pub use schedule::{RunSchedule, Schedule, ScheduleRun, Schedules};
-pub use schema::{MigrateSchema, MigratedSchema, SchemaFile};
+pub use schema::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles};
 pub use secret::{DeleteSecret, PutSecret, SealKey, Secret, Secrets};
 pub use spy::{SpiedCall, SpyQuery};
 pub use stats::{Load, Stats, StatsQuery, StatsRow, StatsSample};

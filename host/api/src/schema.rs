@@ -4,13 +4,32 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A file of SQL that runs once in a database.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SchemaFile {
     /// Its name, under which the database records it.
     pub name: String,
     /// Its statements.
     pub sql: String,
+    /// The digest that versions up to 0.2 recorded for this file, if they read it differently. It is accepted too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_digest: Option<String>,
+    /// Whether versions up to 0.2 skipped this file. In a database of such a version, it runs only after a confirmation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_skipped: bool,
+    /// Why the file was not understood. The deploy is refused with this text if the file would have to run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}
+
+/// What happens to files that an earlier version of Weft skipped in a database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum SkippedFiles {
+    /// The files run.
+    Run,
+    /// The files are recorded as having run, because their changes were made in another way.
+    Record,
 }
 
 /// Runs schema migrations in a SQLite database of the host that answers.
@@ -25,6 +44,9 @@ pub struct MigrateSchema {
     pub files: Vec<SchemaFile>,
     /// Only report which would run.
     pub dry_run: bool,
+    /// What happens to files that an earlier version skipped. Without it, they stay skipped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<SkippedFiles>,
 }
 
 /// What became of schema migrations.
@@ -34,4 +56,10 @@ pub struct MigratedSchema {
     pub ran: Vec<String>,
     /// Why the others did not.
     pub error: Option<String>,
+    /// Files that were recorded without running.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recorded: Vec<String>,
+    /// Warnings about files that an earlier version skipped or read differently.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }

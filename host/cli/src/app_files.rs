@@ -274,7 +274,7 @@ pub(super) fn with_components(
         let Some(named) = &provider.migrations else {
             continue;
         };
-        match schema_files::read(&folder.join(&named.value)) {
+        match schema_files::read(&folder.join(&named.value), &provider.backend.value) {
             Ok(files) => drop(migrations.insert(name.clone(), files)),
             Err(failure) => faults.push(
                 manifest

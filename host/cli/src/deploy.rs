@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use http::Method;
-use weft_api::{App, Apps, Changed, Condition, Route};
+use weft_api::{App, Apps, Changed, Condition, Route, SkippedFiles};
 use weft_compose::AppName;
 use weft_host::config::Deployment;
 use weft_host::deploy::{self, BY_COMPONENT};
@@ -52,12 +52,24 @@ pub(super) struct Deploy {
     /// are lost.
     #[arg(long, requires = "copy")]
     force: bool,
+    /// What to do with schema migrations that an earlier version of Weft skipped in a database. Without this option they
+    /// stay skipped, and a warning names them.
+    #[arg(long, value_enum, value_name = "ACTION")]
+    skipped_migrations: Option<Skipped>,
     #[command(flatten)]
     overrides: Overrides,
     #[command(flatten)]
     registries: RegistryArgs,
     #[command(flatten)]
     host: HostArgs,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Skipped {
+    /// Run the files.
+    Run,
+    /// Record the files as done without running them, because their changes were made in another way.
+    Record,
 }
 
 pub(super) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
@@ -68,6 +80,10 @@ pub(super) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
         &deploy.registries,
         output,
     )?;
+    request.skipped_migrations = deploy.skipped_migrations.map(|action| match action {
+        Skipped::Run => SkippedFiles::Run,
+        Skipped::Record => SkippedFiles::Record,
+    });
     if deploy.copy {
         let options = super::provider::MigrationOptions {
             replace: deploy.replace,
@@ -131,6 +147,7 @@ pub(super) fn pushed(
         file: file.display().to_string(),
         digests,
         migrations: deployment.migrations,
+        skipped_migrations: None,
         by: None,
         dry_run: false,
         expect: None,

@@ -10,7 +10,7 @@ use weft_compose::schema::json_schema;
 
 use super::app_files;
 use super::registry::RegistryArgs;
-use super::{Exit, Failure, Output, print, print_json};
+use super::{Exit, Failure, Output, print, print_json, print_stderr};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -44,6 +44,10 @@ pub(super) fn files(files: &[PathBuf], output: Output) -> Result<(), Failure> {
             }
         };
         let before = faults.len();
+        // Whether these refuse a deploy depends on the database, which may have run the files already.
+        for problem in deployment.migrations.values().flatten().filter_map(|file| file.problem.as_ref()) {
+            print_stderr(&format!("weft: warning: {problem}"));
+        }
         // Several actors may run the same component.
         let mut valid = HashSet::new();
         for (actor, component) in &deployment.files {

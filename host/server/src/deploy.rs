@@ -232,8 +232,9 @@ impl Deployer {
         } else {
             self.write_new(&app, by, true, plan).await?
         };
-        deployed.changed |= !migrated.is_empty();
-        deployed.summary.splice(..0, migrated);
+        deployed.changed |= !migrated.summary.is_empty();
+        deployed.summary.splice(..0, migrated.summary);
+        deployed.warnings.extend(migrated.warnings);
         Ok(deployed)
     }
 

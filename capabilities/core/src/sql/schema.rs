@@ -3,17 +3,26 @@
 //! Owns the table `weft_migrations`. A file's row is inserted before the file runs and completed after it, in the same
 //! transaction. So of two hosts that try at once, one fails at the primary key before it has run anything, and a file that
 //! commits a part of itself and then fails is known to be incomplete.
+//!
+//! Versions up to 0.2 skipped some files that this version reads, and ran the undo part of others. A database that such a
+//! version migrated is recognized by the space in `applied_at`, where this version writes a `T`. The files that the older
+//! version skipped are held back in that database until an operator decides, because they may have been run by hand.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Instant;
 
 use super::{Sql, SqlError, SqlValue};
 
+/// The table that records which files have run.
+pub const HISTORY_TABLE: &str = "weft_migrations";
+
 /// The digest of a file that has begun.
 const INCOMPLETE: &str = "incomplete";
 
-/// The lines by which sqlx, goose and dbmate mark a file that can't run in a transaction.
-const NO_TRANSACTION: [&str; 3] = [
+/// The lines by which sqlx, goose, dbmate, sql-migrate and tern mark a file that can't run in a transaction.
+const NO_TRANSACTION: [&str; 5] = [
+    "-- +migrate Up notransaction",
+    "---- tern: disable-tx ----",
     "-- no-transaction",
     "-- +goose NO TRANSACTION",
     "-- migrate:up transaction:false",
@@ -33,7 +42,7 @@ pub struct Script {
 }
 
 /// A file of SQL.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Migration {
     /// The name of the file.
     pub name: String,
@@ -41,6 +50,12 @@ pub struct Migration {
     pub digest: String,
     /// Its statements.
     pub sql: String,
+    /// The digest that versions up to 0.2 recorded for the same file, if they read it differently.
+    pub earlier_digest: Option<String>,
+    /// Whether versions up to 0.2 skipped the file.
+    pub was_skipped: bool,
+    /// Why the file must not run, with its line and a remedy.
+    pub problem: Option<String>,
 }
 
 /// Why migrations did not run.
@@ -51,7 +66,7 @@ pub enum MigrationError {
     Read(#[from] SqlError),
     /// A file differs from what ran under its name.
     #[error(
-        "{0} was changed after it ran: restore it, and put the change into a new file, or begin with an empty database, as `weft dev --fresh` does"
+        "{0} was changed after it ran: restore it, and put the change into a new file; during development, `weft dev --fresh` deletes all local data and runs every file again"
     )]
     Changed(String),
     /// A file has run under another name.
@@ -65,69 +80,147 @@ pub enum MigrationError {
     /// A name would not stay text in a statement.
     #[error("{0:?} has a quote, a backslash or a control character in its name: rename it")]
     Name(String),
+    /// A file was not understood.
+    #[error("{0}")]
+    Unreadable(String),
     /// A file failed.
     #[error("{0} failed")]
     Failed(String, #[source] SqlError),
 }
 
-/// Those of `all` that have not run. Files that ran and are not among them are ignored, as after a rollback.
-///
-/// # Errors
-/// [`MigrationError`], also if any of them must not run.
-pub async fn pending<'m>(
-    database: &dyn Sql,
-    all: &'m [Migration],
-) -> Result<Vec<&'m Migration>, MigrationError> {
-    let rows = match database
-        .query("SELECT name, digest FROM weft_migrations", Vec::new(), None)
-        .await
-    {
-        // The table does not exist yet.
-        Err(SqlError::Syntax { .. }) => Vec::new(),
-        read => read?.rows,
-    };
-    let ran: HashMap<_, _> = rows
-        .iter()
-        .filter_map(|row| match &row[..] {
-            [SqlValue::Text(name), SqlValue::Text(digest)] => Some((name, digest.as_str())),
-            _ => None,
-        })
-        .collect();
-    let names: HashSet<_> = all.iter().map(|migration| &migration.name).collect();
-    let gone: HashMap<_, _> = ran
-        .iter()
-        .filter(|(name, _)| !names.contains(*name))
-        .map(|(name, digest)| (*digest, *name))
-        .collect();
-    let mut pending = Vec::new();
-    for migration in all {
-        match ran.get(&migration.name) {
-            None => match gone.get(migration.digest.as_str()) {
-                Some(before) => {
-                    return Err(MigrationError::Renamed(
-                        migration.name.clone(),
-                        before.to_string(),
-                    ));
-                }
-                None => pending.push(migration),
-            },
-            Some(&INCOMPLETE) => return Err(MigrationError::Incomplete(migration.name.clone())),
-            Some(digest) if *digest != migration.digest => {
-                return Err(MigrationError::Changed(migration.name.clone()));
+/// The files that have run in a database.
+#[derive(Debug, Default)]
+pub struct History {
+    /// The digest of each file, by its name.
+    digests: HashMap<String, String>,
+    /// Whether a version up to 0.2 may have deployed this database.
+    is_of_earlier_version: bool,
+}
+
+/// What is to be done with the files of a deploy.
+#[derive(Debug, Default)]
+pub struct Plan<'m> {
+    /// Files that have to run, in their order.
+    pub pending: Vec<&'m Migration>,
+    /// Files that an earlier version skipped, and that run only if an operator confirms it.
+    pub held: Vec<&'m Migration>,
+    /// Files that an earlier version read differently when it ran them.
+    pub misread: Vec<&'m Migration>,
+}
+
+impl History {
+    /// Reads the history of a database.
+    ///
+    /// # Errors
+    /// If the database does not answer.
+    pub async fn read(database: &dyn Sql) -> Result<Self, SqlError> {
+        let read = database.query("SELECT name, digest, applied_at FROM weft_migrations", Vec::new(), None);
+        let rows = match read.await {
+            // The table does not exist yet.
+            Err(SqlError::Syntax { .. }) => Vec::new(),
+            read => read?.rows,
+        };
+        let mut history = Self::default();
+        for row in rows {
+            if let Ok([SqlValue::Text(name), SqlValue::Text(digest), at]) = <[SqlValue; 3]>::try_from(row) {
+                history.is_of_earlier_version |= !matches!(at, SqlValue::Text(at) if at.contains('T'));
+                history.digests.insert(name, digest);
             }
-            Some(_) => {}
         }
+        Ok(history)
     }
-    Ok(pending)
+
+    /// Like [`Self::read`], for the database of a provider that is deployed. If it contains tables but no history, an earlier
+    /// version may have skipped all files, and the tables were then created in another way.
+    ///
+    /// # Errors
+    /// If the database does not answer.
+    pub async fn read_deployed(database: &dyn Sql) -> Result<Self, SqlError> {
+        const OF_SQLITE: &str = "SELECT 1 FROM sqlite_schema LIMIT 1";
+        const OF_POSTGRES: &str = "SELECT 1 FROM pg_catalog.pg_tables WHERE schemaname = current_schema() LIMIT 1";
+        let mut history = Self::read(database).await?;
+        if history.digests.is_empty() {
+            let tables = match database.query(OF_SQLITE, Vec::new(), None).await {
+                Err(SqlError::Syntax { .. }) => database.query(OF_POSTGRES, Vec::new(), None).await,
+                read => read,
+            };
+            history.is_of_earlier_version = !tables?.rows.is_empty();
+        }
+        Ok(history)
+    }
+
+    /// The names of the files that have run.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.digests.keys().map(String::as_str)
+    }
+
+    /// Whether a file of this name has run.
+    pub fn contains(&self, name: &str) -> bool {
+        self.digests.contains_key(name)
+    }
+
+    /// Decides which files of `all` have to run. Files that ran and are not among them are ignored, as after a rollback.
+    /// If `is_confirmed`, no file is held back.
+    ///
+    /// # Errors
+    /// [`MigrationError`] if any of the files must not run.
+    pub fn plan<'m>(&self, all: &'m [Migration], is_confirmed: bool) -> Result<Plan<'m>, MigrationError> {
+        let names: HashSet<_> = all.iter().map(|migration| &migration.name).collect();
+        let gone = self.digests.iter().filter(|(name, _)| !names.contains(name));
+        let gone: HashMap<_, _> = gone.map(|(name, digest)| (digest, name)).collect();
+        let was_confirmed = all.iter().any(|file| file.was_skipped && self.contains(&file.name));
+        let holds = self.is_of_earlier_version && !is_confirmed && !was_confirmed;
+        let mut plan = Plan::default();
+        for file in all {
+            let name = || file.name.clone();
+            let mut digests = std::iter::once(&file.digest).chain(&file.earlier_digest);
+            match self.digests.get(&file.name) {
+                None if holds && file.was_skipped => plan.held.push(file),
+                None => match (&file.problem, digests.find_map(|digest| gone.get(digest))) {
+                    (Some(problem), _) => return Err(MigrationError::Unreadable(problem.clone())),
+                    (None, Some(before)) => return Err(MigrationError::Renamed(name(), (*before).clone())),
+                    (None, None) => plan.pending.push(file),
+                },
+                Some(digest) if digest == INCOMPLETE => return Err(MigrationError::Incomplete(name())),
+                Some(digest) if *digest == file.digest => {}
+                Some(digest) if Some(digest) == file.earlier_digest.as_ref() => plan.misread.push(file),
+                Some(_) => return Err(MigrationError::Changed(name())),
+            }
+        }
+        Ok(plan)
+    }
 }
 
 impl Migration {
+    /// Whether the file runs in a transaction.
+    pub fn is_atomic(&self) -> bool {
+        !self.sql.lines().any(|line| NO_TRANSACTION.contains(&line.trim()))
+    }
+
+    /// Records that the file has run, without running it.
+    ///
+    /// # Errors
+    /// [`MigrationError`].
+    pub async fn record(&self, database: &dyn Sql, deadline: Instant) -> Result<(), MigrationError> {
+        let params = [&self.digest, &self.name].map(|text| SqlValue::Text(text.clone()));
+        let update = "UPDATE weft_migrations SET digest = $1 WHERE name = $2";
+        if History::read(database).await?.contains(&self.name) {
+            let updated = database.execute(update, params.into(), Some(deadline)).await;
+            return updated.map(drop).map_err(|error| MigrationError::Failed(self.name.clone(), error));
+        }
+        let empty = Self {
+            sql: String::new(),
+            ..self.clone()
+        };
+        empty.run(database, deadline).await.map(drop)
+    }
+
     /// Runs it, and records that. `false` if somebody else has done so meanwhile.
     ///
     /// # Errors
     /// [`MigrationError`].
     pub async fn run(&self, database: &dyn Sql, deadline: Instant) -> Result<bool, MigrationError> {
-        let Self { name, digest, sql } = self;
+        let Self { name, digest, sql, .. } = self;
         if name
             .chars()
             .chain(digest.chars())
@@ -138,16 +231,15 @@ impl Migration {
         let script = Script {
             before: format!(
                 "CREATE TABLE IF NOT EXISTS weft_migrations (name TEXT PRIMARY KEY, digest TEXT NOT NULL, applied_at TEXT NOT NULL); \
-                 INSERT INTO weft_migrations VALUES ('{name}', '{INCOMPLETE}', CAST(CURRENT_TIMESTAMP AS TEXT))"
+                 INSERT INTO weft_migrations VALUES ('{name}', '{INCOMPLETE}', replace(CAST(CURRENT_TIMESTAMP AS TEXT), ' ', 'T'))"
             ),
             body: sql.clone(),
             after: format!("UPDATE weft_migrations SET digest = '{digest}' WHERE name = '{name}'"),
-            is_atomic: !sql.lines().any(|line| NO_TRANSACTION.contains(&line.trim())),
+            is_atomic: self.is_atomic(),
         };
         let ran = database.run_script(script, deadline).await;
-        let is_recorded = pending(database, std::slice::from_ref(self))
-            .await
-            .map(|pending| pending.is_empty());
+        let history = History::read(database).await;
+        let is_recorded = history.map(|history| history.digests.get(name) == Some(digest));
         let failed = |error| Err(MigrationError::Failed(name.clone(), error));
         match (ran, is_recorded) {
             (Ok(()), Ok(false)) => failed(SqlError::RolledBack {

@@ -127,6 +127,7 @@ impl Fakes {
                     .push(SchemaFile {
                         name: file.display().to_string(),
                         sql,
+                        ..SchemaFile::default()
                     });
             }
         }

@@ -197,6 +197,7 @@ async fn deploy_manifest(
         immediate,
         paused,
         migrations,
+        skipped_migrations,
         ..
     } = request;
     file.truncate(file.floor_char_boundary(FILE_LEN_MAX));
@@ -239,6 +240,7 @@ async fn deploy_manifest(
                 immediate,
                 paused,
                 migrations,
+                skipped_migrations,
             },
         )
         .await;

@@ -1,6 +1,6 @@
 //! What a change is asked for, and what became of it.
 
-use weft_api::{Changed, StartedRollout};
+use weft_api::{Changed, SkippedFiles, StartedRollout};
 use weft_compose::deploy::{Change, CurrentApp};
 use weft_compose::{AppName, FaultKind, Faults};
 use weft_lattice::control::{CommitError, Index, ReadError};
@@ -53,6 +53,8 @@ pub(crate) struct DeployOptions {
     pub paused: bool,
     /// The schema migrations that the manifest names.
     pub migrations: SchemaFiles,
+    /// What happens to schema migrations that an earlier version skipped.
+    pub skipped_migrations: Option<SkippedFiles>,
 }
 
 /// The index of the app's last change. Each change of any of its records writes its own one.

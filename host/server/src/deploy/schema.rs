@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use weft_api::{MigrateSchema, MigratedSchema, SchemaFile};
-use weft_capabilities::error_chain;
-use weft_capabilities::sql::schema::{Migration, pending};
+use weft_api::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles};
+use weft_capabilities::{Sql, error_chain};
+use weft_capabilities::sql::schema::{History, Migration, MigrationError};
 use weft_compose::migration::Step;
 use weft_compose::record::VERSION;
 use weft_compose::{Capability, HostName, Manifest, ProviderName, ProviderRecord};
@@ -26,8 +26,8 @@ use crate::secret::Vault;
 use crate::secret::opened::{Expanded, OpenSecrets, redacted};
 
 /// How long the files of a database may take in one deploy: less than hosts and commands wait for each other.
-const TIME_MAX: Duration = Duration::from_secs(150);
-const SQLITE: &str = "sqlite";
+pub(super) const TIME_MAX: Duration = Duration::from_secs(150);
+pub(super) const SQLITE: &str = "sqlite";
 
 /// What it takes to open a database.
 #[derive(Clone)]
@@ -36,16 +36,23 @@ pub(crate) struct Databases {
     pub provider_folder: PathBuf,
 }
 
+/// What the schema migrations of a deploy add to its result.
+#[derive(Default)]
+pub(super) struct Migrated {
+    pub summary: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
 impl Deployer {
-    /// Runs the files that have not run yet, and returns a line of the summary for each.
+    /// Runs the files that have not run yet.
     pub(super) async fn migrate_schemas(
         &self,
         manifest: &Manifest,
         homes: &BTreeMap<String, HostName>,
         options: &DeployOptions,
         by: &str,
-    ) -> Result<Vec<String>, DeployError> {
-        let mut summary = Vec::new();
+    ) -> Result<Migrated, DeployError> {
+        let mut migrated = Migrated::default();
         for (short, provider) in manifest
             .providers
             .iter()
@@ -68,14 +75,25 @@ impl Deployer {
                 ));
             }
             let record = record(name.clone(), &provider.backend.value, provider.config.clone());
-            let MigratedSchema { ran, error } = match record.backend.as_str() {
-                SQLITE => {
-                    self.migrate_at_home(name, &desired, homes.get(short), files, options.dry_run)
-                        .await
-                }
-                _ => self.migrate_apart(record, &desired, files, options.dry_run).await,
-            }
-            .map_err(|why| refused(&why))?;
+            let deployed = desired.providers.get(name);
+            let request = MigrateSchema {
+                provider: name.to_string(),
+                is_new: deployed.is_none_or(|deployed| deployed.backend != record.backend),
+                files: files.clone(),
+                dry_run: options.dry_run,
+                skipped: options.skipped_migrations,
+            };
+            let done = self.migrate(&record, &desired, homes.get(short), &request).await;
+            let MigratedSchema {
+                ran,
+                error,
+                recorded,
+                warnings,
+            } = done.map_err(|why| refused(&why))?;
+            let warnings = warnings.iter().map(|warning| format!("the migrations of {name}: {warning}"));
+            migrated.warnings.extend(warnings);
+            let recorded = recorded.iter().map(|file| format!("+ migration {file} of {short} (recorded, not run)"));
+            migrated.summary.extend(recorded);
             if !options.dry_run && (!ran.is_empty() || error.is_some()) {
                 // Readers see events, and an error may have values of rows.
                 let failed = error.as_ref().map(|_| "a migration that failed".to_owned());
@@ -96,36 +114,33 @@ impl Deployer {
             match error {
                 Some(error) if ran.is_empty() => return Err(refused(&error)),
                 Some(error) => return Err(refused(&format!("after {} had run, {error}", ran.join(", ")))),
-                None => summary.extend(ran.iter().map(|file| format!("+ migration {file} of {short}"))),
+                None => migrated.summary.extend(ran.iter().map(|file| format!("+ migration {file} of {short}"))),
             }
         }
-        Ok(summary)
+        Ok(migrated)
     }
 
-    async fn migrate_at_home(
+    /// Runs migrations in the database of `record`, on the host that can open it.
+    pub(super) async fn migrate(
         &self,
-        name: &ProviderName,
+        record: &ProviderRecord,
         desired: &Desired,
         new_home: Option<&HostName>,
-        files: &[SchemaFile],
-        dry_run: bool,
+        request: &MigrateSchema,
     ) -> Result<MigratedSchema, String> {
-        let deployed = desired.providers.get(name);
-        let request = MigrateSchema {
-            provider: name.to_string(),
-            is_new: deployed.is_none_or(|record| record.backend != SQLITE),
-            files: files.to_vec(),
-            dry_run,
-        };
+        if record.backend != SQLITE {
+            return self.migrate_apart(record, desired, request).await;
+        }
         if let Some(mesh) = &self.mesh {
+            let deployed = desired.providers.get(&record.name);
             let home = mesh.home_of(new_home.or(deployed.and_then(|record| record.host.as_ref())));
             let home = home.ok_or("the host with its data is not known yet: try again")?;
             if home != mesh.name {
-                let answer = mesh.post(&home, "/v1/schema", &request).await;
+                let answer = mesh.post(&home, "/v1/schema", request).await;
                 return answer.map_err(|why| format!("on {home}, which has its data: {why}"));
             }
         }
-        self.migrate_here(&request).await
+        self.migrate_here(request).await
     }
 
     /// Runs migrations in a SQLite database of this host.
@@ -135,14 +150,8 @@ impl Deployer {
     pub(crate) async fn migrate_here(&self, request: &MigrateSchema) -> Result<MigratedSchema, String> {
         let name: ProviderName = request.provider.parse().map_err(|error| error_chain(&error))?;
         if request.is_new {
-            return self
-                .migrate_apart(
-                    record(name, SQLITE, BTreeMap::new()),
-                    &Desired::default(),
-                    &request.files,
-                    request.dry_run,
-                )
-                .await;
+            let record = record(name, SQLITE, BTreeMap::new());
+            return self.migrate_apart(&record, &Desired::default(), request).await;
         }
         // A host that starts has not opened its providers yet.
         let (_, index) = self
@@ -157,25 +166,37 @@ impl Deployer {
             .get(&name)
             .and_then(|guard| guard.gate.clone());
         let backend = gate.ok_or("it is not open: see `weft get conditions`")?.backend();
-        Ok(migrate(&backend, &request.files, request.dry_run).await)
+        Ok(migrate(&backend, request).await)
     }
 
     /// Opens the database of `record` for the migrations alone.
     async fn migrate_apart(
         &self,
-        record: ProviderRecord,
+        record: &ProviderRecord,
         desired: &Desired,
-        files: &[SchemaFile],
-        dry_run: bool,
+        request: &MigrateSchema,
     ) -> Result<MigratedSchema, String> {
+        let path = data_path(record, &self.databases.provider_folder);
+        if request.dry_run && path.is_some_and(|path| !path.exists()) {
+            return Ok(MigratedSchema {
+                ran: request.files.iter().map(|file| file.name.clone()).collect(),
+                error: request.files.iter().find_map(|file| file.problem.clone()),
+                ..MigratedSchema::default()
+            });
+        }
+        let provider = self.open_apart(record, desired).await?;
+        let mut migrated = migrate(&provider.backend, request).await;
+        provider.close().await;
+        migrated.error = migrated.error.map(|error| redacted(error, &provider.secrets));
+        Ok(migrated)
+    }
+
+    /// Opens the database of `record` beside the providers that actors use. The caller closes it.
+    pub(super) async fn open_apart(&self, record: &ProviderRecord, desired: &Desired) -> Result<Provider, String> {
         let Databases {
             vault,
             provider_folder,
         } = self.databases.clone();
-        if dry_run && data_path(&record, &provider_folder).is_some_and(|path| !path.exists()) {
-            let ran = files.iter().map(|file| file.name.clone()).collect();
-            return Ok(MigratedSchema { ran, error: None });
-        }
         let alone = Desired {
             providers: [(record.name.clone(), Arc::new(record.clone()))].into(),
             secrets: desired.secrets.clone(),
@@ -183,23 +204,19 @@ impl Deployer {
         };
         let mut secrets = OpenSecrets::new(vault);
         secrets.follow(&alone, &[]).await;
-        let used = secrets.of_provider(&record)?;
-        let expanded = Expanded::new(&record, &used)?;
+        let used = secrets.of_provider(record)?;
+        let expanded = Expanded::new(record, &used)?;
         let opened =
             tokio::task::spawn_blocking(move || Provider::open(expanded.record(), &provider_folder)).await;
-        let provider = opened
+        let mut provider = opened
             .map_err(|error| error_chain(&error))?
             .map_err(|error| redacted(error_chain(&error), &used))?;
-        let MigratedSchema { ran, error } = migrate(&provider.backend, files, dry_run).await;
-        provider.close().await;
-        Ok(MigratedSchema {
-            ran,
-            error: error.map(|error| redacted(error, &used)),
-        })
+        provider.secrets = used;
+        Ok(provider)
     }
 }
 
-fn record(name: ProviderName, backend: &str, config: BTreeMap<String, String>) -> ProviderRecord {
+pub(super) fn record(name: ProviderName, backend: &str, config: BTreeMap<String, String>) -> ProviderRecord {
     ProviderRecord {
         v: VERSION,
         name,
@@ -214,34 +231,65 @@ fn record(name: ProviderName, backend: &str, config: BTreeMap<String, String>) -
     }
 }
 
-async fn migrate(backend: &Backend, files: &[SchemaFile], dry_run: bool) -> MigratedSchema {
-    let migrations: Vec<_> = files.iter().map(migration).collect();
-    let (mut ran, deadline) = (Vec::new(), Instant::now() + TIME_MAX);
-    let ended = async {
-        let Backend::Sql(database) = backend else {
-            return Err("it is no database".to_owned());
-        };
-        for migration in pending(&**database, &migrations)
-            .await
-            .map_err(|error| error_chain(&error))?
-        {
-            if dry_run
-                || migration
-                    .run(&**database, deadline)
-                    .await
-                    .map_err(|error| error_chain(&error))?
-            {
-                ran.push(migration.name.clone());
-            }
-        }
-        Ok(())
+async fn migrate(backend: &Backend, request: &MigrateSchema) -> MigratedSchema {
+    let mut done = MigratedSchema::default();
+    done.error = match backend {
+        Backend::Sql(database) => run_files(&**database, request, &mut done).await.err().map(|error| error_chain(&error)),
+        _ => Some("it is no database".to_owned()),
     };
-    let error = ended.await.err();
-    MigratedSchema { ran, error }
+    done
+}
+
+async fn run_files(database: &dyn Sql, request: &MigrateSchema, done: &mut MigratedSchema) -> Result<(), MigrationError> {
+    let migrations: Vec<_> = request.files.iter().map(migration).collect();
+    let deadline = Instant::now() + TIME_MAX;
+    let history = if request.is_new {
+        History::read(database).await?
+    } else {
+        History::read_deployed(database).await?
+    };
+    let plan = history.plan(&migrations, request.skipped == Some(SkippedFiles::Run))?;
+    if request.skipped == Some(SkippedFiles::Record) {
+        for migration in plan.held.iter().chain(&plan.misread) {
+            if !request.dry_run {
+                migration.record(database, deadline).await?;
+            }
+            done.recorded.push(migration.name.clone());
+        }
+    } else {
+        done.warnings = warnings(&plan.held, &plan.misread);
+    }
+    for migration in plan.pending {
+        if request.dry_run || migration.run(database, deadline).await? {
+            done.ran.push(migration.name.clone());
+        }
+    }
+    Ok(())
+}
+
+fn warnings(held: &[&Migration], misread: &[&Migration]) -> Vec<String> {
+    let names = |files: &[&Migration]| Vec::from_iter(files.iter().map(|file| file.name.as_str())).join(", ");
+    let mut warnings = Vec::new();
+    if !held.is_empty() {
+        warnings.push(format!(
+            "{} did not run, because this database was set up without these files, which earlier versions of Weft \
+             skipped: `weft deploy --skipped-migrations run` runs them, and `weft deploy --skipped-migrations record` \
+             records them as done if their changes were made in another way",
+            names(held)
+        ));
+    }
+    if !misread.is_empty() {
+        warnings.push(format!(
+            "an earlier version of Weft read {} differently, and may have run the undo part too: check the schema and \
+             repair it in a new file; `weft deploy --skipped-migrations record` ends this warning",
+            names(misread)
+        ));
+    }
+    warnings
 }
 
 /// A file is the same whatever line ends git or an editor gave it.
-fn migration(file: &SchemaFile) -> Migration {
+pub(super) fn migration(file: &SchemaFile) -> Migration {
     let sql = file
         .sql
         .trim_start_matches('\u{feff}')
@@ -250,6 +298,9 @@ fn migration(file: &SchemaFile) -> Migration {
     Migration {
         name: file.name.clone(),
         digest: Digest::of(sql.trim().as_bytes()).to_string(),
+        earlier_digest: file.earlier_digest.clone(),
+        was_skipped: file.was_skipped,
+        problem: file.problem.clone(),
         sql,
     }
 }
