@@ -8,6 +8,7 @@ mod answers;
 mod build;
 mod dev;
 mod draft;
+mod env_file;
 mod fakes;
 mod host;
 mod language;

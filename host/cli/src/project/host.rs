@@ -230,17 +230,8 @@ fn read_env(project: &Project) -> Result<BTreeMap<String, String>, Failure> {
     if !file.is_file() {
         return Ok(BTreeMap::new());
     }
-    let text = app_files::text_of("the file", &file)?.replace("\r\n", "\n");
-    let text = text.trim_start_matches('\u{feff}');
-    let variables: Result<_, _> = dotenvy::from_read_iter(text.as_bytes()).collect();
-    // The library's own message has the value.
-    variables.map_err(|error| {
-        let at = match error {
-            dotenvy::Error::LineParse(wrong, _) => text.find(wrong.trim()),
-            _ => None,
-        };
-        let line = text[..at.unwrap_or_default()].matches('\n').count() + 1;
-        let expected = "expected NAME=VALUE, with `_` for `-` in the name, and single quotes around a value with spaces or `$`";
-        Failure::text(Exit::Input, format!("{}:{line}: {expected}", file.display()))
+    let text = app_files::text_of("the file", &file)?;
+    super::env_file::parse(&text, |name| std::env::var(name).ok()).map_err(|error| {
+        Failure::text(Exit::Input, format!("{}:{}: {}", file.display(), error.line, error.expected))
     })
 }
