@@ -66,5 +66,12 @@ sed -i "$call" "$source"
 kill -CONT $!
 answers add 'short-codes greets /world.*sesame'
 
+if [[ $1 == js || $1 == ts ]]; then
+    sed -i "/new Hono()/a app.post('/upload', async (c) => c.body(await ((await c.req.formData()).get('file') as File).arrayBuffer()));" "$source"
+    [[ $1 == ts ]] || sed -i 's/ as File//' "$source"
+    printf 'Hi\n\377\000' >../sent.bin
+    weft test -- sh -c 'curl -sf -F file=@../sent.bin "$WEFT_URL/upload" | cmp - ../sent.bin' >>../log 2>&1
+fi
+
 weft test >>../log 2>&1
 weft test 2>&1 | tee -a ../log | sed -nE 's/.*ready after ([0-9]+) ms.*/test \1/p'

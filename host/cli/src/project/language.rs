@@ -125,6 +125,7 @@ impl Language {
             Self::Js | Self::Ts => &[
                 ("package.json", template!("js/package.json")),
                 ("build.mjs", template!("js/build.mjs")),
+                ("lib/form-data.js", template!("js/form-data.js")),
             ],
             Self::Python => &[
                 ("requirements.txt", template!("python/requirements.txt")),

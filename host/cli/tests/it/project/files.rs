@@ -73,3 +73,34 @@ fn a_missing_tool_is_named_with_its_installation() {
         assert_eq!(told.matches(remedy).count(), 2, "{told}");
     }
 }
+
+/// The pinned JavaScript engine turns an uploaded file into decimal digits, so the template parses forms itself. Node's
+/// own parser is the reference here. `cargo xtask soak --only templates` uploads a file to the real engine.
+#[test]
+fn javascript_template_parses_forms_as_node_does() {
+    let folder = Folder::empty();
+    folder.run("weft new . --lang js");
+    folder.write(
+        "check.mjs",
+        r#"
+        import assert from 'node:assert/strict';
+        const read = async (form) => Promise.all([...form].map(async ([name, value]) =>
+          [name, value.name, value.type, value.name === undefined ? value : Buffer.from(await value.arrayBuffer())]));
+        const form = new FormData();
+        form.append('text "é"', 'a\r\n--b é');
+        form.append('file', new File([Uint8Array.from({ length: 70_000 }, (_, i) => i % 256)], 'a;b "é".bin', { type: 'image/png' }));
+        form.append('file', new File([], 'empty', { type: 'text/csv' }));
+        const sent = new Response(form);
+        const [headers, body] = [sent.headers, await sent.arrayBuffer()];
+        const expected = await read(await new Response(body, { headers }).formData());
+        const ofNode = Response.prototype.formData;
+        await import('./lib/form-data.js');
+        assert.notEqual(Response.prototype.formData, ofNode);
+        assert.deepEqual(await read(await new Response(body, { headers }).formData()), expected);
+        assert.deepEqual(await read(await new Request('http://a', { method: 'POST', body, headers }).formData()), expected);
+        await assert.rejects(new Response(body.slice(0, 1000), { headers }).formData(), TypeError);
+        assert.equal((await new Response(new URLSearchParams('a=1')).formData()).get('a'), '1');
+        "#,
+    );
+    folder.run("node check.mjs");
+}
