@@ -1,7 +1,8 @@
 //! Keys of the control store's records.
 //!
 //! Owns all formats: `app/NS/APP`, `actor/NS/APP/NAME`, `provider/NS/APP/NAME`, `link/NS/APP/NAME/INTERFACE#LINK`,
-//! `placement/NS/APP/NAME/HOST`, `move/NS/APP/NAME`, `home/NS/APP/NAME`, `secret/NS/APP/NAME`, `quota/NS`,
+//! `placement/NS/APP/NAME/HOST`, `move/NS/APP/NAME`, `home/NS/APP/NAME`, `backup/NS/APP/NAME`,
+//! `secret/NS/APP/NAME`, `quota/NS`,
 //! `revision/NS/APP/NUMBER/PART`, `rollout/NS/APP`, `canary/NS/APP/PART`, `plan/NS/APP/NAME`, `cordon/HOST`, `gone/HOST`,
 //! `token/NAME`, `schedule/NS/APP/NAME`,
 //! `subscription/NS/APP/ACTOR/NS/APP/PROVIDER/SUBJECT`, `watch/NS/APP/ACTOR/NS/APP/PROVIDER/BUCKET/KEYS` and
@@ -35,6 +36,7 @@ pub(crate) const QUOTAS: &str = "quota/";
 
 /// The prefix of the keys of replaced revisions.
 const REVISIONS: &str = "revision/";
+const BACKUPS: &str = "backup/";
 const ROLLOUTS: &str = "rollout/";
 const CANARIES: &str = "canary/";
 const PLANS: &str = "plan/";
@@ -64,6 +66,8 @@ pub enum Key {
     Migration(ProviderName),
     /// Of a [`crate::record::HomeRecord`].
     Home(ProviderName),
+    /// Of a [`crate::backup::BackupRecord`].
+    Backup(ProviderName),
     /// Of a [`crate::QuotaRecord`]: its namespace.
     Quota(String),
     /// Of a [`crate::RevisionRecord`]: the app, the number of the revision, and that of the part.
@@ -122,6 +126,11 @@ pub fn migration(provider: &ProviderName) -> String {
 /// The key of the home of a provider's data.
 pub fn home(provider: &ProviderName) -> String {
     format!("{HOMES}{provider}")
+}
+
+/// The key of the results of a provider's scheduled backups.
+pub fn backup(provider: &ProviderName) -> String {
+    format!("{BACKUPS}{provider}")
 }
 
 /// The key of the quota of a namespace.
@@ -197,6 +206,7 @@ pub fn parse(key: &str) -> Option<Key> {
         SECRETS => Key::Secret(rest.parse().ok()?),
         MIGRATIONS => Key::Migration(rest.parse().ok()?),
         HOMES => Key::Home(rest.parse().ok()?),
+        BACKUPS => Key::Backup(rest.parse().ok()?),
         QUOTAS => Key::Quota(is_label(rest).then(|| rest.to_owned())?),
         ROLLOUTS => Key::Rollout(rest.parse().ok()?),
         CANARIES => {

@@ -8,6 +8,7 @@
 //! [`record`] and [`key`] (what is stored) and [`deploy`] (which records a deploy writes).
 
 pub mod allow;
+pub mod backup;
 pub mod call;
 pub mod capability;
 pub mod deploy;

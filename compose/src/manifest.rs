@@ -137,6 +137,8 @@ pub struct Provider {
     pub home: HostSelector,
     /// The folder with the schema migrations of its database.
     pub migrations: Option<Spanned<String>>,
+    /// Its scheduled backups.
+    pub backup: Option<Spanned<crate::backup::BackupPolicy>>,
 }
 
 /// Selects a host: by its name, by labels, or any.

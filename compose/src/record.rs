@@ -182,6 +182,9 @@ pub struct ProviderRecord {
     /// ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_files: bool,
+    /// Its scheduled backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<crate::backup::BackupPolicy>,
 }
 
 /// The host that stores the data of a provider, or did when the provider was deleted or used a shared backend. It has the

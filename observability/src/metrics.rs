@@ -57,6 +57,8 @@ pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
         &PROVIDER_DURATION,
         &PROVIDER_USAGE,
         &PROVIDER_LIMIT,
+        &BACKUP_AGE,
+        &BACKUP_SIZE,
         &CONTROLLER_TOLERANCE,
         &CONTROLLER_LAG,
         &CONDITION_ACTIVE,

@@ -10,6 +10,7 @@
 //! ```
 
 mod disk;
+mod mirror;
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -32,6 +33,7 @@ use weft_capabilities::{
 
 use crate::fs::disk::Disk;
 pub(crate) use crate::fs::disk::failed;
+pub use crate::fs::mirror::mirror;
 use crate::staging::Staged;
 
 /// The most file operations at once. Each occupies one of the 512 blocking threads that the whole process shares.

@@ -8,6 +8,8 @@ pub mod watch;
 
 use std::error::Error;
 use std::fmt;
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -317,6 +319,16 @@ pub trait KeyValue: Send + Sync + 'static {
     /// How full it is; `None` if the backend does not know, or does not answer.
     fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
         Box::pin(async { None })
+    }
+
+    /// Writes all keys, as of one moment, to the new file `path`, for a backend that stores them in a file. This blocks,
+    /// and calls `progress` with the bytes that were copied so far. If `progress` fails, the copy stops with that error.
+    ///
+    /// # Errors
+    /// By default, [`std::io::ErrorKind::Unsupported`].
+    fn copy_to(&self, path: &Path, progress: &dyn Fn(u64) -> io::Result<()>) -> io::Result<()> {
+        let _ = (path, progress);
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Refuses new operations, and returns when all accepted writes are durable. May be called twice.

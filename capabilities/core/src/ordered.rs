@@ -5,6 +5,9 @@
 
 mod watchers;
 
+use std::io;
+use std::path::Path;
+
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
@@ -43,6 +46,11 @@ pub trait Ordered: Send + Sync + 'static {
     /// See [`KeyValue::usage`].
     fn size(&self) -> Option<crate::Usage> {
         None
+    }
+
+    /// See [`KeyValue::copy_to`].
+    fn write_copy(&self, _path: &Path, _progress: &dyn Fn(u64) -> io::Result<()>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// See [`KeyValue::close`].
@@ -315,6 +323,10 @@ impl<T: Ordered> KeyValue for T {
 
     fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
         async move { self.size() }.boxed()
+    }
+
+    fn copy_to(&self, path: &Path, progress: &dyn Fn(u64) -> io::Result<()>) -> io::Result<()> {
+        self.write_copy(path, progress)
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

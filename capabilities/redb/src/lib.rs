@@ -5,11 +5,12 @@
 //! acknowledges the writes. So a read is a lookup without a transaction, and sees every acknowledged write. After a
 //! failed write, for example on a full disk, redb also refuses reads, so the writer reopens the file.
 
+mod copy;
 mod error;
 mod writer;
 
 use std::fs::File;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ use redb::{Builder, Database, ReadOnlyTable, ReadableDatabase, StorageBackend, T
 use weft_capabilities::KeyValueError;
 use weft_capabilities::ordered::{Ordered, Watchers, Write, Written};
 
+pub use crate::copy::verify;
 pub use crate::error::OpenError;
 use crate::writer::Writer;
 
@@ -220,6 +222,11 @@ impl Ordered for RedbKeyValue {
 
     fn write(&self, write: Write) -> BoxFuture<'_, Result<Written, KeyValueError>> {
         self.writer.write(write).boxed()
+    }
+
+    fn write_copy(&self, path: &Path, progress: &dyn Fn(u64) -> io::Result<()>) -> io::Result<()> {
+        let keys = self.snapshot.load_full().ok_or_else(|| io::Error::other(KeyValueError::Closed))?;
+        copy::write(&keys, path, progress).map_err(io::Error::other)
     }
 
     fn watchers(&self) -> &Watchers {

@@ -15,6 +15,7 @@
 //! (`tests/stack.rs` enforces the latter).
 
 mod connection;
+mod copy;
 mod error;
 mod job;
 mod readers;
@@ -39,6 +40,7 @@ use weft_capabilities::sql::tables::{calls, verb};
 use weft_capabilities::sql::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue, check_statement};
 
 use crate::connection::{Connection, Role};
+pub use crate::copy::{copy, verify};
 pub use crate::error::{DISK_FULL, OpenError};
 use crate::job::Call;
 use crate::readers::{Inline, Readers};

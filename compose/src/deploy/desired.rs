@@ -100,6 +100,7 @@ pub(super) fn providers(
                 None => homes.get(short).filter(|_| is_single_host(backend)).cloned(),
             },
             has_files: before.is_some_and(|before| before.has_files && is_same(before)),
+            backup: provider.backup.as_ref().map(|backup| backup.value.clone()),
         };
         (key::provider(&name), record)
     });
@@ -186,6 +187,7 @@ impl Record for ProviderRecord {
             ("allowFrom", self.allow_from != before.allow_from),
             ("command", self.command != before.command),
             ("host", self.host != before.host),
+            ("backup", self.backup != before.backup),
         ])
     }
 }

@@ -60,6 +60,7 @@ impl CurrentApp {
                 command: provider.command.clone(),
                 home: HostSelector::default(),
                 migrations: None,
+                backup: provider.backup.clone().map(Into::into),
             };
             (provider.name.name().to_owned(), declared)
         });

@@ -404,6 +404,11 @@ pub(crate) static PROVIDER: Object = Object {
             "Folder with `.sql` files, relative to the manifest, for the backends `sqlite` and `postgres`. A deploy first runs those that have not run yet.",
             PATH,
         ),
+        optional(
+            "backup",
+            "Scheduled backups to a blob store, for the backends `redb`, `sqlite` and `fs`.",
+            Shape::Object(&crate::backup::KEYS),
+        ),
         ALLOW_FROM,
         optional(
             "command",

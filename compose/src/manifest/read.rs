@@ -136,6 +136,7 @@ impl Reader {
             .collect();
         let triggers = self.triggers(&fields);
         self.check_links(&actors, &providers);
+        self.check_backups(&providers);
         Some(Manifest {
             file: file.into(),
             app: Spanned::new(AppName::new(&self.namespace, &self.app).ok()?, name?.span),
@@ -491,6 +492,7 @@ impl Reader {
             command,
             home: home.unwrap_or_default(),
             migrations: fields.get("migrations").and_then(|e| self.migrations(text, e)),
+            backup: fields.get("backup").and_then(|e| self.backup(text, e)),
         })
     }
 
@@ -663,6 +665,11 @@ impl Reader {
                 });
         }
         capability
+    }
+
+    /// The full name of this app's provider `name`.
+    pub(crate) fn own_provider(&self, name: &str) -> Option<ProviderName> {
+        ProviderName::new(&self.namespace, &self.app, name).ok()
     }
 
     /// The provider that a trigger names.

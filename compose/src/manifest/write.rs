@@ -190,12 +190,20 @@ fn of_provider(provider: &Provider) -> Yaml {
         command,
         home,
         migrations,
+        backup,
     } = provider;
     let mut keys = Keys::default();
     keys.text("capability", &capability.to_string());
     keys.text("backend", &backend.value);
     if let Some(folder) = migrations {
         keys.text("migrations", &folder.value);
+    }
+    if let Some(backup) = backup {
+        let mut policy = Keys::default();
+        policy.text("every", &backup.value.every);
+        policy.text("to", backup.value.to.name());
+        policy.plain("keep", backup.value.keep);
+        keys.map("backup", policy.0);
     }
     let options = capability::backend(*capability, &backend.value).map_or(&[][..], |backend| backend.options);
     let is_number = |key: &str| {

@@ -16,13 +16,13 @@ use crate::call::{self, ActorCall};
 use crate::fault::{FaultKind, Span, excerpt};
 use crate::manifest::keys::{Object, Shape, optional, required};
 use crate::manifest::read::Reader;
-use crate::manifest::tree::Node;
+use crate::manifest::tree::{Entry, Node};
 use crate::manifest::write::Keys;
 use crate::name::{ActorName, AppName, ProviderName, ScheduleName};
 use crate::record::{VERSION, known_version};
 
 /// The longest cron expression, in bytes: each minute and hour can be listed.
-const EVERY_LEN_MAX: usize = 512;
+pub(crate) const EVERY_LEN_MAX: usize = 512;
 /// The longest name of a time zone, in bytes.
 const ZONE_LEN_MAX: usize = 64;
 const UTC: &str = "UTC";
@@ -104,7 +104,26 @@ impl ScheduleRecord {
     }
 }
 
+impl Reader {
+    /// Reads the cron expression of the key `every`.
+    pub(crate) fn cron(&mut self, entry: &Entry) -> Option<String> {
+        let text = self.text("every", &entry.node)?;
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        self.fits("every", &text, EVERY_LEN_MAX, entry.node.span).then_some(())?;
+        self.checked("every", &entry.node, cron(&text)).map(|_| text)
+    }
+}
+
 impl Timetable {
+    /// The times of a cron expression in UTC.
+    pub(crate) fn in_utc(every: &str) -> Result<Self, String> {
+        Ok(Self {
+            cron: cron(every)?,
+            zone: TimeZone::UTC,
+            missed: Missed::Run,
+        })
+    }
+
     /// The first tick after `time`.
     #[must_use]
     pub fn after(&self, time: Timestamp) -> Option<Timestamp> {
@@ -224,14 +243,7 @@ impl TriggerRecord for ScheduleRecord {
         let fields = reader.object(node.span, node, &KEYS)?;
         let actor = reader.actor_of(&fields);
         let name = fields.get("name").and_then(|name| reader.label(&name.node));
-        let every = fields.get("every").and_then(|entry| {
-            let text = reader.text("every", &entry.node)?;
-            let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-            reader
-                .fits("every", &text, EVERY_LEN_MAX, entry.node.span)
-                .then_some(())?;
-            reader.checked("every", &entry.node, cron(&text)).map(|_| text)
-        });
+        let every = fields.get("every").and_then(|entry| reader.cron(entry));
         let timezone = fields.get("timezone").and_then(|entry| {
             let text = reader.line(entry, ZONE_LEN_MAX)?;
             let zone = reader.checked("timezone", &entry.node, zone(&text))?;

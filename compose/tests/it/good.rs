@@ -227,6 +227,7 @@ pub(crate) fn manifests() -> impl Strategy<Value = Manifest> {
                 allow_from: Vec::from_iter((bits & 2 == 2).then(|| "a/*".parse().unwrap())),
                 command: None,
                 migrations: None,
+                backup: None,
                 home: HostSelector {
                     host: (bits & 1 == 1).then(|| "eu-1".parse().unwrap()),
                     labels: BTreeMap::new(),
@@ -249,6 +250,7 @@ pub(crate) fn manifests() -> impl Strategy<Value = Manifest> {
                     }),
                     home: HostSelector::default(),
                     migrations: None,
+                    backup: None,
                     ..store.clone()
                 };
                 manifest.providers.insert("started".into(), started);

@@ -133,6 +133,7 @@ fn stored_form_of_a_provider_is_unchanged() {
             command: None,
             host: None,
             has_files: false,
+            backup: None,
         },
     );
 }
@@ -152,6 +153,7 @@ fn stored_form_of_a_provider_with_files_on_a_host_is_unchanged() {
             command: None,
             host: Some("eu-1".parse().unwrap()),
             has_files: true,
+            backup: None,
         },
     );
 }
@@ -183,6 +185,7 @@ fn stored_form_of_a_provider_with_allow_from_is_unchanged() {
             command: None,
             host: None,
             has_files: false,
+            backup: None,
         },
     );
 }
@@ -207,6 +210,7 @@ fn stored_form_of_a_provider_process_is_unchanged() {
             }),
             host: None,
             has_files: false,
+            backup: None,
         },
     );
 }
@@ -231,6 +235,7 @@ fn stored_form_of_a_provider_process_with_host_labels_is_unchanged() {
             }),
             host: None,
             has_files: false,
+            backup: None,
         },
     );
 }

@@ -9,6 +9,7 @@
 
 mod archive;
 mod artifact;
+mod backup;
 mod call;
 mod capacity;
 mod change;
@@ -38,6 +39,10 @@ mod trace;
 
 pub use archive::{Import, Imported, MissingKey, RecordQuery, StoredRecord, StoredRecords};
 pub use artifact::{Artifact, ArtifactQuery, Artifacts, Collect, Collected, Pushed};
+pub use backup::{
+    BackupQuery, BackupStatus, BeginBackup, BeginRestore, FetchFile, SendBlocks, StoreFile, StoreFiles, StoredBackup,
+    StoredBackups, Transfer, TransferQuery, TransferStep,
+};
 pub use call::{Call, Called};
 pub use capacity::{Capacity, CapacityQuery, RegionCapacity};
 pub use change::{

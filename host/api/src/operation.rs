@@ -114,6 +114,41 @@ pub fn operations() -> Vec<Operation> {
         get("/v1/providers", "Lists the deployed providers and their state on this host")
             .query::<ByName>()
             .answers::<Providers>("The providers."),
+        get("/v1/backups", "Lists the scheduled backups of a provider")
+            .query::<BackupQuery>()
+            .answers::<StoredBackups>("The backups."),
+        post("/v1/backups", "Starts a backup of a provider's files")
+            .about("Read the backup from `/v1/transfer/data`. A transfer that is not asked for during two minutes is cancelled.")
+            .takes::<BeginBackup>()
+            .answers::<Transfer>("The transfer has begun."),
+        post("/v1/restores", "Starts to replace the files of a provider by a backup")
+            .about("Write the backup to `/v1/transfer/data`, unless it is a scheduled one. Nothing is replaced before all of it is verified.")
+            .takes::<BeginRestore>()
+            .answers::<Transfer>("The transfer has begun."),
+        get("/v1/transfer", "Returns the progress of a backup or a restore")
+            .query::<TransferQuery>()
+            .answers::<Transfer>("The transfer."),
+        delete("/v1/transfer", "Cancels a backup or a restore, or releases one that has ended")
+            .query::<TransferQuery>()
+            .answers::<Transfer>("The transfer as it was."),
+        Operation {
+            answers: Content::Bytes("application/octet-stream"),
+            response_description: "At most 4 MiB. Empty if no more is ready: the backup is complete once its step is `done` and its `bytes` were read.",
+            ..get("/v1/transfer/data", "Returns the next part of a backup, or the last part again").query::<TransferQuery>()
+        },
+        Operation {
+            takes: Content::Bytes("application/octet-stream"),
+            request_description: "At most 4 MiB.",
+            ..put("/v1/transfer/data", "Uploads the next part of a backup to restore").query::<TransferQuery>()
+        }
+        .answers::<Transfer>("The transfer."),
+        get("/v1/files", "Lists the files of providers in this host's data folder").answers::<StoreFiles>("The files."),
+        post("/v1/files/fetch", "Has this host fetch the file of a provider that moves to it")
+            .takes::<FetchFile>()
+            .answers::<Transfer>("The transfer has begun."),
+        post("/v1/files/blocks", "Has this host offer the changed blocks of a provider's file")
+            .takes::<SendBlocks>()
+            .answers::<Transfer>("The transfer has begun."),
         get("/v1/links", "Lists the links: what the imports of actors resolve to")
             .query::<ByName>()
             .answers::<Links>("The links."),

@@ -48,6 +48,10 @@ pub struct Provider {
     #[serde(rename = "move")]
     #[schemars(transform = one_of)]
     pub moving: Option<Move>,
+    /// The state of the provider's scheduled backups; null if it has none.
+    #[serde(default)]
+    #[schemars(transform = one_of)]
+    pub backup: Option<crate::BackupStatus>,
 }
 
 /// Replaces `anyOf` by `oneOf`: a value and null exclude each other.

@@ -307,6 +307,14 @@ impl AdminClient {
         })
     }
 
+    /// Sends `body`, and returns the body of the response as it is.
+    pub(super) fn bytes(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, Failure> {
+        self.exchange(method, path, body, async |response| {
+            let (status, body) = (response.status(), read_body(response).await?);
+            if status.is_success() { Ok(body) } else { Err(refused(status, &body)) }
+        })
+    }
+
     /// Whether the resource at `path` exists.
     pub(super) fn has(&self, path: &str) -> Result<bool, Failure> {
         self.exchange(

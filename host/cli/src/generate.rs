@@ -43,6 +43,7 @@ pub(crate) fn embedded_provider(name: ProviderName, capability: Capability) -> P
         command: None,
         home: HostSelector::default(),
         migrations: None,
+        backup: None,
     }
 }
 

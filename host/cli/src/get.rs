@@ -378,6 +378,7 @@ const PROVIDERS: &[Column<Provider>] = &[
     ("LINKED BY", |provider| joined(&provider.linked_by)),
     ("MOVE", migration),
     ("HOST", |provider| or_dash(provider.host.as_ref())),
+    ("BACKUP", |provider| or_dash(provider.backup.as_ref().map(last_backup))),
 ];
 
 const LINKS: &[Column<Link>] = &[
@@ -573,6 +574,18 @@ fn state(provider: &Provider) -> String {
         since.unwrap_or_default(),
         reason.unwrap_or_default()
     )
+}
+
+/// The age of the last scheduled backup, and whether backups fail or are overdue.
+fn last_backup(backup: &weft_api::BackupStatus) -> String {
+    let now = jiff::Timestamp::now().as_second().unsigned_abs();
+    let age = backup.last.map(|at| std::time::Duration::from_secs(now.saturating_sub(at)));
+    let age = age.map_or_else(|| "none yet".to_owned(), |age| format!("{} ago", weft_compose::units::age_text(age)));
+    match (&backup.error, backup.overdue) {
+        (Some(_), _) => format!("{age}, failing"),
+        (None, true) => format!("{age}, overdue"),
+        (None, false) => age,
+    }
 }
 
 /// The progress of the migration of a provider's data, or why it failed.

@@ -1,5 +1,7 @@
 //! `weft provider`: moves a provider's data to another host, and cancels migrations. Also starts and follows migrations for
-//! `weft deploy --copy`.
+//! `weft deploy --copy`. [`backup`] has the subcommands for backups.
+
+mod backup;
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,6 +25,25 @@ pub(super) struct Provider {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
+    /// Write a backup of a provider with the backend `redb`, `sqlite` or `fs` to a file.
+    ///
+    /// Actors can use the provider meanwhile. The backup is of one moment, and contains every write that was acknowledged
+    /// before it began. Only its owner can read the file.
+    #[command(
+        after_help = "Examples:\n  weft provider backup carts --to carts.tar\n  weft provider backup shop/carts --to carts.tar --nats nats://10.0.0.1:4222\n\nAn earlier backup of the same provider in that file is replaced once the new one is complete and verified."
+    )]
+    Backup(backup::Backup),
+    /// List the scheduled backups of a provider that its blob store contains.
+    #[command(after_help = "Examples:\n  weft provider backups carts")]
+    Backups(backup::List),
+    /// Replace the data of a provider by a backup.
+    ///
+    /// Nothing is replaced until the whole backup is verified. The host keeps the replaced data, in a file that this command
+    /// names and also accepts as --from. Writes that actors made after the backup are only in that file.
+    #[command(
+        after_help = "Examples:\n  weft provider restore carts --from carts.tar\n  weft provider restore carts --backup 20260301T120000Z\n\nIf the host with the data is lost permanently:\n  weft provider restore carts --from carts.tar --to eu-2"
+    )]
+    Restore(backup::Restore),
     /// Cancel the migration of a provider's data. The provider keeps its old backend, or its old host.
     #[command(
         after_help = "Examples:\n  weft provider cancel carts\n\n`weft get providers` shows migrations and their progress."
@@ -32,7 +53,7 @@ enum Command {
     ///
     /// For backends that store data on one host: `redb`, `sqlite`, `fs` and `memory`. `weft get providers` shows that host.
     #[command(
-        after_help = "Examples:\n  weft provider move carts --to eu-2\n\nIf the host with the data is lost for good, use what another one has, or an empty store:\n  weft provider move carts --to eu-2 --no-copy\nPut a backup of the files into providers/NAMESPACE/APP of eu-2's data folder before."
+        after_help = "Examples:\n  weft provider move carts --to eu-2\n\nIf the host with the data is lost permanently, use `weft provider restore`. Without a backup, continue\nwith the file that another host has, or with an empty store:\n  weft provider move carts --to eu-2 --no-copy"
     )]
     Move(MoveArgs),
 }
@@ -67,6 +88,9 @@ struct Cancel {
 
 pub(super) fn run(provider: &Provider, output: Output) -> Result<(), Failure> {
     let cancel = match &provider.command {
+        Command::Backup(wanted) => return backup::back_up(wanted, output),
+        Command::Backups(wanted) => return backup::list(wanted, output),
+        Command::Restore(wanted) => return backup::restore(wanted, output),
         Command::Cancel(cancel) => cancel,
         Command::Move(wanted) => return move_to_host(wanted, output),
     };

@@ -81,6 +81,11 @@ pub fn free_name(wanted: &Path) -> PathBuf {
 /// If a file can't be renamed.
 pub fn rename_with_log(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
+    rename_log(from, to)
+}
+
+/// Renames only the write-ahead log of the store `from`, if there is one.
+pub(crate) fn rename_log(from: &Path, to: &Path) -> io::Result<()> {
     for suffix in ["-wal", "-shm"] {
         let [from, to] = [from, to].map(|path| [path.as_os_str(), suffix.as_ref()].join(OsStr::new("")));
         match fs::rename(from, to) {

@@ -5,6 +5,7 @@
 //! linked to it.
 
 pub mod blob_store;
+pub mod files;
 pub(crate) mod gate;
 pub mod health;
 pub mod key_value;
@@ -127,6 +128,15 @@ impl Gate {
             Self::KeyValue(gate) => Backend::KeyValue(Arc::new(key_value::Guarded(gate.clone()))),
             Self::Sql(gate) => Backend::Sql(Arc::new(sql::Guarded(gate.clone()))),
             Self::BlobStore(gate) => Backend::BlobStore(Arc::new(blob_store::Guarded::new(gate.clone()))),
+        }
+    }
+
+    /// The backend itself, whose writes are neither tracked nor paused.
+    pub fn store(&self) -> Backend {
+        match self {
+            Self::KeyValue(gate) => Backend::KeyValue(gate.store()),
+            Self::Sql(gate) => Backend::Sql(gate.store()),
+            Self::BlobStore(gate) => Backend::BlobStore(gate.store()),
         }
     }
 

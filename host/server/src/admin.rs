@@ -8,6 +8,7 @@
 mod access;
 pub mod archive;
 mod artifacts;
+mod backups;
 mod body;
 mod changes;
 mod conditions;
@@ -115,6 +116,8 @@ pub struct HostStatus {
     pub(crate) deployer: Deployer,
     /// Migrates providers' data.
     pub(crate) migrator: Migrator,
+    /// Backs up and restores providers' files.
+    pub(crate) backups: crate::backup::Backups,
     /// Knows rollouts, and runs schedules.
     pub(crate) leader: Leader,
     /// How busy this host is.
@@ -379,6 +382,16 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(Method::POST, "/v1/moves", migrations::begin),
         route(Method::POST, "/v1/providers/move", migrations::to_host),
         route(Method::DELETE, "/v1/moves", migrations::cancel),
+        route(Method::GET, "/v1/backups", backups::list),
+        route(Method::POST, "/v1/backups", backups::back_up),
+        route(Method::POST, "/v1/restores", backups::restore),
+        route(Method::GET, "/v1/transfer", backups::transfer),
+        route(Method::DELETE, "/v1/transfer", backups::transfer),
+        route(Method::GET, "/v1/transfer/data", backups::data),
+        route(Method::PUT, "/v1/transfer/data", backups::data),
+        route(Method::GET, "/v1/files", backups::files),
+        route(Method::POST, "/v1/files/fetch", backups::fetch),
+        route(Method::POST, "/v1/files/blocks", backups::send_blocks),
         route(Method::GET, "/v1/controllers", controllers::list),
         route(Method::POST, "/v1/controllers/remove", controllers::remove),
         route(Method::POST, "/v1/controllers/replace", controllers::replace),

@@ -33,7 +33,7 @@ use weft_compose::mount::key_of_files;
 use weft_compose::record::{AppRecord, LinkTarget, decode, encode};
 use weft_compose::rollout::Phase;
 use weft_compose::trigger::DeclaredTrigger;
-use weft_compose::{ActorName, AppName, FaultKind, HostName, Manifest, Trigger, key};
+use weft_compose::{ActorName, AppName, FaultKind, HostName, Manifest, ProviderName, Trigger, key};
 use weft_lattice::control::{CommitError, ControlStore, Entry, Expected, Index, ReadError, Transaction};
 use weft_observability::HostMetrics;
 use weft_runtime::artifact::{ArtifactError, Components, Pins};
@@ -235,6 +235,7 @@ impl Deployer {
         deployed.changed |= !migrated.summary.is_empty();
         deployed.summary.splice(..0, migrated.summary);
         deployed.warnings.extend(migrated.warnings);
+        deployed.warnings.extend(backups_beside_their_data(manifest, &homes, &desired));
         Ok(deployed)
     }
 
@@ -587,6 +588,22 @@ fn delete(current: &CurrentApp, _: &deploy::Claims) -> Result<Change, DeployErro
             current.name.to_string(),
         ))),
     }
+}
+
+/// Warnings about providers whose backups would be lost together with their data.
+fn backups_beside_their_data(manifest: &Manifest, homes: &BTreeMap<String, HostName>, desired: &Desired) -> Vec<String> {
+    let home = |name: &ProviderName| homes.get(name.name()).or_else(|| desired.providers.get(name)?.host.as_ref());
+    let warnings = manifest.providers.values().filter_map(|provider| {
+        let (name, to) = (&provider.name.value, &provider.backup.as_ref()?.value.to);
+        let is_local = is_single_host(&manifest.providers.get(to.name())?.backend.value);
+        (is_local && home(name) == home(to)).then(|| {
+            format!(
+                "the backups of {name} are on the same host as its data, so they do not survive the loss of that host: give \
+                 {to} another host, or a backend such as `s3`"
+            )
+        })
+    });
+    warnings.collect()
 }
 
 /// Checks that linked actors and providers of other apps allow this app.

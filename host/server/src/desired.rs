@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use serde::de::DeserializeOwned;
+use weft_compose::backup::{BackupPolicy, BackupRecord};
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::key::{self, Key};
 use weft_compose::migration::MigrationRecord;
@@ -65,6 +66,8 @@ pub struct Desired {
     pub migrations: BTreeMap<ProviderName, Arc<MigrationRecord>>,
     /// The hosts that have, or had, the data of providers.
     pub homes: BTreeMap<ProviderName, Arc<HomeRecord>>,
+    /// The results of scheduled backups.
+    pub backups: BTreeMap<ProviderName, Arc<BackupRecord>>,
     /// Quotas of namespaces on each host.
     pub quotas: BTreeMap<String, Arc<QuotaRecord>>,
     /// Parts of replaced revisions of apps, by the numbers of revision and part. Without their manifests, which only the
@@ -167,6 +170,7 @@ impl Desired {
             }
             Key::Migration(name) => put(&mut self.migrations, name, key, value),
             Key::Home(name) => put(&mut self.homes, name, key, value),
+            Key::Backup(name) => put(&mut self.backups, name, key, value),
             Key::Quota(namespace) => put(&mut self.quotas, namespace, key, value),
             Key::Revision(app, revision, part) => {
                 let name = (app, revision, part);
@@ -224,6 +228,12 @@ impl Desired {
         })
     }
 
+    /// The providers with scheduled backups, each with its setting and its results so far.
+    pub(crate) fn scheduled_backups(&self) -> impl Iterator<Item = (&BackupPolicy, &BackupRecord)> {
+        let records = self.backups.iter();
+        records.filter_map(|(name, record)| Some((self.providers.get(name)?.backup.as_ref()?, &**record)))
+    }
+
     /// An actor of another app that is linked to a provider, or gets its events.
     pub(crate) fn foreign_user(&self, provider: &ProviderName) -> Option<&ActorName> {
         let links = self.links.values().flat_map(|links| links.iter());
@@ -267,6 +277,7 @@ impl Desired {
             secrets: of(&self.secrets, |name, _| name.namespace() == namespace),
             migrations: of(&self.migrations, |name, _| name.namespace() == namespace),
             homes: of(&self.homes, |name, _| name.namespace() == namespace),
+            backups: of(&self.backups, |name, _| name.namespace() == namespace),
             quotas: of(&self.quotas, |name, _| name == namespace),
             revisions: of(&self.revisions, |(app, ..), _| app.namespace() == namespace),
             // The rest is about the whole lattice, which clients of one namespace don't see.

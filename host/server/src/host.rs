@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use weft_control::Store;
 use weft_http::Proxies;
@@ -34,6 +34,7 @@ use weft_runtime::system::SystemFacts;
 
 use self::metrics::{observe, observe_certificates};
 use crate::admin::{self, AdminError, HostStatus};
+use crate::backup::Backups;
 use crate::capacity::Utilization;
 use crate::command::ProviderProcesses;
 use crate::config::{Config, Deployment, Purpose};
@@ -294,7 +295,9 @@ impl Host {
             vault: vault.clone(),
         });
         let reconciling = CancellationToken::new();
-        let reconciler = reconciler.run(reconciling.clone());
+        let (replacements, to_replace) = mpsc::channel(1);
+        let backups = Backups::start(data.host_id(), data.providers(), progress.clone(), mesh.clone(), replacements, &shutdown);
+        let reconciler = reconciler.run(to_replace, reconciling.clone());
         shutdown
             .servers
             .spawn(panics::essential("the reconciler", reconciler));
@@ -320,6 +323,7 @@ impl Host {
             mesh: mesh.clone(),
             invoker: invoker.clone(),
             runs: Arc::default(),
+            backups: backups.clone(),
         };
         let utilization = Utilization::default();
         let measure = utilization.clone().measure(places.clone(), cores());
@@ -331,6 +335,7 @@ impl Host {
             progress: progress.clone(),
             mesh: mesh.clone(),
             migrations: Arc::<Migrations>::default(),
+            backups: backups.clone(),
         };
         if embedded.is_some() {
             let moving = migrator.clone().run(shutdown.end.clone());
@@ -380,6 +385,7 @@ impl Host {
             utilization: utilization.clone(),
             capacity_target: config.capacity_target,
             migrator,
+            backups,
             ingress: ingress.clone(),
             leaving: shutdown.leaving.clone(),
             is_serving: Arc::default(),

@@ -3,6 +3,7 @@
 //! Each duty is a loop that runs on every controller, and acts only while that leads. What it has to remember is in the
 //! control store, and each write compares what it read: so another controller can take over at any moment.
 
+mod backups;
 mod hosts;
 mod placements;
 pub(crate) mod rollouts;
@@ -41,6 +42,7 @@ pub(crate) struct Leader {
     pub(crate) mesh: Option<Arc<Mesh>>,
     pub(crate) invoker: Invoker,
     pub(crate) runs: Arc<RunCounts>,
+    pub(crate) backups: crate::backup::Backups,
 }
 
 impl Leader {
@@ -51,6 +53,7 @@ impl Leader {
                 self.place_actors(),
                 self.drive_rollouts(),
                 self.tick_schedules(),
+                self.make_backups(),
                 self.trim_events()
             )
         };

@@ -7,12 +7,13 @@
 //! - [`deploy`], [`desired`], [`reconcile`]: the desired state is written, read and applied.
 //! - [`leader`]: what is done once per lattice. [`events`]: what has happened. [`capacity`]: how many hosts are needed.
 //! - [`secret`]: root keys and the values that they open. [`command`]: processes of external providers.
-//! - [`migration`]: copies the data of providers to other backends.
+//! - [`migration`]: copies the data of providers to other backends. [`backup`]: backs up and restores their files.
 //! - [`mesh`]: this host among the others of its lattice.
 //! - [`admin`]: the admin API. [`logs`]: the latest log lines. [`monitoring`]: what is measured from time to time.
 //! - [`config`], [`data`], [`stored_records`], [`shutdown`], [`panics`]: the process around it.
 
 pub mod admin;
+pub mod backup;
 mod capacity;
 pub mod command;
 pub mod config;
@@ -23,6 +24,7 @@ mod events;
 pub mod host;
 pub mod ingress;
 mod leader;
+mod locks;
 pub mod logs;
 pub mod mesh;
 mod migration;

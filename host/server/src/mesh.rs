@@ -44,7 +44,7 @@ use self::continuation::Continuations;
 pub use self::control_store::{OwnRecords, TakeOverError};
 pub(crate) use self::controllers::silence;
 pub use self::details::Details;
-pub(crate) use self::details::{KNOWS_WASI_0_3, LEVEL};
+pub(crate) use self::details::{KNOWS_BACKUPS, KNOWS_WASI_0_3, LEVEL};
 pub use self::identity::DuplicateHost;
 pub use self::join::{JoinContext, JoinError};
 use self::join::{Joined, Participant};
@@ -236,6 +236,13 @@ impl Mesh {
             )),
             None => Ok(()),
         }
+    }
+
+    /// Whether the host `name` runs a version below `level`.
+    pub(crate) fn is_older(&self, name: &HostName, level: u32) -> bool {
+        let members = self.members();
+        let mut runs = members.iter().filter(|member| member.host.name == name.as_str() && member.is_there());
+        runs.clone().next().is_some() && runs.all(|run| run.details.level < level)
     }
 
     /// Waits until other hosts have reported, or would have if there were any: each reports once a second.

@@ -111,6 +111,8 @@ pub(crate) struct Migrator {
     pub mesh: Option<Arc<Mesh>>,
     /// The state of the migrations.
     pub migrations: Arc<Migrations>,
+    /// Copies files between hosts.
+    pub backups: crate::backup::Backups,
 }
 
 /// A step of a migration failed. It is retried.
@@ -339,6 +341,7 @@ impl Migrator {
                     config: put.to.config.clone(),
                     host: put.to.host.clone(),
                     has_files: has_files(&put.to.backend),
+                    backup: provider.backup.clone().filter(|_| has_files(&put.to.backend)),
                     ..provider
                 };
                 // As each change of an app does: of two concurrent ones, only one succeeds.

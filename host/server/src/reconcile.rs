@@ -11,6 +11,7 @@
 
 mod conditions;
 mod connections;
+mod files;
 mod migrations;
 mod placing;
 mod probes;
@@ -19,14 +20,14 @@ mod scope;
 mod snapshot;
 mod triggers;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinError;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -46,6 +47,7 @@ use weft_runtime::provider::{Backend, Guard, MEMORY, Provider, ProviderError, Se
 use weft_runtime::quota::{Quota, Quotas};
 use weft_runtime::state::State;
 
+pub(crate) use self::files::{Replacement, refuse_during_migration};
 use self::placing::{PendingHosts, PlacementTracker};
 use self::probes::CanaryStatus;
 use self::rollouts::Rollouts;
@@ -164,6 +166,8 @@ pub(crate) struct Reconciler {
     retiring: Vec<(ProviderRecord, Arc<Provider>)>,
     /// The targets of migrations.
     targets: BTreeMap<ProviderName, (ProviderRecord, Arc<Provider>)>,
+    /// Files whose data is also in another store: those that a migration has copied from, or is filling.
+    copied_files: BTreeSet<PathBuf>,
     /// The pass of each migration for which writes are tracked.
     passes: BTreeMap<ProviderName, u64>,
     actors: BTreeMap<ActorName, (Arc<ActorRecord>, Arc<Actor>)>,
@@ -239,6 +243,7 @@ impl Reconciler {
             providers: HashMap::new(),
             retiring: Vec::new(),
             targets: BTreeMap::new(),
+            copied_files: BTreeSet::new(),
             passes: BTreeMap::new(),
             actors: BTreeMap::new(),
             placing: PlacementTracker::new(),
@@ -254,7 +259,7 @@ impl Reconciler {
     }
 
     /// Reconciles until `stop`, then closes all providers. Stop it only when no invocation runs any more.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
+    pub(crate) async fn run(mut self, mut replacements: mpsc::Receiver<Replacement>, stop: CancellationToken) {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         if let Some(mesh) = &self.mesh {
             // Data may have moved away from this host while it was stopped.
@@ -297,12 +302,16 @@ impl Reconciler {
             let desired = self.progress.borrow().desired.clone();
             let is_displaced = |actor: &&ActorName| !self.is_placed(&desired, actor);
             let displaced: Vec<_> = self.actors.keys().filter(is_displaced).cloned().collect();
-            tokio::select! {
+            let replacement = tokio::select! {
                 () = stop.cancelled() => break,
-                () = wait => {}
-                () = self.triggers.closed() => {}
-                () = self.rollouts.expired() => {}
-                () = self.placing.changed(self.mesh.as_deref(), &displaced) => {}
+                Some(replacement) = replacements.recv() => Some(replacement),
+                () = wait => None,
+                () = self.triggers.closed() => None,
+                () = self.rollouts.expired() => None,
+                () = self.placing.changed(self.mesh.as_deref(), &displaced) => None,
+            };
+            if let Some(replacement) = replacement {
+                self.replace(replacement).await;
             }
         }
         self.state.store(Arc::default());
@@ -440,6 +449,9 @@ impl Reconciler {
             match opened {
                 Ok(Ok(mut provider)) => {
                     provider.secrets = used;
+                    if let Some(path) = data_path(record, &self.provider_folder).filter(|_| !provider.is_remote()) {
+                        self.copied_files.remove(&path);
+                    }
                     let open = (record.clone(), Arc::new(provider));
                     if let Some(before) = self.providers.insert(name.clone(), open) {
                         // Running invocations end on the previous one, which is then closed.
@@ -549,12 +561,12 @@ impl Reconciler {
         let (path, name) = (path.display(), &record.name);
         Some(match (&self.mesh, &record.host) {
             (Some(mesh), _) => format!(
-                "its data is missing on {host}, and no empty store takes its place: put {path} back from a backup, or begin \
-                 with an empty one by `weft provider move {name} --to {host} --no-copy`",
+                "its data is missing on {host} ({path}), and no empty store takes its place: restore a backup with `weft provider \
+                 restore {name}`, or begin with an empty store by `weft provider move {name} --to {host} --no-copy`",
                 host = mesh.name
             ),
             (None, Some(host)) => format!("its data is on the host {host}, and this one is in no lattice"),
-            (None, None) => format!("its data is missing: put {path} back from a backup"),
+            (None, None) => format!("its data is missing ({path}): restore a backup with `weft provider restore {name}`"),
         })
     }
 
@@ -585,25 +597,15 @@ impl Reconciler {
         mesh.serve_providers(all);
     }
 
-    /// Closes the retiring providers whose last invocation has ended. Files whose data has moved to another host get
-    /// another name, so that nothing takes them for the current ones.
+    /// Closes the retiring providers whose last invocation has ended.
     async fn close_unused(&mut self, desired: &Desired) {
         let retiring = std::mem::take(&mut self.retiring).into_iter();
         let (used, unused): (Vec<_>, Vec<_>) = retiring.partition(|(_, provider)| provider.is_used());
         self.retiring = used;
         for (record, provider) in unused {
             provider.close().await;
-            let has_moved = desired.providers.get(&record.name).is_some_and(|wanted| {
-                let mesh = self.mesh.as_ref();
-                is_single_host(&wanted.backend)
-                    && mesh.is_some_and(|mesh| mesh.is_home(wanted) == Some(false))
-            });
-            let old =
-                data_path(&record, &self.provider_folder).filter(|_| has_moved && !provider.is_remote());
-            if let Some(path) = old.filter(|path| path.exists())
-                && let Err(error) = weft_runtime::files::set_aside(&path)
-            {
-                tracing::warn!(path = %path.display(), %error, "failed to rename the files of a provider that has moved");
+            if !provider.is_remote() {
+                self.leave_files(&record, desired);
             }
         }
     }

@@ -116,6 +116,10 @@ catalog! {
             "Size of a store in memory, in a file, in Redis, or in a JetStream bucket or message stream, measured once a minute. For `fs`, what is used of its disk.";
         PROVIDER_LIMIT: Gauge, Unit::Bytes, "weft.provider.limit", [WEFT_PROVIDER],
             "Size at which that store is full, if it has a limit. On a disk, its size and what is available.";
+        BACKUP_AGE: Gauge, SECONDS, "weft.backup.age", [WEFT_PROVIDER],
+            "Time since the last successful scheduled backup of the provider began.";
+        BACKUP_SIZE: Gauge, Unit::Bytes, "weft.backup.size", [WEFT_PROVIDER],
+            "Size of the last successful scheduled backup of the provider.";
         PROVIDER_CIRCUIT_OPEN: Gauge, count("{provider}"), "weft.provider.circuit.open", [WEFT_PROVIDER],
             "1 while calls of the provider fail at once and only the host's health check tries it.";
         PROVIDER_DOWNS: Counter, count("{event}"), "weft.provider.downs", [WEFT_PROVIDER],

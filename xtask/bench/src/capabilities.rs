@@ -89,6 +89,7 @@ pub(crate) fn open(
         command: None,
         host: None,
         has_files: false,
+        backup: None,
     };
     let provider = Provider::open(&record, folder)?;
     Ok((record.name, Arc::new(provider)))

@@ -95,7 +95,7 @@ impl Reader {
         }
     }
 
-    pub(super) fn known_provider(&mut self, name: &str, span: Span) {
+    pub(crate) fn known_provider(&mut self, name: &str, span: Span) {
         if !self.providers.contains(name) {
             self.faults.push(span, || FaultKind::UnknownProvider {
                 app: "this app".to_owned(),

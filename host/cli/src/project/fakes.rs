@@ -79,6 +79,8 @@ impl Fakes {
             )));
         }
         for (name, provider) in &mut manifest.providers {
+            // A test's data must not take the place of real backups.
+            provider.backup = None;
             let backend = provider.backend.value.clone();
             if !(is_single_host(&backend) || backend == LATTICE || self.keep.contains(name)) {
                 *provider = Provider {

@@ -135,6 +135,12 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
         true
     }
 
+    /// Waits for running writes, and makes new ones wait until the returned guard is dropped. Unlike
+    /// [`Self::pause_writes`], this is independent of migrations. `None` if running writes did not end in time.
+    pub async fn hold_writes(&self) -> Option<OwnedRwLockWriteGuard<()>> {
+        timeout(DRAIN_TIMEOUT, self.writes.clone().write_owned()).await.ok()
+    }
+
     /// Whether writes are paused.
     pub fn is_paused(&self) -> bool {
         lock(&self.pause).is_some()

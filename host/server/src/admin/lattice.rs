@@ -80,6 +80,7 @@ pub(super) async fn forward_to_controller(
         None => {
             !matches!(*request.method(), Method::GET | Method::HEAD)
                 && !["/v1/call", "/v1/stores", "/v1/schema"].contains(&path)
+                && !super::backups::PATHS.iter().any(|start| path.starts_with(start))
         }
     };
     if !of_controller {

@@ -266,6 +266,18 @@ pub(super) async fn providers(
             state,
             since,
             reason,
+            backup: record.backup.as_ref().map(|policy| {
+                let results = desired.backups.get(name);
+                let now = crate::mesh::seconds_now();
+                api::BackupStatus {
+                    every: policy.every.clone(),
+                    to: policy.to.to_string(),
+                    keep: policy.keep,
+                    last: results.and_then(|results| Some(results.last.as_ref()?.at)),
+                    error: results.and_then(|results| Some(results.failure.as_ref()?.reason.clone())),
+                    overdue: results.is_some_and(|results| policy.overdue_since(results, now).is_some()),
+                }
+            }),
             moving: desired
                 .migrations
                 .get(name)

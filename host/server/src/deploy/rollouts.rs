@@ -13,7 +13,7 @@ use weft_runtime::component::lazy::LazyComponent;
 
 use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
 use crate::desired::Desired;
-use crate::mesh::KNOWS_WASI_0_3;
+use crate::mesh::{KNOWS_BACKUPS, KNOWS_WASI_0_3};
 
 /// What happens to a rollout next.
 #[derive(Debug, PartialEq, Eq)]
@@ -61,6 +61,10 @@ impl Deployer {
         if let Some(mesh) = &self.mesh {
             if let Some(feature) = compatibility_feature(manifest, components) {
                 mesh.check_level_from(KNOWS_WASI_0_3, feature)
+                    .map_err(DeployError::refused)?;
+            }
+            if manifest.providers.values().any(|provider| provider.backup.is_some()) {
+                mesh.check_level_from(KNOWS_BACKUPS, "`backup` of providers")
                     .map_err(DeployError::refused)?;
             }
             match mesh.check_level("rollouts, probes, placements or schedules") {

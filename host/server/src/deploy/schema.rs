@@ -228,6 +228,7 @@ pub(super) fn record(name: ProviderName, backend: &str, config: BTreeMap<String,
         command: None,
         host: None,
         has_files: false,
+        backup: None,
     }
 }
 

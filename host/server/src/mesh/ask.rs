@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Request;
+use http::{Method, Request};
 use http_body_util::BodyExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -56,11 +56,15 @@ impl Mesh {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, String> {
+        let answer = self.request(name, Method::POST, path, json!(body).to_string().into()).await?;
+        serde_json::from_slice(&answer).map_err(|error| error.to_string())
+    }
+
+    /// The body of a successful response of the host `name`, or why there is none.
+    pub(crate) async fn request(&self, name: &HostName, method: Method, path: &str, body: Bytes) -> Result<Bytes, String> {
         let reach = reach_soon(&self.host(name)).await.ok_or("it can't be reached")?;
-        let request = Request::post(path).header("host", "localhost");
-        let request = request
-            .body(whole(json!(body).to_string().into()))
-            .map_err(|error| error.to_string())?;
+        let request = Request::builder().method(method).uri(path).header("host", "localhost");
+        let request = request.body(whole(body)).map_err(|error| error.to_string())?;
         let answered = send(&reach, call(HOST_TARGET, self.name.as_str()), false, request).await;
         let (head, body) = answered.map_err(|failure| failure.to_string())?.0.into_parts();
         let body = body
@@ -68,11 +72,11 @@ impl Mesh {
             .await
             .map_err(|error| error.to_string())?
             .to_bytes();
-        match head.status.is_success() {
-            true => serde_json::from_slice(&body).map_err(|error| error.to_string()),
-            false => Err(serde_json::from_slice(&body)
-                .map_or_else(|_| head.status.to_string(), |problem: Problem| problem.detail)),
+        if head.status.is_success() {
+            return Ok(body);
         }
+        let problem = serde_json::from_slice::<Problem>(&body);
+        Err(problem.map_or_else(|_| head.status.to_string(), |problem| problem.detail))
     }
 
     /// Whether `actor` runs on the host `name`, according to that host.

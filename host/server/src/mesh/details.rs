@@ -15,8 +15,10 @@ pub(super) const KNOWS_ROLLOUTS: u32 = 3;
 pub(super) const KNOWS_STATS: u32 = 4;
 /// The level of versions that know WASI 0.3, environments and files of actors, exact routes, and sockets.
 pub(crate) const KNOWS_WASI_0_3: u32 = 5;
+/// The level of versions that back up, restore and move the files of providers.
+pub(crate) const KNOWS_BACKUPS: u32 = 6;
 /// The level of this version.
-pub(crate) const LEVEL: u32 = KNOWS_WASI_0_3;
+pub(crate) const LEVEL: u32 = KNOWS_BACKUPS;
 
 /// The details of one host, as JSON. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::time::Duration;
 
 use weft_compose::AppName;
 use weft_observability::metrics::catalog::*;
@@ -11,7 +12,7 @@ use weft_runtime::system::SystemFacts;
 
 use super::{Disk, lock};
 use crate::admin::HostStatus;
-use crate::mesh::{LEVEL, Mesh};
+use crate::mesh::{LEVEL, Mesh, seconds_now};
 use crate::reconcile::Progress;
 
 impl HostStatus {
@@ -22,6 +23,13 @@ impl HostStatus {
         report_conditions(&progress, out);
         for (name, app) in &progress.desired.apps {
             out.add(&APP_REVISION, [name.as_str()], app.revision);
+        }
+        for (_, record) in progress.desired.scheduled_backups() {
+            if let Some(last) = &record.last {
+                let age = Duration::from_secs(seconds_now().saturating_sub(last.at));
+                out.add(&BACKUP_AGE, [record.provider.as_str()], nanos(age));
+                out.add(&BACKUP_SIZE, [record.provider.as_str()], last.bytes);
+            }
         }
         for (name, guard) in &*progress.guards {
             out.add_latency(&PROVIDER_DURATION, name.as_str(), &guard.health.latency);

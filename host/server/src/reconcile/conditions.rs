@@ -2,12 +2,14 @@
 
 use std::sync::Weak;
 
+use jiff::Timestamp;
 use weft_compose::HostName;
 use weft_compose::record::LinkTarget;
 use weft_observability::metrics::ProviderReport;
 use weft_runtime::provider::health::HealthState;
 
 use super::{Condition, Progress, link_subject};
+use crate::mesh::seconds_now;
 
 impl Progress {
     /// All conditions of this host. To those of the reconciler, this adds: faults of the lattice, actors whose hosts
@@ -38,6 +40,7 @@ impl Progress {
             });
         }
         conditions.extend(self.unplaced());
+        conditions.extend(self.backup_conditions());
         conditions.extend(self.pending_hosts.iter().map(|(name, pending_hosts)| {
             let hosts: Vec<&str> = pending_hosts.hosts.iter().map(HostName::as_str).collect();
             Condition {
@@ -77,8 +80,9 @@ impl Progress {
             app: Some(name.app_name()),
             subject: format!("provider {name}"),
             reason: format!(
-                "the host that has its data, {home}, can't be reached: start it again, or if it is lost for good, have another \
-                 one take its place with a backup or an empty store by `weft provider move {name} --to HOST --no-copy`"
+                "the host that has its data, {home}, can't be reached: start it again; only if it is lost permanently, restore a \
+                 backup on another host with `weft provider restore {name} --to HOST`, or begin with an empty store by `weft \
+                 provider move {name} --to HOST --no-copy`"
             ),
             since: *since,
             attempts: None,
@@ -109,6 +113,29 @@ impl Progress {
             }));
         }
         conditions
+    }
+
+    /// Scheduled backups that fail or are overdue. Every host reports them, because the cause may be a missing leader.
+    fn backup_conditions(&self) -> impl Iterator<Item = Condition> {
+        let now = seconds_now();
+        self.desired.scheduled_backups().filter_map(move |(policy, record)| {
+            let last = record.last.as_ref().and_then(|last| Timestamp::from_second(last.at.try_into().ok()?).ok());
+            let last = last.map_or_else(|| "there is no backup yet".to_owned(), |at| format!("the last backup is of {at}"));
+            let (reason, since) = match &record.failure {
+                Some(failure) => (format!("it fails, and {last}: {}", failure.reason), failure.since),
+                None => (
+                    format!("it is overdue, and {last}: check that `weft get controllers` shows a leader, and read that host's log"),
+                    policy.overdue_since(record, now)?,
+                ),
+            };
+            Some(Condition {
+                app: Some(record.provider.app_name()),
+                subject: format!("backup of {}", record.provider),
+                reason,
+                since,
+                attempts: record.failure.as_ref().map(|failure| failure.count.into()),
+            })
+        })
     }
 
     /// Actors with fewer hosts than wanted, and those that run nowhere because none of their hosts is there.

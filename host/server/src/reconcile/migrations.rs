@@ -13,7 +13,7 @@ use weft_compose::ProviderName;
 use weft_compose::capability::has_files;
 use weft_compose::migration::{BackendConfig, MigrationRecord, Step};
 use weft_compose::record::ProviderRecord;
-use weft_runtime::provider::{Gate, Provider, blob_store, key_value};
+use weft_runtime::provider::{Gate, Provider, blob_store, data_path, key_value};
 
 use super::{NewCondition, Reconciler, is_same_store};
 use crate::desired::Desired;
@@ -258,7 +258,9 @@ impl Reconciler {
             return Err("the store that was here before is still being read".to_owned());
         }
         let used = self.secrets.of_provider(&wanted)?;
+        let new_path = data_path(&wanted, &self.provider_folder).filter(|path| !path.exists());
         let opened = self.open_provider(&wanted, &used, true).await;
+        self.copied_files.extend(new_path.filter(|path| path.exists()));
         let opened = opened.map_err(|error| redacted(error_chain(&error), &used))?;
         let mut target = opened.map_err(|error| redacted(error_chain(&error), &used))?;
         target.secrets = used;
@@ -289,6 +291,10 @@ impl Reconciler {
         }
         let old_record = std::mem::replace(record, wanted.clone());
         *provider = Arc::new(switched);
+        if let Some(path) = data_path(wanted, &self.provider_folder) {
+            self.copied_files.remove(&path);
+        }
+        self.copied_files.extend(data_path(&old_record, &self.provider_folder));
         self.retiring.push((old_record, Arc::new(old)));
         self.targets.remove(&open.name);
         tracing::info!(

@@ -1,0 +1,168 @@
+//! Backups, restores, and the files of providers on a host.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Starts a backup of a provider with the backend `redb`, `sqlite` or `fs`.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BeginBackup {
+    /// Name of the provider. A short name works if it is unique.
+    pub provider: String,
+    /// Write the backup to the blob store that the provider's `backup` names, instead of offering it for download.
+    #[serde(default)]
+    pub store: bool,
+}
+
+/// Starts to replace the data of a provider by a backup.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BeginRestore {
+    /// Name of the provider. A short name works if it is unique.
+    pub provider: String,
+    /// Name of the host that gets the data; by default the host that has the provider's data. Another host serves the data
+    /// only after `POST /v1/providers/move` with `no_copy`.
+    pub host: Option<String>,
+    /// Name of a scheduled backup to read. Without it, the client uploads the backup.
+    pub backup: Option<String>,
+    /// Accept the backup of another provider, and another host although the host with the data is running.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// What a transfer is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum TransferStep {
+    /// The host makes a consistent copy of the store.
+    Copying,
+    /// The host sends the copy.
+    Sending,
+    /// The host receives a copy.
+    Receiving,
+    /// The host checks the copy that it has received.
+    Verifying,
+    /// The host replaces the store by the copy.
+    Replacing,
+    /// The transfer has succeeded.
+    Done,
+    /// The transfer has failed.
+    Failed,
+}
+
+/// A backup, restore or move of a provider's files that a host works on.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Transfer {
+    /// Name of the host that works on it.
+    pub host: String,
+    /// Its id on that host.
+    pub id: String,
+    /// Full name of the provider.
+    pub provider: String,
+    /// The current step.
+    pub step: TransferStep,
+    /// Bytes that the current step has handled. After the last step, the bytes that were sent or received.
+    pub bytes: u64,
+    /// Approximate size of the store in bytes; 0 while it is unknown.
+    pub total: u64,
+    /// Why it failed; null if it has not.
+    pub error: Option<String>,
+    /// After a restore, the path on the host where the replaced data is kept; null if there was none.
+    pub kept: Option<String>,
+}
+
+/// Names a transfer.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct TransferQuery {
+    /// Name of the host that works on it.
+    pub host: String,
+    /// Its id on that host.
+    pub id: String,
+    /// For its data: the number of bytes before this part.
+    #[serde(default)]
+    pub offset: u64,
+}
+
+/// Names the provider whose scheduled backups are listed.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct BackupQuery {
+    /// Name of the provider. A short name works if it is unique.
+    pub provider: String,
+}
+
+/// The scheduled backups of a provider that its blob store contains.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct StoredBackups {
+    /// The backups, the oldest first.
+    pub backups: Vec<StoredBackup>,
+}
+
+/// A scheduled backup.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct StoredBackup {
+    /// Its name, which is the time at which it began, such as `20260301T120000Z`.
+    pub name: String,
+    /// Its size in bytes.
+    pub bytes: u64,
+}
+
+/// The state of a provider's scheduled backups.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct BackupStatus {
+    /// The cron expression, in UTC.
+    pub every: String,
+    /// Full name of the blob store that receives the backups.
+    pub to: String,
+    /// Number of backups that are kept.
+    pub keep: u32,
+    /// When the last successful backup began, in seconds since 1970; null if there is none.
+    pub last: Option<u64>,
+    /// Why the last attempt failed; null if it did not.
+    pub error: Option<String>,
+    /// Whether a backup is overdue.
+    pub overdue: bool,
+}
+
+/// The files of providers in a host's data folder.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct StoreFiles {
+    /// The files and folders that a provider would open. Those that were set aside are left out.
+    pub files: Vec<StoreFile>,
+}
+
+/// The file or folder of a provider.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct StoreFile {
+    /// Full name of the provider.
+    pub provider: String,
+    /// The backend that wrote it.
+    pub backend: String,
+    /// Whether it is the provider's current data, according to this host's records.
+    pub is_current: bool,
+    /// Whether the disk has room for a copy of it.
+    pub has_room_for_copy: bool,
+}
+
+/// Has the host that a provider moves to fetch the provider's file. Only the leader sends this.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FetchFile {
+    /// Full name of the provider.
+    pub provider: String,
+    /// When the migration was started, as its record says.
+    pub at: String,
+    /// The pass of the migration.
+    pub pass: u64,
+    /// Whether the file then replaces the new store. Otherwise it is kept, so that the next fetch needs only the changes.
+    pub install: bool,
+}
+
+/// Asks for the blocks of a provider's file that differ from an earlier copy. Only hosts send this.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SendBlocks {
+    /// Full name of the provider.
+    pub provider: String,
+    /// The digest of each block of the earlier copy.
+    pub digests: Vec<String>,
+}

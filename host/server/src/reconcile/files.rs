@@ -1,0 +1,142 @@
+//! Replaces the files of providers, and sets aside files whose data has moved.
+//!
+//! The reconciler does this between its rounds, because it alone opens and closes providers and applies the steps of
+//! migrations. A file is renamed to `.before` only if its data is known to be on another host, so the runbooks may tell
+//! operators to delete such files. A file that a restore or a move replaces may be the only copy, and gets the suffix
+//! `.replaced-TIME` instead.
+
+use std::path::PathBuf;
+
+use jiff::Timestamp;
+use tempfile::TempDir;
+use tokio::sync::oneshot;
+use weft_capabilities::error_chain;
+use weft_compose::ProviderName;
+use weft_compose::capability::is_single_host;
+use weft_compose::migration::Step;
+use weft_compose::record::ProviderRecord;
+use weft_runtime::files::{free_name, set_aside};
+use weft_runtime::provider::data_path;
+use weft_runtime::provider::files::{ReplaceError, Swap};
+
+use super::Reconciler;
+use super::migrations::is_migrating;
+use crate::desired::Desired;
+
+/// Asks the reconciler to put a new store into the place of a provider's store.
+pub(crate) struct Replacement {
+    pub provider: ProviderName,
+    /// The backend that can open the new store.
+    pub backend: String,
+    /// The new store, verified and synced.
+    pub new: PathBuf,
+    /// The folder that contains the new store. It is deleted afterwards.
+    pub staging: TempDir,
+    /// The start time and the pass of the migration whose target is replaced. `None` for a restore.
+    pub migration: Option<(String, u64)>,
+    /// Receives the path at which the previous store is kept. If the receiver is gone, nothing is replaced.
+    pub done: oneshot::Sender<Result<Option<PathBuf>, String>>,
+}
+
+/// Checks that the data of a provider is not being migrated.
+///
+/// # Errors
+/// The reason for an operator.
+pub(crate) fn refuse_during_migration(desired: &Desired, name: &ProviderName) -> Result<(), String> {
+    if is_migrating(desired, name) {
+        return Err(format!(
+            "the data of {name} is being migrated: wait for the end, or stop the migration with `weft provider cancel {name}`"
+        ));
+    }
+    Ok(())
+}
+
+impl Reconciler {
+    /// Carries out a replacement, and answers it.
+    pub(super) async fn replace(&mut self, replacement: Replacement) {
+        let replaced = self.replace_files(&replacement).await;
+        let Replacement { done, staging, .. } = replacement;
+        drop(staging);
+        // An error means that the transfer was cancelled meanwhile.
+        done.send(replaced).ok();
+    }
+
+    async fn replace_files(&mut self, replacement: &Replacement) -> Result<Option<PathBuf>, String> {
+        let (name, is_target) = (&replacement.provider, replacement.migration.is_some());
+        let desired = self.desired().await.map_err(|error| error_chain(&error))?;
+        let changed = || format!("{name} was changed meanwhile, and nothing was replaced");
+        let record = desired.providers.get(name).filter(|record| record.backend == replacement.backend);
+        let record = record.ok_or_else(changed)?;
+        let path = data_path(record, &self.provider_folder).ok_or_else(changed)?;
+        match &replacement.migration {
+            None => refuse_during_migration(&desired, name)?,
+            Some((at, pass)) => {
+                let migration = desired.migrations.get(name).filter(|now| (&now.at, now.pass) == (at, *pass));
+                migration.filter(|now| now.step < Step::Switched).ok_or_else(changed)?;
+            }
+        }
+        let has_file = |(open, provider): &&(ProviderRecord, std::sync::Arc<weft_runtime::provider::Provider>)| {
+            !provider.is_remote() && data_path(open, &self.provider_folder).as_ref() == Some(&path)
+        };
+        let open = if is_target { self.targets.get(name) } else { self.providers.get(name) };
+        let open = open.filter(has_file).cloned();
+        let mut others = self.retiring.iter().chain(self.targets.values().filter(|_| !is_target));
+        if others.any(|other| has_file(&other)) || is_target && open.is_none() {
+            return Err(format!("the store of {name} is being opened or closed: try again"));
+        }
+        if replacement.done.is_closed() {
+            return Err("the transfer was cancelled".to_owned());
+        }
+        let is_disposable = is_target && self.copied_files.contains(&path);
+        let previous = if is_disposable {
+            replacement.staging.path().join("previous")
+        } else {
+            let suffix = format!("replaced-{}", Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
+            free_name(&path.with_added_extension(suffix))
+        };
+        let swap = Swap {
+            path: path.clone(),
+            new: replacement.new.clone(),
+            previous: previous.clone(),
+        };
+        let had_previous = match open {
+            Some((open, provider)) => provider.replace_files(&open, &self.provider_folder, swap).await,
+            None => swap.run().map_err(ReplaceError::Unchanged),
+        };
+        if let Err(ReplaceError::Closed(_)) = &had_previous {
+            // The next round opens it again, or reports a condition.
+            drop(if is_target { self.targets.remove(name) } else { self.providers.remove(name) });
+        }
+        let had_previous = had_previous.map_err(|error| error_chain(&error))?;
+        if is_target {
+            self.copied_files.insert(path);
+        } else {
+            self.copied_files.remove(&path);
+        }
+        Ok((had_previous && !is_disposable).then_some(previous))
+    }
+
+    /// Handles the files of a provider that this host has closed, if the provider's data is on another host now.
+    pub(super) fn leave_files(&mut self, closed: &ProviderRecord, desired: &Desired) {
+        let Some(path) = data_path(closed, &self.provider_folder).filter(|path| path.exists()) else {
+            return;
+        };
+        let is_copied = self.copied_files.remove(&path);
+        let has_moved = desired.providers.get(&closed.name).is_some_and(|wanted| {
+            let mesh = self.mesh.as_ref();
+            is_single_host(&wanted.backend) && mesh.is_some_and(|mesh| mesh.is_home(wanted) == Some(false))
+        });
+        if !has_moved {
+            return;
+        }
+        let (provider, shown) = (closed.name.as_str(), path.display());
+        if !is_copied {
+            tracing::warn!(provider, path = %shown, "another host serves this provider, and the data in this file was not copied there");
+            return;
+        }
+        match set_aside(&path) {
+            Ok(kept) => tracing::info!(provider, path = %kept.display(), "renamed a file whose data is on another host"),
+            Err(error) => tracing::warn!(path = %shown, %error, "failed to rename the files of a provider that has moved"),
+        }
+    }
+}
