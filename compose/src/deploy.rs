@@ -627,9 +627,16 @@ fn unmigrated_data_warnings(manifest: &Manifest, current: &CurrentApp) -> Vec<St
         let stores = was.capability == wanted.capability && was.capability != Capability::Messaging;
         let remedy = match was.backend.as_str() {
             OUTSIDE => "copy it with the provider's own tools",
+            "memory" => "data in memory is gone with its provider",
             _ => "to migrate it, deploy the previous manifest, and then this one with `weft deploy --copy`",
         };
         if stores && !BackendConfig::of(was).has_same_data(&to) {
+            if was.backend == to.backend {
+                return Some(format!(
+                    "the settings of {name} changed, and its data was not copied: if they name the same store, as after a \
+                     change of the password, all is well; otherwise, {remedy}"
+                ));
+            }
             return Some(format!(
                 "{name} changed from {} to {}, and its data was not copied: {remedy}",
                 was.backend, to.backend

@@ -46,7 +46,8 @@ impl BackendConfig {
         }
     }
 
-    /// Whether both have the same data. Options that only change how a backend works are ignored.
+    /// Whether both name their store in the same words, apart from options that only change how a backend works. Settings
+    /// that differ may still name one store, which only the stores themselves can tell.
     pub fn has_same_data(&self, other: &Self) -> bool {
         let data_options = |of: &Self| -> BTreeMap<String, String> {
             let mut config = of.config.clone();
@@ -102,6 +103,9 @@ pub struct MigrationRecord {
     /// Whether the migration continues without unreachable hosts.
     #[serde(default)]
     pub force: bool,
+    /// Whether schema migrations have created the tables of the new database, which then keeps its own history of them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_history: bool,
     /// Why it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
@@ -121,7 +125,9 @@ impl MigrationRecord {
         Self { step, ..self.clone() }
     }
 
-    fn failed(&self, reason: &str) -> Self {
+    /// The record of this migration after it has failed.
+    #[must_use]
+    pub fn failed(&self, reason: &str) -> Self {
         Self {
             reason: Some(reason.to_owned()),
             ..self.at(Step::Failed)

@@ -23,6 +23,7 @@ fn place(backend: &str) -> BackendConfig {
 
 fn record() -> MigrationRecord {
     MigrationRecord {
+        keeps_history: false,
         v: VERSION,
         provider: "default/shop/carts".parse::<ProviderName>().unwrap(),
         from: place("old"),

@@ -63,7 +63,7 @@ pub use operation::{Operation, operations};
 pub use problem::{Fault, Problem};
 pub use profile::{Profile, ProfileQuery};
 pub use provider::{
-    BeginMoves, BegunMove, CancelMove, CancelledMove, Move, MoveToHost, Moves, Process, Provider, Providers,
+    BeginMoves, BegunMove, CancelMove, CancelledMove, Move, MoveToHost, Moves, PlannedDeploy, Process, Provider, Providers,
 };
 pub use quota::{DeleteQuota, PutQuota, Quota, Quotas, Refused};
 pub use revision::{DeployedManifest, ManifestQuery, Revision, Revisions, RollBack};

@@ -123,8 +123,30 @@ pub struct BeginMoves {
     /// Don't wait for hosts that took part and can't be reached. Writes that they acknowledge are lost.
     #[serde(default)]
     pub force: bool,
+    /// Copy the tables of a Postgres schema even though other parts of the database stay behind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub leave_behind: bool,
+    /// The deploy that will follow. No migration begins if it would be refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deploy: Option<PlannedDeploy>,
     /// Name that the client gives itself; recorded after the authenticated sender.
     pub by: Option<String>,
+}
+
+/// The fields of a later request to `/v1/deploy` that decide whether it is refused.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct PlannedDeploy {
+    /// Digests of the components that the manifest names by path, by name of the actor.
+    pub digests: std::collections::BTreeMap<String, String>,
+    /// The files of each provider that has `migrations`, by its name in the app.
+    pub migrations: std::collections::BTreeMap<String, Vec<crate::SchemaFile>>,
+    /// What happens to schema migrations that an earlier version of Weft skipped.
+    pub skipped_migrations: Option<crate::SkippedFiles>,
+    /// Whether the new revision takes over at once.
+    pub immediate: bool,
+    /// Whether its rollout begins paused.
+    pub paused: bool,
 }
 
 /// Moves the data of a provider to another host.
@@ -153,6 +175,9 @@ pub struct MoveToHost {
 pub struct Moves {
     /// The active migrations of the manifest's providers.
     pub moves: Vec<BegunMove>,
+    /// Full names of the providers whose new settings name the store that they already use. Nothing is copied for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unchanged: Vec<String>,
 }
 
 /// An active migration.

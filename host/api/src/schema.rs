@@ -56,6 +56,9 @@ pub struct MigratedSchema {
     pub ran: Vec<String>,
     /// Why the others did not.
     pub error: Option<String>,
+    /// Whether a new database had no tables before the files ran.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_empty: bool,
     /// Files that were recorded without running.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recorded: Vec<String>,

@@ -52,6 +52,10 @@ pub(super) struct Deploy {
     /// are lost.
     #[arg(long, requires = "copy")]
     force: bool,
+    /// With --copy: copy the tables of a Postgres schema even though other parts of the database stay behind, such as other
+    /// schemas and functions.
+    #[arg(long, requires = "copy")]
+    leave_behind: bool,
     /// What to do with schema migrations that an earlier version of Weft skipped in a database. Without this option they
     /// stay skipped, and a warning names them.
     #[arg(long, value_enum, value_name = "ACTION")]
@@ -84,15 +88,16 @@ pub(super) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
         Skipped::Run => SkippedFiles::Run,
         Skipped::Record => SkippedFiles::Record,
     });
+    (request.dry_run, request.expect) = (deploy.dry_run, deploy.expect);
+    (request.immediate, request.paused) = (deploy.immediate, deploy.paused);
     if deploy.copy {
         let options = super::provider::MigrationOptions {
             replace: deploy.replace,
             force: deploy.force,
+            leave_behind: deploy.leave_behind,
         };
-        super::provider::migrate_data(&client, &request.manifest, &deploy.file, &options)?;
+        super::provider::migrate_data(&client, &request, &options, output)?;
     }
-    (request.dry_run, request.expect) = (deploy.dry_run, deploy.expect);
-    (request.immediate, request.paused) = (deploy.immediate, deploy.paused);
     let deploying = || client.send(Method::POST, "/v1/deploy", &request);
     let changed = with_progress("deploying", output, deploying)?;
     show(&changed, output)?;

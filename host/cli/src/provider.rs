@@ -3,16 +3,16 @@
 
 mod backup;
 
-use std::path::Path;
+
 use std::time::Duration;
 
 use http::Method;
-use weft_api::{BeginMoves, BegunMove, CancelMove, CancelledMove, Move, MoveToHost, Moves, Providers};
+use weft_api::{BeginMoves, BegunMove, CancelMove, CancelledMove, Deploy, Move, MoveToHost, Moves, PlannedDeploy, Providers};
 use weft_compose::Capability;
 use weft_compose::migration::Step;
 
 use super::admin_client::{AdminClient, Answer, HostArgs, percent_encoded};
-use super::{Exit, Failure, Output, print, print_json, print_stderr};
+use super::{Exit, Failure, Output, print, print_json, print_stderr, with_progress};
 
 /// The interval at which the host is asked for a migration's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -109,7 +109,7 @@ pub(super) fn run(provider: &Provider, output: Output) -> Result<(), Failure> {
 /// Moves the data of a provider to another host, and waits until that is done.
 pub(super) fn move_data(client: &AdminClient, wanted: &MoveToHost) -> Result<Answer<Moves>, Failure> {
     let begun: Answer<Moves> = client.send(Method::POST, "/v1/providers/move", wanted)?;
-    let Moves { moves } = begun.read()?;
+    let Moves { moves, .. } = begun.read()?;
     moves.iter().try_for_each(|begun| follow(client, begun))?;
     Ok(begun)
 }
@@ -134,23 +134,43 @@ fn move_to_host(wanted: &MoveArgs, output: Output) -> Result<(), Failure> {
 pub(super) struct MigrationOptions {
     pub(super) replace: bool,
     pub(super) force: bool,
+    pub(super) leave_behind: bool,
 }
 
-/// Has the host migrate the data of each provider whose backend a manifest changes, and waits until that is done.
-pub(super) fn migrate_data(
-    client: &AdminClient,
-    manifest: &str,
-    file: &Path,
-    options: &MigrationOptions,
-) -> Result<(), Failure> {
-    let body = BeginMoves {
-        manifest: manifest.to_owned(),
-        file: file.display().to_string(),
+/// Has the host migrate the data of each provider whose store `deploy` changes, and waits until that is done.
+pub(super) fn migrate_data(client: &AdminClient, deploy: &Deploy, options: &MigrationOptions, output: Output) -> Result<(), Failure> {
+    let mut body = BeginMoves {
+        manifest: deploy.manifest.clone(),
+        file: deploy.file.clone(),
         replace: options.replace,
         force: options.force,
+        leave_behind: options.leave_behind,
+        deploy: Some(PlannedDeploy {
+            digests: deploy.digests.clone(),
+            migrations: deploy.migrations.clone(),
+            skipped_migrations: deploy.skipped_migrations,
+            immediate: deploy.immediate,
+            paused: deploy.paused,
+        }),
         by: None,
     };
-    let Moves { moves } = client.send(Method::POST, "/v1/moves", &body)?;
+    let begun = with_progress("checking the stores", output, || client.send(Method::POST, "/v1/moves", &body));
+    let Moves { moves, unchanged } = match begun {
+        Err(failure) if failure.message.contains("unknown field `deploy`") || failure.message.contains("unknown field `leave_behind`") => {
+            let older = "the leading controller runs an older version, which does not check the stores before a copy";
+            if options.replace {
+                let text = format!("{older}: update it first, because --replace would empty a store that is copied into itself");
+                return Err(Failure::text(Exit::Failed, text));
+            }
+            print_stderr(&format!("weft: warning: {older}"));
+            (body.deploy, body.leave_behind) = (None, false);
+            client.send(Method::POST, "/v1/moves", &body)?
+        }
+        begun => begun?,
+    };
+    for name in unchanged {
+        print_stderr(&format!("weft: the new settings of {name} name the same store, so nothing is copied"));
+    }
     moves.iter().try_for_each(|begun| follow(client, begun))
 }
 
@@ -204,7 +224,11 @@ pub(super) fn progress(capability: Capability, moving: &Move) -> String {
         Capability::BlobStore => "objects",
         Capability::KeyValue | Capability::Messaging => "keys",
     };
-    let keys = moving.keys.map(|keys| format!(", {keys} {unit}"));
+    let keys = match (moving.keys, moving.bytes) {
+        // A file is being copied.
+        (Some(0), Some(bytes @ 1..)) => Some(format!(", {}", weft_compose::units::show_bytes(bytes))),
+        (keys, _) => keys.map(|keys| format!(", {keys} {unit}")),
+    };
     let waiting = moving.waiting.as_ref();
     let waiting = waiting.map(|waiting| format!(", waits: {waiting}"));
     let host = moving.to_host.as_ref().map(|host| format!(" on {host}"));

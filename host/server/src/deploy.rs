@@ -21,7 +21,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use tokio::sync::watch;
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, watch};
+use tokio::time::timeout;
 use weft_compose::capability::is_single_host;
 use weft_compose::deploy::{self, Change, CurrentApp, Stored, rollout};
 use weft_compose::diff::{Line, Sign};
@@ -50,6 +51,7 @@ use crate::config::{Deployment, SchemaFiles};
 use crate::desired::{Desired, read_all};
 use crate::events;
 use crate::ingress::invoker::Invoker;
+use crate::locks::Locks;
 use crate::mesh::Mesh;
 use crate::reconcile::{Condition, Progress};
 
@@ -58,6 +60,9 @@ use crate::reconcile::{Condition, Progress};
 const TRIES_MAX: usize = 5;
 /// How long this host may take to apply a change. Components are compiled before, so they only have to be loaded.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a deploy and the start of a migration wait for each other.
+const LOCK_WAIT: Duration = Duration::from_secs(30);
 
 /// The author of apps that `weft up` creates from component files.
 pub const BY_COMPONENT: &str = "weft up COMPONENT";
@@ -74,6 +79,8 @@ pub struct Deployer {
     mesh: Option<Arc<Mesh>>,
     pub(crate) invoker: Invoker,
     databases: Databases,
+    /// Deploys share the lock of their app, and the start of a migration takes it alone.
+    locks: Arc<Locks<AppName, RwLock<()>>>,
 }
 
 impl Deployer {
@@ -97,7 +104,17 @@ impl Deployer {
             mesh,
             invoker,
             databases,
+            locks: Arc::default(),
         }
+    }
+
+    /// Waits for the running deploys of `app`, and holds back new ones until the result is dropped.
+    ///
+    /// # Errors
+    /// If they take too long.
+    pub(crate) async fn exclude_deploys(&self, app: &AppName) -> Result<OwnedRwLockWriteGuard<()>, DeployError> {
+        let locked = timeout(LOCK_WAIT, self.locks.get(app).write_owned()).await;
+        locked.map_err(|_| DeployError::refused(format!("{app} is being deployed: try again when that has ended")))
     }
 
     /// How far this host has applied the desired state.
@@ -164,8 +181,15 @@ impl Deployer {
         options: DeployOptions,
     ) -> Result<Deployed, DeployError> {
         let manifest = &declared.clone().without_sources();
+        let lock = self.locks.get(&manifest.app.value);
+        let _shared = match options.dry_run {
+            true => None,
+            false => Some(timeout(LOCK_WAIT, lock.read()).await.map_err(|_| {
+                DeployError::refused("a migration of this app's data is being prepared: try again when it has begun")
+            })?),
+        };
         let desired = self.desired().await?;
-        self.check(manifest, &components, &desired).await?;
+        self.check(manifest, &components, &desired, &options).await?;
         let digests = components
             .iter()
             .map(|(actor, component)| (actor.clone(), component.digest.to_string()))
@@ -182,6 +206,7 @@ impl Deployer {
             {
                 return Err(DeployError::outdated(current));
             }
+            refuse_after_switch(&desired, current)?;
             let change = deploy::plan(manifest, &digests, &homes, current, foreign, by, &at)
                 .map_err(DeployError::Faults)?;
             let mut change = match &options.digest {
@@ -189,7 +214,9 @@ impl Deployer {
                 None => change,
             };
             if needs_rollout && rollout::changes_actors(&change) {
-                rollouts::refuse_during_migration(&desired, &app)?;
+                if options.copied.is_empty() {
+                    rollouts::refuse_during_migration(&desired, &app)?;
+                }
                 change = rollout::begin(current, (manifest, &digests), change, options.paused, (by, &at));
             } else if options.paused && !change.is_empty() {
                 return Err(DeployError::refused(
@@ -509,6 +536,7 @@ impl Deployer {
         manifest: &Manifest,
         components: &BTreeMap<String, Arc<LazyComponent>>,
         desired: &Desired,
+        options: &DeployOptions,
     ) -> Result<(), DeployError> {
         let mut faults = Collector::new(manifest.file.clone());
         check_scope(manifest, desired, &mut faults);
@@ -533,6 +561,7 @@ impl Deployer {
             let name = &provider.name.value;
             let is_running = |migration: &&Arc<MigrationRecord>| migration.step < Step::Switched;
             if let Some(migration) = desired.migrations.get(name).filter(is_running)
+                && !options.copied.contains(name)
                 && (&migration.from.backend, &migration.from.config)
                     != (&provider.backend.value, &provider.config)
             {
@@ -579,6 +608,21 @@ async fn planned<T>(
         .map(|entry| (entry.key.as_str(), entry.modified.0, entry.value.as_ref()));
     let (current, foreign) = CurrentApp::read(app.clone(), entries)?;
     Ok((plan(&current, &foreign)?, index))
+}
+
+/// Refuses a deploy that was checked while a migration ran, if the provider has switched to another backend since. The deploy
+/// would take it back to the old one, which lacks the newest writes.
+fn refuse_after_switch(checked: &Desired, current: &CurrentApp) -> Result<(), DeployError> {
+    for Stored { record: now, .. } in current.providers.values() {
+        let migration = checked.migrations.get(&now.name).filter(|migration| migration.step < Step::Switched);
+        if migration.is_some_and(|migration| (&migration.from.backend, &migration.from.config) != (&now.backend, &now.config)) {
+            return Err(DeployError::refused(format!(
+                "the data of {} was migrated to {} during this deploy: deploy a manifest that names the new backend",
+                now.name, now.backend
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn delete(current: &CurrentApp, _: &deploy::Claims) -> Result<Change, DeployError> {

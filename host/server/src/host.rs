@@ -335,6 +335,7 @@ impl Host {
             progress: progress.clone(),
             mesh: mesh.clone(),
             migrations: Arc::<Migrations>::default(),
+            deployer: deployer.clone(),
             backups: backups.clone(),
         };
         if embedded.is_some() {

@@ -7,8 +7,13 @@
 
 mod begin;
 pub(crate) mod copy;
+mod data;
+mod files;
 mod hosts;
 pub(crate) mod objects;
+mod prepare;
+mod same;
+mod schema;
 mod tables;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -20,18 +25,20 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use weft_capabilities::{Backoff, error_chain};
-use weft_capabilities::{BlobStore, KeyValue, Sql, SqlTables, TablesError};
+use weft_capabilities::sql::schema::Migration;
+use weft_capabilities::{Backoff, TablesError, error_chain};
 use weft_compose::capability::{has_files, is_single_host};
 use weft_compose::migration::{Action, BackendConfig, MigrationRecord, Observed, Step, next};
-use weft_compose::record::{AppRecord, LinkTarget, ProviderRecord, decode, encode};
+use weft_compose::record::{AppRecord, ProviderRecord, decode, encode};
 use weft_compose::{HostName, ProviderName, key};
-use weft_lattice::control::{CommitError, ControlStore, Expected, Index, ReadError, Transaction};
+use weft_lattice::control::{CommitError, ControlStore, Expected, ReadError, Transaction};
 use weft_lattice::envelope::Standing;
-use weft_runtime::provider::{Gate, blob_store, key_value};
+
 
 pub(crate) use self::begin::{BeginError, MigrationOptions};
-use self::copy::{Copied, Scope, copy_all, copy_keys, first_in_use};
+use self::copy::{Copied, Scope};
+use self::data::tables_of;
+use crate::deploy::Deployer;
 use crate::mesh::Mesh;
 use crate::mesh::homes::home_record;
 use crate::reconcile::Progress;
@@ -45,15 +52,15 @@ const LEADER_LOOK: Duration = Duration::from_secs(1);
 /// The pause after a failure. It doubles with each one, up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
-/// How long a new backend may take to respond before the migration fails.
-const CHECK_WAIT: Duration = Duration::from_secs(15);
-/// The most keys that are left to be copied while writes are paused: that takes some milliseconds.
-const PAUSED_KEYS_MAX: usize = 200;
 /// Pauses in which tables could not be compared completely, until the migration fails: each makes statements wait.
 const TIMED_OUT_PAUSES_MAX: u32 = 3;
 /// The reason that is reported then.
 const TOO_LARGE: &str = "all rows must be compared while statements wait, and there are too many for the time that such a wait may \
                          take: copy them by the databases' own tools while nobody writes, then deploy without --copy";
+/// The same for a file that moves to another host.
+const FILE_TOO_LARGE: &str = "the file must be compared while statements wait, and it is too large for the time that such a wait \
+                              may take: while nobody writes, use `weft provider backup`, and then `weft provider restore` with \
+                              --to HOST and --force";
 /// Rounds of copying what was written meanwhile, before writes are paused however much is left.
 pub(crate) const ROUNDS_MAX: usize = 20;
 
@@ -68,6 +75,12 @@ pub(crate) struct Report {
     pub waiting: Option<String>,
     /// How much was copied.
     pub copied: Arc<Copied>,
+    /// Whether all data has been copied at least once.
+    was_copied: bool,
+    /// The scopes in which the new backend was checked for data, unless another leader did that.
+    scopes: Option<Vec<Scope>>,
+    /// The schema migrations that the deploy will run after the switch, unless another leader began the migration.
+    pending: Arc<[Migration]>,
 }
 
 impl Migrations {
@@ -84,6 +97,10 @@ impl Migrations {
 
     fn with_reports<T>(&self, run: impl FnOnce(&mut BTreeMap<ProviderName, Report>) -> T) -> T {
         run(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn update(&self, provider: &ProviderName, change: impl FnOnce(&mut Report)) {
+        self.with_reports(|reports| change(reports.entry(provider.clone()).or_default()));
     }
 
     /// Sets what a migration waits for; `None` if it continues.
@@ -113,6 +130,8 @@ pub(crate) struct Migrator {
     pub migrations: Arc<Migrations>,
     /// Copies files between hosts.
     pub backups: crate::backup::Backups,
+    /// Checks the deploy that follows a migration.
+    pub deployer: Deployer,
 }
 
 /// A step of a migration failed. It is retried.
@@ -130,8 +149,28 @@ enum DriveError {
     Tables(#[from] TablesError),
     #[error(transparent)]
     Objects(#[from] objects::CopyError),
+    #[error(transparent)]
+    Blobs(weft_capabilities::BlobError),
+    #[error("failed to copy the file")]
+    File(#[source] std::io::Error),
+    #[error("failed to find out whether the new settings name another store: {0}")]
+    Marker(String),
     #[error("{0}")]
     NotYet(&'static str),
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl DriveError {
+    /// The reason for an operator, if the step would fail again.
+    fn refusal(&self) -> Option<String> {
+        match self {
+            Self::Refused(why) | Self::Tables(TablesError::Refused(why)) => Some(why.clone()),
+            Self::Objects(error @ objects::CopyError::Refused { .. }) => Some(error.to_string()),
+            Self::File(error) if error.kind() == std::io::ErrorKind::StorageFull => Some(error_chain(self)),
+            _ => None,
+        }
+    }
 }
 
 /// What the driver knows of a migration's current pass.
@@ -142,6 +181,8 @@ struct Pass {
     /// The number of the pass, and the runs of hosts that it began with.
     began: Option<(u64, Runs)>,
     copied: bool,
+    /// Whether the store is copied as a file.
+    copies_file: bool,
     /// Whether all was compared while writes were paused.
     drained: bool,
     /// Whether the pause has to end without a switch.
@@ -280,7 +321,7 @@ impl Migrator {
         };
         let mut write =
             Transaction::by(record.by.clone()).expect(&migration_key, Expected::Modified(entry.modified));
-        let put = match next(&record, &seen) {
+        let put = match self.with_companions(&record, next(&record, &seen)) {
             Action::Wait(reason) => {
                 // Waits while writes are paused are too short to report.
                 let reason = (!is_paused).then_some(reason);
@@ -296,11 +337,12 @@ impl Migrator {
                 self.migrations.set_waiting(name, None);
                 let copied = self.copy(&record, pass).await;
                 pass.copied = check_refused(copied, &mut pass.refused)?;
+                self.migrations.update(name, |report| report.was_copied |= pass.copied);
                 return Ok(true);
             }
             Action::Drain => {
                 let left = PAUSE_TIMEOUT.saturating_sub(paused_since.elapsed());
-                match timeout(left, self.drain(&record)).await {
+                match timeout(left, self.drain(&record, pass.copies_file)).await {
                     Ok(drained) => match check_refused(drained, &mut pass.refused) {
                         Ok(drained) => pass.drained = drained,
                         Err(error) => {
@@ -311,8 +353,8 @@ impl Migrator {
                     Err(_) => {
                         pass.pause_ended = true;
                         pass.timed_out_pauses += 1;
-                        pass.refused =
-                            (pass.timed_out_pauses >= TIMED_OUT_PAUSES_MAX).then(|| TOO_LARGE.to_owned());
+                        let reason = if pass.copies_file { FILE_TOO_LARGE } else { TOO_LARGE };
+                        pass.refused = (pass.timed_out_pauses >= TIMED_OUT_PAUSES_MAX).then(|| reason.to_owned());
                     }
                 }
                 return Ok(true);
@@ -403,6 +445,34 @@ impl Migrator {
         Ok(true)
     }
 
+    /// Holds back a step until the migrations that the same deploy began are as far. None of them copies before all are
+    /// checked, and none switches before all are copied, so that one that is refused stops the whole deploy.
+    fn with_companions(&self, record: &MigrationRecord, action: Action) -> Action {
+        let pauses = matches!(&action, Action::Put(put) if put.step == Step::Holding);
+        if !pauses && action != Action::Copy {
+            return action;
+        }
+        let desired = self.progress.borrow().desired.clone();
+        let others = desired.migrations.values().filter(|other| {
+            other.provider != record.provider && other.provider.app_name() == record.provider.app_name() && other.at == record.at
+        });
+        let mut awaited = None;
+        for other in others {
+            let name = &other.provider;
+            let was_copied = || self.migrations.report(name).is_some_and(|report| report.was_copied);
+            match other.step {
+                Step::Failed => {
+                    let why = other.reason.as_deref().unwrap_or_default();
+                    return Action::Put(record.failed(&format!("the migration of {name} in the same deploy failed: {why}")));
+                }
+                Step::Checking => awaited = Some(format!("{name} is being checked")),
+                Step::Copying if pauses && !was_copied() => awaited = Some(format!("{name} is being copied")),
+                _ => {}
+            }
+        }
+        awaited.map_or(action, Action::Wait)
+    }
+
     /// The host with the data of a backend, if it is another one.
     fn other_home(&self, of: &BackendConfig) -> Option<HostName> {
         let mesh = self.mesh.as_ref().filter(|_| is_single_host(&of.backend))?;
@@ -448,189 +518,13 @@ impl Migrator {
             .map(|member| (member.host.name.clone(), member.host.address.to_string()))
             .collect()
     }
-
-    /// The old and the new store, as this host has opened them.
-    fn stores(&self, name: &ProviderName) -> Option<Stores> {
-        let progress = self.progress.borrow();
-        let from = progress.guards.get(name)?.gate.as_ref()?;
-        let to = progress.targets.get(name)?.gate.as_ref()?;
-        Some(match (from, to) {
-            (Gate::KeyValue(from), Gate::KeyValue(to)) => Stores::Keys(from.clone(), to.store()),
-            (Gate::Sql(from), Gate::Sql(to)) => Stores::Tables(from.store(), to.store()),
-            (Gate::BlobStore(from), Gate::BlobStore(to)) => Stores::Objects(from.clone(), to.store()),
-            _ => return None,
-        })
-    }
-
-    /// Whether hosts track what is written, so that nothing has to be compared while writes are paused.
-    fn tracks_writes(&self, name: &ProviderName) -> bool {
-        let progress = self.progress.borrow();
-        let guard = progress.guards.get(name);
-        guard.is_some_and(|guard| matches!(guard.gate, Some(Gate::KeyValue(_) | Gate::BlobStore(_))))
-    }
-
-    /// The owners of the provider's keys or containers: its own app, and the apps that are linked to it.
-    fn scopes(&self, name: &ProviderName) -> Vec<Scope> {
-        let desired = self.progress.borrow().desired.clone();
-        let links = desired.links.values().flat_map(|links| links.iter());
-        let linked = links.filter_map(|link| match &link.target {
-            LinkTarget::Provider {
-                name: target, shared, ..
-            } if target == name => {
-                let (namespace, app) = (link.actor.namespace().to_owned(), link.actor.app().to_owned());
-                Some((!shared).then_some((namespace, app)))
-            }
-            _ => None,
-        });
-        let own = Some((name.namespace().to_owned(), name.app().to_owned()));
-        let scopes: BTreeSet<Scope> = linked.chain([own]).collect();
-        scopes.into_iter().collect()
-    }
-
-    /// Checks that the new backend responds and, unless its data may be replaced, has none yet.
-    async fn check(&self, record: &MigrationRecord, index: Index) -> Result<(), String> {
-        let started = Instant::now();
-        loop {
-            let found = match self.has_target(record, index).await {
-                Ok(()) => self.find_existing_data(record).await,
-                Err(reason) => Err((false, reason)),
-            };
-            match found {
-                Ok(Some(what)) if !record.replace => {
-                    return Err(format!(
-                        "the new backend has {what} already: delete them, or migrate with --replace"
-                    ));
-                }
-                Ok(_) => return Ok(()),
-                Err((true, reason)) => return Err(reason),
-                Err((false, reason)) if started.elapsed() > CHECK_WAIT => return Err(reason),
-                Err((false, reason)) => {
-                    self.migrations.set_waiting(&record.provider, Some(reason));
-                    sleep(BACKOFF_MIN).await;
-                }
-            }
-        }
-    }
-
-    /// The data that the new backend has already, if any. If it can't be checked: whether that is final, and why.
-    async fn find_existing_data(&self, record: &MigrationRecord) -> Result<Option<String>, (bool, String)> {
-        let stores = self.stores(&record.provider).ok_or_else(|| {
-            let why = "the new backend could not be opened: `weft get conditions` says why";
-            (false, why.to_owned())
-        })?;
-        let failed = |error: &dyn std::error::Error| format!("it can't be checked: {}", error_chain(error));
-        match stores {
-            Stores::Keys(from, to) => {
-                let used = first_in_use(&*from.store(), &*to, &self.scopes(&record.provider)).await;
-                let used = used.map_err(|error| (false, failed(&error)))?;
-                Ok(used.map(|bucket| format!("keys in the bucket {bucket}")))
-            }
-            Stores::Objects(from, to) => {
-                let used = objects::first_in_use(&*from.store(), &*to, &self.scopes(&record.provider)).await;
-                let used = used.map_err(|error| (false, failed(&error)))?;
-                Ok(used.map(|container| format!("objects in the container {container}")))
-            }
-            Stores::Tables(from, to) => {
-                let (from, to) = (tables_of(&from), tables_of(&to));
-                let (from, to) = (from.map_err(|why| (true, why))?, to.map_err(|why| (true, why))?);
-                match tables::first_in_use(from, to).await {
-                    Ok(used) => Ok(used.map(|table| format!("rows in the table {table}"))),
-                    Err(TablesError::Refused(why)) => Err((true, why)),
-                    Err(error) => Err((false, failed(&error))),
-                }
-            }
-        }
-    }
-
-    /// Copies everything. For keys and objects, then also copies what was written meanwhile, as long as that gets less:
-    /// if only this host writes, little is left to copy while writes are paused.
-    async fn copy(&self, record: &MigrationRecord, pass: &Pass) -> Result<(), DriveError> {
-        let name = &record.provider;
-        let stores = self.stores(name);
-        let stores = stores.ok_or(DriveError::NotYet("a backend is not open"))?;
-        let report = self.migrations.report(name).unwrap_or_default();
-        let (from, to) = match stores {
-            Stores::Keys(from, to) => (from, to),
-            Stores::Objects(from, to) => {
-                let (scopes, is_alone) = (self.scopes(name), pass.is_alone());
-                let copied = &report.copied;
-                return Ok(objects::copy_while_used(&from, &*to, &scopes, is_alone, copied).await?);
-            }
-            Stores::Tables(from, to) => {
-                let (from, to) = (tables_of(&from), tables_of(&to));
-                let (from, to) = (
-                    from.map_err(TablesError::Refused)?,
-                    to.map_err(TablesError::Refused)?,
-                );
-                return Ok(tables::copy_while_used(from, to, &report.copied).await?);
-            }
-        };
-        let old = from.store();
-        copy_all(&*old, &*to, &self.scopes(name), &report.copied).await?;
-        let is_alone = pass.is_alone();
-        for _ in 0..ROUNDS_MAX {
-            if !is_alone {
-                break;
-            }
-            let tracked = from.take_tracked();
-            let is_short = tracked.keys.len() <= PAUSED_KEYS_MAX;
-            let copied = match tracked.overflow {
-                true => copy_all(&*old, &*to, &self.scopes(name), &report.copied).await,
-                false => copy_keys(&*old, &*to, &tracked).await.map(drop),
-            };
-            if let Err(error) = copied {
-                from.restore_tracked(tracked);
-                return Err(error.into());
-            }
-            if is_short && !tracked.overflow {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Compares everything while writes are paused, and copies what differs.
-    async fn drain(&self, record: &MigrationRecord) -> Result<(), DriveError> {
-        let name = &record.provider;
-        let Some(Stores::Tables(from, to)) = self.stores(name) else {
-            return Err(DriveError::NotYet("a backend is not open"));
-        };
-        let report = self.migrations.report(name).unwrap_or_default();
-        let (from, to) = (tables_of(&from), tables_of(&to));
-        let (from, to) = (
-            from.map_err(TablesError::Refused)?,
-            to.map_err(TablesError::Refused)?,
-        );
-        // Another host with the database has done that when it paused writes.
-        let is_fenced = self.other_home(&record.from).is_some();
-        Ok(tables::copy_while_paused(from, to, &report.copied, is_fenced).await?)
-    }
-}
-
-/// The old and the new store.
-enum Stores {
-    Keys(Arc<key_value::Gate>, Arc<dyn KeyValue>),
-    Objects(Arc<blob_store::Gate>, Arc<dyn BlobStore>),
-    Tables(Arc<dyn Sql>, Arc<dyn Sql>),
-}
-
-fn tables_of(database: &Arc<dyn Sql>) -> Result<&dyn SqlTables, String> {
-    let tables = database.tables();
-    tables.ok_or_else(|| "data can't be migrated to or from a database that can't list its tables".to_owned())
 }
 
 /// Whether the copy was made. If the new backend will never accept it, sets `refused` to the reason.
 fn check_refused(copied: Result<(), DriveError>, refused: &mut Option<String>) -> Result<bool, DriveError> {
-    match copied {
-        Ok(()) => Ok(true),
-        Err(DriveError::Tables(TablesError::Refused(why))) => {
-            *refused = Some(why);
-            Ok(false)
-        }
-        Err(DriveError::Objects(error @ objects::CopyError::Refused { .. })) => {
-            *refused = Some(error.to_string());
-            Ok(false)
-        }
-        Err(error) => Err(error),
-    }
+    let Err(error) = copied else {
+        return Ok(true);
+    };
+    *refused = Some(error.refusal().ok_or(error)?);
+    Ok(false)
 }

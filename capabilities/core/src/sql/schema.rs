@@ -108,6 +108,20 @@ pub struct Plan<'m> {
     pub misread: Vec<&'m Migration>,
 }
 
+/// Returns whether a database has any table.
+///
+/// # Errors
+/// If the database does not answer.
+pub async fn has_tables(database: &dyn Sql) -> Result<bool, SqlError> {
+    const OF_SQLITE: &str = "SELECT 1 FROM sqlite_schema LIMIT 1";
+    const OF_POSTGRES: &str = "SELECT 1 FROM pg_catalog.pg_tables WHERE schemaname = current_schema() LIMIT 1";
+    let tables = match database.query(OF_SQLITE, Vec::new(), None).await {
+        Err(SqlError::Syntax { .. }) => database.query(OF_POSTGRES, Vec::new(), None).await,
+        read => read,
+    };
+    Ok(!tables?.rows.is_empty())
+}
+
 impl History {
     /// Reads the history of a database.
     ///
@@ -136,15 +150,9 @@ impl History {
     /// # Errors
     /// If the database does not answer.
     pub async fn read_deployed(database: &dyn Sql) -> Result<Self, SqlError> {
-        const OF_SQLITE: &str = "SELECT 1 FROM sqlite_schema LIMIT 1";
-        const OF_POSTGRES: &str = "SELECT 1 FROM pg_catalog.pg_tables WHERE schemaname = current_schema() LIMIT 1";
         let mut history = Self::read(database).await?;
         if history.digests.is_empty() {
-            let tables = match database.query(OF_SQLITE, Vec::new(), None).await {
-                Err(SqlError::Syntax { .. }) => database.query(OF_POSTGRES, Vec::new(), None).await,
-                read => read,
-            };
-            history.is_of_earlier_version = !tables?.rows.is_empty();
+            history.is_of_earlier_version = has_tables(database).await?;
         }
         Ok(history)
     }

@@ -139,6 +139,15 @@ pub struct Reference {
     pub on_update: String,
 }
 
+/// A part of a database that a copy of its tables does not include.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NotCopied {
+    /// Its kind and name, such as `the table audit.log`.
+    pub description: String,
+    /// Whether it holds data. Otherwise it is a definition, which the other database may have as well.
+    pub is_data: bool,
+}
+
 /// One page of a table's rows.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct TablePage {
@@ -206,6 +215,11 @@ pub trait SqlTables: Sql {
 
     /// Reads the schema.
     fn schema(&self) -> BoxFuture<'_, Result<Schema, TablesError>>;
+
+    /// Lists what the database has besides the tables of [`Self::schema`].
+    fn not_copied(&self) -> BoxFuture<'_, Result<Vec<NotCopied>, TablesError>> {
+        async { Ok(Vec::new()) }.boxed()
+    }
 
     /// Returns when all writing statements that began before this call have ended.
     fn fence(&self) -> BoxFuture<'_, Result<(), TablesError>>;

@@ -241,6 +241,7 @@ async fn deploy_manifest(
                 paused,
                 migrations,
                 skipped_migrations,
+                ..DeployOptions::default()
             },
         )
         .await;

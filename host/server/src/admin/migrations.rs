@@ -11,8 +11,10 @@ use weft_lattice::control::CommitError;
 
 use super::Admin;
 use super::access::Sender;
+use super::changes::parse_digest;
 use super::problem::{JsonBody, Problem};
 use super::scope::Scope;
+use crate::deploy::DeployOptions;
 use crate::migration::{BeginError, MigrationOptions};
 
 /// Starts to migrate the data of those providers that have another backend in the manifest.
@@ -27,22 +29,28 @@ pub(super) async fn begin(
     let manifest = parse(&request.file, &request.manifest)
         .map_err(|faults| Problem::faults(&faults, &request.manifest))?;
     scope.allows_app(&manifest)?;
-    // Its end would take the providers back to the backends in its manifest.
-    super::rollouts::refuse_during_rollout(&admin, &manifest.app.value)?;
-    let begun = admin
-        .status
-        .migrator
-        .begin(
-            &manifest,
-            MigrationOptions {
-                replace: request.replace,
-                force: request.force,
-            },
-            &by,
-        )
-        .await;
-    let begun = begun.map_err(|error| problem(&error))?;
-    for one in &begun {
+    let deploy = request.deploy.map(|deploy| {
+        let digests = deploy.digests.into_iter().map(|(actor, digest)| Ok((actor, parse_digest(&digest)?)));
+        let options = DeployOptions {
+            migrations: deploy.migrations,
+            skipped_migrations: deploy.skipped_migrations,
+            immediate: deploy.immediate,
+            paused: deploy.paused,
+            ..DeployOptions::default()
+        };
+        Ok::<_, Problem>((digests.collect::<Result<_, Problem>>()?, options))
+    });
+    let options = MigrationOptions {
+        replace: request.replace,
+        force: request.force,
+        leave_behind: request.leave_behind,
+    };
+    let begun = admin.status.migrator.begin(&manifest, deploy.transpose()?, options, &by).await;
+    let begun = begun.map_err(|error| match error {
+        BeginError::Deploy(error) => Problem::of_change(&error, &request.manifest),
+        error => problem(&error),
+    })?;
+    for one in &begun.moves {
         tracing::info!(
             by,
             provider = one.provider.as_str(),
@@ -50,7 +58,7 @@ pub(super) async fn begin(
             "data migration started"
         );
     }
-    Ok(Json(Moves { moves: begun }))
+    Ok(Json(begun))
 }
 
 /// Moves the data of a provider to another host.
@@ -82,7 +90,7 @@ pub(super) async fn to_host(
         no_copy = request.no_copy,
         "moving a provider's data to another host"
     );
-    Ok(Json(Moves { moves }))
+    Ok(Json(Moves { moves, unchanged: Vec::new() }))
 }
 
 /// Cancels a migration.
@@ -105,7 +113,9 @@ pub(super) async fn cancel(
 
 fn problem(error: &BeginError) -> Problem {
     let (status, code) = match error {
+        BeginError::Deploy(error) => return Problem::of_change(error, ""),
         BeginError::Capability(..)
+        | BeginError::Refused(..)
         | BeginError::External(_)
         | BeginError::SharedDatabase(..)
         | BeginError::Shared(..)
@@ -115,6 +125,7 @@ fn problem(error: &BeginError) -> Problem {
         BeginError::HomeIsAway(..) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
         BeginError::HomeIsThere(..)
         | BeginError::Running(..)
+        | BeginError::Rollout(..)
         | BeginError::Commit(CommitError::Conflict { .. }) => (StatusCode::CONFLICT, "conflict"),
         BeginError::NotRunning(_) => (StatusCode::NOT_FOUND, "not-moving"),
         BeginError::Read(_) | BeginError::Commit(_) => {

@@ -1,8 +1,10 @@
 //! What a change is asked for, and what became of it.
 
+use std::collections::BTreeSet;
+
 use weft_api::{Changed, SkippedFiles, StartedRollout};
 use weft_compose::deploy::{Change, CurrentApp};
-use weft_compose::{AppName, FaultKind, Faults};
+use weft_compose::{AppName, FaultKind, Faults, ProviderName};
 use weft_lattice::control::{CommitError, Index, ReadError};
 use weft_runtime::artifact::ArtifactError;
 
@@ -55,6 +57,8 @@ pub(crate) struct DeployOptions {
     pub migrations: SchemaFiles,
     /// What happens to schema migrations that an earlier version skipped.
     pub skipped_migrations: Option<SkippedFiles>,
+    /// For a dry run: the providers whose data will be copied before the deploy.
+    pub copied: BTreeSet<ProviderName>,
 }
 
 /// The index of the app's last change. Each change of any of its records writes its own one.

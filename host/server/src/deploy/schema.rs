@@ -5,13 +5,13 @@
 //! ([`weft_capabilities::sql::schema`]).
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use weft_api::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles};
 use weft_capabilities::{Sql, error_chain};
-use weft_capabilities::sql::schema::{History, Migration, MigrationError};
+use weft_capabilities::sql::schema::{History, Migration, MigrationError, has_tables};
 use weft_compose::migration::Step;
 use weft_compose::record::VERSION;
 use weft_compose::{Capability, HostName, Manifest, ProviderName, ProviderRecord};
@@ -26,8 +26,10 @@ use crate::secret::Vault;
 use crate::secret::opened::{Expanded, OpenSecrets, redacted};
 
 /// How long the files of a database may take in one deploy: less than hosts and commands wait for each other.
-pub(super) const TIME_MAX: Duration = Duration::from_secs(150);
-pub(super) const SQLITE: &str = "sqlite";
+pub(crate) const TIME_MAX: Duration = Duration::from_secs(150);
+const SQLITE: &str = "sqlite";
+/// Why schema migrations do not run in a database that is being copied: the copy would miss their changes.
+const IS_BEING_COPIED: &str = "its data is being copied: wait for the end, which `weft get providers` shows";
 
 /// What it takes to open a database.
 #[derive(Clone)]
@@ -64,15 +66,13 @@ impl Deployer {
                 .migrations
                 .get(short)
                 .ok_or_else(|| refused("the request lacks their files: use `weft deploy`"))?;
+            if options.copied.contains(name) {
+                // The start of its migration checks the files against both databases.
+                continue;
+            }
             let desired = self.desired().await?;
-            if desired
-                .migrations
-                .get(name)
-                .is_some_and(|moving| moving.step < Step::Switched)
-            {
-                return Err(refused(
-                    "its data is being copied: wait for the end, which `weft get providers` shows",
-                ));
+            if is_being_copied(&desired, name) {
+                return Err(refused(IS_BEING_COPIED));
             }
             let record = record(name.clone(), &provider.backend.value, provider.config.clone());
             let deployed = desired.providers.get(name);
@@ -89,6 +89,7 @@ impl Deployer {
                 error,
                 recorded,
                 warnings,
+                ..
             } = done.map_err(|why| refused(&why))?;
             let warnings = warnings.iter().map(|warning| format!("the migrations of {name}: {warning}"));
             migrated.warnings.extend(warnings);
@@ -121,7 +122,7 @@ impl Deployer {
     }
 
     /// Runs migrations in the database of `record`, on the host that can open it.
-    pub(super) async fn migrate(
+    pub(crate) async fn migrate(
         &self,
         record: &ProviderRecord,
         desired: &Desired,
@@ -149,6 +150,9 @@ impl Deployer {
     /// Why the database is not available.
     pub(crate) async fn migrate_here(&self, request: &MigrateSchema) -> Result<MigratedSchema, String> {
         let name: ProviderName = request.provider.parse().map_err(|error| error_chain(&error))?;
+        if is_being_copied(&self.progress().desired, &name) {
+            return Err(IS_BEING_COPIED.to_owned());
+        }
         if request.is_new {
             let record = record(name, SQLITE, BTreeMap::new());
             return self.migrate_apart(&record, &Desired::default(), request).await;
@@ -184,19 +188,16 @@ impl Deployer {
                 ..MigratedSchema::default()
             });
         }
-        let provider = self.open_apart(record, desired).await?;
+        let provider = self.open_in(record, desired, &self.databases.provider_folder).await?;
         let mut migrated = migrate(&provider.backend, request).await;
         provider.close().await;
         migrated.error = migrated.error.map(|error| redacted(error, &provider.secrets));
         Ok(migrated)
     }
 
-    /// Opens the database of `record` beside the providers that actors use. The caller closes it.
-    pub(super) async fn open_apart(&self, record: &ProviderRecord, desired: &Desired) -> Result<Provider, String> {
-        let Databases {
-            vault,
-            provider_folder,
-        } = self.databases.clone();
+    /// Opens the store of `record` beside the providers that actors use, with its files in `folder`. The caller closes it.
+    pub(crate) async fn open_in(&self, record: &ProviderRecord, desired: &Desired, folder: &Path) -> Result<Provider, String> {
+        let (vault, provider_folder) = (self.databases.vault.clone(), folder.to_owned());
         let alone = Desired {
             providers: [(record.name.clone(), Arc::new(record.clone()))].into(),
             secrets: desired.secrets.clone(),
@@ -216,7 +217,11 @@ impl Deployer {
     }
 }
 
-pub(super) fn record(name: ProviderName, backend: &str, config: BTreeMap<String, String>) -> ProviderRecord {
+fn is_being_copied(desired: &Desired, name: &ProviderName) -> bool {
+    desired.migrations.get(name).is_some_and(|moving| moving.step < Step::Switched)
+}
+
+fn record(name: ProviderName, backend: &str, config: BTreeMap<String, String>) -> ProviderRecord {
     ProviderRecord {
         v: VERSION,
         name,
@@ -245,6 +250,7 @@ async fn run_files(database: &dyn Sql, request: &MigrateSchema, done: &mut Migra
     let migrations: Vec<_> = request.files.iter().map(migration).collect();
     let deadline = Instant::now() + TIME_MAX;
     let history = if request.is_new {
+        done.was_empty = !has_tables(database).await?;
         History::read(database).await?
     } else {
         History::read_deployed(database).await?
@@ -290,7 +296,7 @@ fn warnings(held: &[&Migration], misread: &[&Migration]) -> Vec<String> {
 }
 
 /// A file is the same whatever line ends git or an editor gave it.
-pub(super) fn migration(file: &SchemaFile) -> Migration {
+pub(crate) fn migration(file: &SchemaFile) -> Migration {
     let sql = file
         .sql
         .trim_start_matches('\u{feff}')

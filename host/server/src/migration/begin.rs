@@ -1,17 +1,21 @@
 //! Starts and cancels migrations for an operator, by writing their records.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use weft_api::BegunMove;
+use weft_api::{BegunMove, Moves};
 use weft_compose::capability::{OUTSIDE, is_single_host};
 use weft_compose::migration::{BackendConfig, MigrationRecord, Step};
 use weft_compose::record::{ProviderRecord, RecordError, VERSION, decode, encode};
-use weft_compose::{Capability, HostName, Manifest, ProviderName, key, manifest};
+use weft_compose::{AppName, Capability, HostName, Manifest, ProviderName, key, manifest};
 use weft_lattice::control::{CommitError, Entry, Expected, ReadError, Transaction};
+use weft_runtime::digest::Digest;
 
 use super::Migrator;
+use super::prepare::Wanted;
+use crate::deploy::{DeployError, DeployOptions};
+use crate::desired::Desired;
 use crate::events::with_event;
 use crate::mesh::homes::home_record;
 
@@ -32,7 +36,16 @@ pub(crate) enum BeginError {
         "{0} and {1} would use the same database, where the migration of one deletes the data of the other; give each a database \
          of its own"
     )]
-    SharedDatabase(ProviderName, ProviderName),
+    SharedDatabase(ProviderName, String),
+    /// The stores showed that the copy, or the deploy after it, would fail.
+    #[error("{0} was not migrated: {1}")]
+    Refused(ProviderName, String),
+    /// The end of a rollout writes the providers of its manifest, which would undo a migration.
+    #[error("revision {1} of {0} is being rolled out: wait for its end, or undo it with `weft rollout abort {0}`")]
+    Rollout(AppName, u64),
+    /// The manifest could not be deployed.
+    #[error(transparent)]
+    Deploy(#[from] DeployError),
     /// It is being migrated to another backend.
     #[error(
         "the data of {0} is being migrated to {1} already: wait for its end, or cancel it with `weft provider cancel`"
@@ -85,58 +98,121 @@ pub(crate) struct MigrationOptions {
     pub replace: bool,
     /// Whether it goes on without hosts that can't be reached.
     pub force: bool,
+    /// Whether parts of a database that are not copied may stay behind.
+    pub leave_behind: bool,
+}
+
+/// The migrations that one request begins.
+struct Beginning {
+    write: Transaction,
+    moves: Vec<BegunMove>,
+    /// The time in all of their records, by which the driver knows that they belong together.
+    at: String,
+}
+
+impl Beginning {
+    fn by(by: &str) -> Self {
+        Self {
+            write: Transaction::by(by),
+            moves: Vec::new(),
+            at: Timestamp::now().to_string(),
+        }
+    }
 }
 
 impl Migrator {
-    /// Starts to migrate the data of each provider whose backend is not the one in `manifest`, and returns these. A
-    /// migration that runs to the same backend continues, and `options` apply to it from then on.
+    /// Starts to migrate the data of each provider whose store is not the one in `manifest`. A migration that runs to the
+    /// same backend continues, and `options` apply to it from then on. `deploy` has the components and the options with which
+    /// the manifest will be deployed afterwards; nothing begins if that would be refused.
     ///
     /// # Errors
     /// [`BeginError`]; none was started.
     pub(crate) async fn begin(
         &self,
         manifest: &Manifest,
+        deploy: Option<(BTreeMap<String, Digest>, DeployOptions)>,
+        options: MigrationOptions,
+        by: &str,
+    ) -> Result<Moves, BeginError> {
+        let app = &manifest.app.value;
+        let _alone = self.deployer.exclude_deploys(app).await?;
+        let desired = self.deployer.desired().await?;
+        refuse_during_rollout(&desired, app)?;
+        let (mut changed, mut unchanged) = (Vec::new(), Vec::new());
+        let begun = async {
+            for provider in manifest.providers.values() {
+                let Some(wanted) = self.difference(provider, &desired).await? else {
+                    continue;
+                };
+                if self.is_unchanged(&wanted).await {
+                    unchanged.push(wanted.record.name.to_string());
+                    wanted.close().await;
+                } else {
+                    check_has_data(&wanted.record)?;
+                    check_not_in_manifest(&wanted, manifest)?;
+                    changed.push(wanted);
+                }
+            }
+            if let Some((digests, deploy)) = &deploy {
+                let planned = DeployOptions {
+                    dry_run: true,
+                    copied: changed.iter().map(|wanted| wanted.record.name.clone()).collect(),
+                    ..deploy.clone()
+                };
+                self.deployer.deploy_stored(manifest, digests, by, planned).await?;
+            }
+            let deploy = deploy.as_ref().map(|(_, deploy)| deploy);
+            self.begin_all(&changed, &desired, deploy, options, by).await
+        };
+        let begun = begun.await;
+        for wanted in changed {
+            wanted.close().await;
+        }
+        Ok(Moves { moves: begun?, unchanged })
+    }
+
+    /// The new backend of a provider, if the manifest gives it other settings than it is deployed with.
+    async fn difference(&self, provider: &manifest::Provider, desired: &Desired) -> Result<Option<Wanted>, BeginError> {
+        let provider_key = key::provider(&provider.name.value);
+        let Some(stored) = self.control.get(&provider_key).await? else {
+            return Ok(None);
+        };
+        let record: ProviderRecord = decode(&provider_key, &stored.value)?;
+        let to = BackendConfig {
+            backend: provider.backend.value.clone(),
+            config: provider.config.clone(),
+            host: self.new_home(provider, &record)?,
+        };
+        // One with another capability is a different provider under the same name.
+        if record.capability != provider.capability || self.here(&record) == to {
+            return Ok(None);
+        }
+        Ok(Some(self.wanted(record, stored, to, desired).await))
+    }
+
+    async fn begin_all(
+        &self,
+        changed: &[Wanted],
+        desired: &Desired,
+        deploy: Option<&DeployOptions>,
         options: MigrationOptions,
         by: &str,
     ) -> Result<Vec<BegunMove>, BeginError> {
-        let (mut write, mut begun) = (Transaction::by(by), Vec::new());
-        for wanted in manifest.providers.values() {
-            let name = &wanted.name.value;
-            let provider_key = key::provider(name);
-            let Some(stored) = self.control.get(&provider_key).await? else {
-                continue;
-            };
-            let record: ProviderRecord = decode(&provider_key, &stored.value)?;
-            let to = BackendConfig {
-                backend: wanted.backend.value.clone(),
-                config: wanted.config.clone(),
-                host: self.new_home(wanted, &record)?,
-            };
-            // One with another capability is a different provider under the same name.
-            if record.capability != wanted.capability || self.here(&record).has_same_data(&to) {
-                continue;
-            }
-            let others = manifest.providers.values().filter(|other| {
-                other.name.value != *name
-                    && other.capability == wanted.capability
-                    && !is_single_host(&to.backend)
-            });
-            for other in others {
-                let place = BackendConfig {
-                    backend: other.backend.value.clone(),
-                    config: other.config.clone(),
-                    host: None,
-                };
-                if place.has_same_data(&to) {
-                    return Err(BeginError::SharedDatabase(name.clone(), other.name.value.clone()));
-                }
-            }
-            (write, begun) = self
-                .begin_one((&record, &stored), to, options, write, begun)
-                .await?;
+        for (at, wanted) in changed.iter().enumerate() {
+            self.check_not_shared(wanted, &changed[..at], desired, options.replace).await?;
         }
-        self.commit(write, &begun).await?;
-        Ok(begun)
+        let mut beginning = Beginning::by(by);
+        for wanted in changed {
+            let (name, mut options, mut keeps_history) = (&wanted.record.name, options, false);
+            if !desired.migrations.get(name).is_some_and(|running| running.is_active()) {
+                let prepared = self.prepare_database(wanted, desired, deploy, options.leave_behind).await?;
+                (options.replace, keeps_history) = (options.replace || prepared.was_empty, prepared.keeps_history);
+                self.migrations.update(name, |report| report.pending = prepared.pending.into());
+            }
+            let provider = (&wanted.record, &wanted.stored);
+            beginning = self.begin_one(provider, wanted.to.clone(), options, keeps_history, beginning).await?;
+        }
+        self.commit(beginning).await
     }
 
     /// Starts to copy the data of a provider to another host.
@@ -150,6 +226,9 @@ impl Migrator {
         replace: bool,
         by: &str,
     ) -> Result<Vec<BegunMove>, BeginError> {
+        let app = name.app_name();
+        let _alone = self.deployer.exclude_deploys(&app).await?;
+        refuse_during_rollout(&*self.deployer.desired().await?, &app)?;
         let (record, stored) = self.on_one_host(name, host).await?;
         let from = self.here(&record);
         match from.host.clone() {
@@ -161,17 +240,14 @@ impl Migrator {
         }
         let options = MigrationOptions {
             replace,
-            force: false,
+            ..MigrationOptions::default()
         };
         let to = BackendConfig {
             host: Some(host.clone()),
             ..from
         };
-        let (write, begun) = self
-            .begin_one((&record, &stored), to, options, Transaction::by(by), Vec::new())
-            .await?;
-        self.commit(write, &begun).await?;
-        Ok(begun)
+        let beginning = self.begin_one((&record, &stored), to, options, false, Beginning::by(by)).await?;
+        self.commit(beginning).await
     }
 
     /// Has a provider use what `host` has of its data, or an empty store, without copying anything.
@@ -223,7 +299,7 @@ impl Migrator {
     }
 
     /// The backend of a provider, with the host that has its data.
-    fn here(&self, record: &ProviderRecord) -> BackendConfig {
+    pub(super) fn here(&self, record: &ProviderRecord) -> BackendConfig {
         let mut here = BackendConfig::of(record);
         if let (Some(mesh), true) = (&self.mesh, is_single_host(&record.backend)) {
             here.host = mesh.home_of(record.host.as_ref());
@@ -285,22 +361,17 @@ impl Migrator {
         self.mesh.as_ref().is_some_and(|mesh| mesh.is_there(host))
     }
 
-    /// Adds the start of a migration to `write` and `begun`.
+    /// Adds the start of a migration to `beginning`.
     async fn begin_one(
         &self,
         (record, stored): (&ProviderRecord, &Entry),
         to: BackendConfig,
         options: MigrationOptions,
-        mut write: Transaction,
-        mut begun: Vec<BegunMove>,
-    ) -> Result<(Transaction, Vec<BegunMove>), BeginError> {
+        keeps_history: bool,
+        Beginning { mut write, mut moves, at }: Beginning,
+    ) -> Result<Beginning, BeginError> {
         let (name, from) = (&record.name, BackendConfig::of(record));
-        if record.capability == Capability::Messaging {
-            return Err(BeginError::Capability(name.clone(), record.capability));
-        }
-        if from.backend == OUTSIDE {
-            return Err(BeginError::External(name.clone()));
-        }
+        check_has_data(record)?;
         let (entry, before) = self.stored(name).await?;
         let migration = match before.filter(MigrationRecord::is_active) {
             Some(before) if before.to == to => MigrationRecord {
@@ -321,7 +392,8 @@ impl Migrator {
                 force: options.force,
                 reason: None,
                 by: write.by.clone(),
-                at: Timestamp::now().to_string(),
+                at: at.clone(),
+                keeps_history,
             },
         };
         let migration_key = key::migration(name);
@@ -330,25 +402,25 @@ impl Migrator {
             .expect(key::provider(name), Expected::Modified(stored.modified))
             .expect(&migration_key, expected)
             .put(&migration_key, encode(&migration));
-        begun.push(BegunMove {
+        moves.push(BegunMove {
             provider: name.to_string(),
             to: migration.to.backend,
             to_host: migration.to.host.map(|host| host.to_string()),
             revision: record.revision,
         });
-        Ok((write, begun))
+        Ok(Beginning { write, moves, at })
     }
 
     /// Writes the migrations that have begun, if there are any.
-    async fn commit(&self, write: Transaction, begun: &[BegunMove]) -> Result<(), BeginError> {
-        if !begun.is_empty() {
+    async fn commit(&self, Beginning { write, moves, .. }: Beginning) -> Result<Vec<BegunMove>, BeginError> {
+        if !moves.is_empty() {
             let index = self.control.commit(write).await?;
             // Later requests must see the migration.
             let mut progress = self.progress.clone();
             let known = progress.wait_for(|progress| progress.desired.index >= index);
             let _ = tokio::time::timeout(READ_TIMEOUT, known).await;
         }
-        Ok(())
+        Ok(moves)
     }
 
     /// Cancels a migration: the provider stays where it is. What was copied stays in the new backend.
@@ -388,5 +460,40 @@ impl Migrator {
             None => None,
         };
         Ok((entry, record))
+    }
+}
+
+fn refuse_during_rollout(desired: &Desired, app: &AppName) -> Result<(), BeginError> {
+    match desired.rollouts.get(app).filter(|rollout| rollout.is_active()) {
+        Some(rollout) => Err(BeginError::Rollout(app.clone(), rollout.revision)),
+        None => Ok(()),
+    }
+}
+
+/// Checks that a provider has data that Weft can list.
+fn check_has_data(record: &ProviderRecord) -> Result<(), BeginError> {
+    if record.capability == Capability::Messaging {
+        return Err(BeginError::Capability(record.name.clone(), record.capability));
+    }
+    if record.backend == OUTSIDE {
+        return Err(BeginError::External(record.name.clone()));
+    }
+    Ok(())
+}
+
+/// Checks that no other provider of the manifest has the new settings. A provider that is not deployed yet cannot be asked.
+fn check_not_in_manifest(wanted: &Wanted, manifest: &Manifest) -> Result<(), BeginError> {
+    let name = &wanted.record.name;
+    let twin = manifest.providers.values().find(|other| {
+        let place = BackendConfig {
+            backend: other.backend.value.clone(),
+            config: other.config.clone(),
+            host: None,
+        };
+        other.name.value != *name && other.capability == wanted.record.capability && place.has_same_data(&wanted.to)
+    });
+    match twin.filter(|_| !is_single_host(&wanted.to.backend)) {
+        Some(other) => Err(BeginError::SharedDatabase(name.clone(), other.name.value.to_string())),
+        None => Ok(()),
     }
 }

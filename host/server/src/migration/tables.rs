@@ -7,6 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 
+use weft_capabilities::sql::schema::HISTORY_TABLE;
 use weft_capabilities::sql::tables::{SqlTables, Table, TablePlan, TablesError, plan};
 use weft_capabilities::sql::{ConstraintKind, SqlError, SqlValue};
 
@@ -15,12 +16,28 @@ use super::copy::Copied;
 /// Rows that are compared at once.
 const PAGE_LEN: usize = 250;
 
-/// The tables that are copied, those that others refer to first.
+/// The tables that are copied, those that others refer to first. If the new database `keeps_history`, the history of
+/// schema migrations is not among them.
 ///
 /// # Errors
 /// [`TablesError::Refused`] names what can't be created in the new database.
-async fn planned(from: &dyn SqlTables, to: &dyn SqlTables) -> Result<Vec<TablePlan>, TablesError> {
-    plan(&from.schema().await?, &to.schema().await?).map_err(TablesError::Refused)
+pub(super) async fn planned(from: &dyn SqlTables, to: &dyn SqlTables, keeps_history: bool) -> Result<Vec<TablePlan>, TablesError> {
+    let mut schema = from.schema().await?;
+    schema.tables.retain(|table| !(keeps_history && table.name == HISTORY_TABLE));
+    plan(&schema, &to.schema().await?).map_err(TablesError::Refused)
+}
+
+/// Returns a table that has rows, if any does.
+///
+/// # Errors
+/// [`TablesError`]
+pub(super) async fn first_with_rows(database: &dyn SqlTables) -> Result<Option<String>, TablesError> {
+    for table in database.schema().await?.tables {
+        if !database.is_empty(&table).await? {
+            return Ok(Some(table.name));
+        }
+    }
+    Ok(None)
 }
 
 /// Checks whether the tables of `from` can be created in `to`, and returns one that already has rows there, if any.
@@ -30,8 +47,9 @@ async fn planned(from: &dyn SqlTables, to: &dyn SqlTables) -> Result<Vec<TablePl
 pub(crate) async fn first_in_use(
     from: &dyn SqlTables,
     to: &dyn SqlTables,
+    keeps_history: bool,
 ) -> Result<Option<String>, TablesError> {
-    let planned = planned(from, to).await?;
+    let planned = planned(from, to, keeps_history).await?;
     to.create(&planned, false).await?;
     for planned in planned.iter().filter(|planned| !planned.create) {
         if !to.is_empty(&planned.table).await? {
@@ -49,9 +67,11 @@ pub(crate) async fn first_in_use(
 pub(crate) async fn copy_while_used(
     from: &dyn SqlTables,
     to: &dyn SqlTables,
+    keeps_history: bool,
     copied: &Copied,
 ) -> Result<(), TablesError> {
     Copy {
+        keeps_history,
         from,
         to,
         copied,
@@ -61,21 +81,18 @@ pub(crate) async fn copy_while_used(
     .await
 }
 
-/// The same, while writes are paused. Both databases then have the same rows. `is_fenced` says that statements whose
-/// callers have gone have ended on the old database.
+/// The same, while writes are paused. Both databases then have the same rows.
 ///
 /// # Errors
 /// [`TablesError`]; what was copied stays.
 pub(crate) async fn copy_while_paused(
     from: &dyn SqlTables,
     to: &dyn SqlTables,
+    keeps_history: bool,
     copied: &Copied,
-    is_fenced: bool,
 ) -> Result<(), TablesError> {
-    if !is_fenced {
-        from.fence().await?;
-    }
     let copy = Copy {
+        keeps_history,
         from,
         to,
         copied,
@@ -84,7 +101,7 @@ pub(crate) async fn copy_while_paused(
     match copy.run().await {
         // A unique value has moved from one row to another.
         Err(error) if is_key_conflict(&error) => {
-            let planned = planned(from, to).await?;
+            let planned = planned(from, to, keeps_history).await?;
             for planned in planned.iter().rev() {
                 to.clear(&planned.table).await?;
             }
@@ -114,13 +131,15 @@ struct Copy<'c> {
     copied: &'c Copied,
     /// Whether writes to the old database are paused.
     writes_paused: bool,
+    /// See [`planned`].
+    keeps_history: bool,
 }
 
 impl Copy<'_> {
     async fn run(&self) -> Result<(), TablesError> {
         // An interrupted copy may still be writing.
         self.to.fence().await?;
-        let planned = planned(self.from, self.to).await?;
+        let planned = planned(self.from, self.to, self.keeps_history).await?;
         self.to.create(&planned, true).await?;
         let tables: Vec<_> = planned.into_iter().map(|planned| planned.table).collect();
         // Tables that refer to others come first.
@@ -249,8 +268,8 @@ mod tests {
         async fn copy(&self, writes_paused: bool) -> Result<(), TablesError> {
             let (from, to) = self.tables();
             match writes_paused {
-                true => copy_while_paused(from, to, &self.copied, false).await,
-                false => copy_while_used(from, to, &self.copied).await,
+                true => copy_while_paused(from, to, false, &self.copied).await,
+                false => copy_while_used(from, to, false, &self.copied).await,
             }
         }
 
@@ -260,7 +279,7 @@ mod tests {
 
         async fn are_the_same(&self) {
             let (from, to) = self.tables();
-            for planned in planned(from, to).await.unwrap() {
+            for planned in planned(from, to, false).await.unwrap() {
                 let mut of_both = Vec::new();
                 for database in [from, to] {
                     let page = database.page(&planned.table, None, 10_000).await.unwrap();
@@ -348,16 +367,16 @@ mod tests {
             .await;
         both.run("INSERT INTO t VALUES (1, '2024-02-29 10:00:00')").await;
         let (from, to) = both.tables();
-        let refused = first_in_use(from, to).await.unwrap_err();
+        let refused = first_in_use(from, to, false).await.unwrap_err();
         assert!(
             refused.to_string().contains("the type DATETIME of the column at"),
             "{refused}"
         );
         let by_hand = "CREATE TABLE t (id BIGINT PRIMARY KEY, at TEXT NOT NULL)";
         both.new.execute(by_hand, Vec::new(), None).await.unwrap();
-        assert_eq!(first_in_use(from, to).await.unwrap(), None);
+        assert_eq!(first_in_use(from, to, false).await.unwrap(), None);
         both.copy(true).await.unwrap();
         both.are_the_same().await;
-        assert_eq!(first_in_use(from, to).await.unwrap(), Some("t".to_owned()));
+        assert_eq!(first_in_use(from, to, false).await.unwrap(), Some("t".to_owned()));
     }
 }
