@@ -67,6 +67,9 @@ pub struct Imported {
     pub index: u64,
     /// Root keys that the controller lacks, so that it can't open secrets.
     pub missing_keys: Vec<MissingKey>,
+    /// Where the records were adapted to the files that the hosts have, and what else the operator should know about data.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// A root key that a host does not have.

@@ -35,6 +35,7 @@ use weft_runtime::provider::{Backend, data_path, files};
 use self::archive::Header;
 pub(crate) use self::peers::PeerJob;
 pub use self::transfer::PART_LEN;
+pub(crate) use self::stored::scope;
 use self::transfer::{Job, PipeWriter, Transfers};
 use crate::desired::Desired;
 use crate::locks::Locks;

@@ -222,6 +222,7 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
         replaced,
         index,
         missing_keys: root_keys,
+        notes,
     } = imported;
     let missing = Missing {
         components,
@@ -236,6 +237,7 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
             "components": components,
             "index": index,
             "missing": missing,
+            "notes": notes,
         }));
     }
     let mut lines = vec![format!(
@@ -246,6 +248,7 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
             "the {replaced} records that it had are in control.redb.before in the controller's data folder"
         ));
     }
+    lines.extend(notes);
     lines.extend(missing.lines());
     print(&lines.join("\n"))
 }
@@ -363,8 +366,8 @@ impl Missing {
         }));
         if !self.stores.is_empty() {
             lines.push(
-                "the archive has no data of providers; if its host lacks it, too, put the files into providers/NAMESPACE/APP in a \
-                 host's data folder, then `weft provider move NAME --to HOST --no-copy`:"
+                "the archive has no data of providers; if `weft get conditions` says that a store is missing, `weft provider \
+                 restore NAME --from FILE --to HOST` brings it back from a backup:"
                     .to_owned(),
             );
         }

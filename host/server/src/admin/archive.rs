@@ -3,6 +3,8 @@
 //! Owns how records are shown as they are stored, and which records an import may replace. The client has the archive: it
 //! pushes the components, and then sends the records.
 
+mod homes;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
@@ -210,6 +212,10 @@ pub(super) async fn import(
     })??;
     let (mesh, store) = store_of(&admin).await?;
     let (replaced, wanted) = plan(mesh, store, &import).await?;
+    let files = homes::ask_hosts(mesh, &admin.status.migrator.backups).await;
+    let now = admin.status.deployer.progress().desired;
+    let adapted = homes::adapt(entries, Index(import.index), &mesh.name, &now, &files);
+    let (entries, notes) = adapted.map_err(|detail| Problem::new(StatusCode::CONFLICT, "conflict", detail))?;
     let records = entries.len() as u64;
     let index = match import.dry_run {
         true => store.index(),
@@ -227,6 +233,7 @@ pub(super) async fn import(
         replaced,
         index: index.0,
         missing_keys,
+        notes,
     }))
 }
 

@@ -22,7 +22,7 @@ impl Migrator {
             return Ok(false);
         }
         let files = match &from {
-            Some(home) => mesh.ask::<StoreFiles>(home, &format!("/v1/files?host={home}")).await,
+            Some(home) => mesh.ask::<StoreFiles>(home, "/v1/files").await,
             None => Some(self.backups.files().await),
         };
         let mut files = files.ok_or(DriveError::NotYet("the host with the data does not answer"))?.files.into_iter();

@@ -1,0 +1,180 @@
+//! Adapts the records of an archive to where the data of providers is now.
+//!
+//! An archive may be older than a `weft provider move`. Taken as it is, it would send actors back to a host that has an old
+//! file or none, so the hosts are asked which files they have.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+use weft_api::{StoreFile, StoreFiles};
+use weft_compose::capability::is_single_host;
+use weft_compose::key::{self, Key};
+use weft_compose::migration::BackendConfig;
+use weft_compose::record::{ProviderRecord, decode, encode};
+use weft_compose::{HostName, ProviderName};
+use weft_lattice::control::{Entry, Index};
+
+use crate::backup::Backups;
+use crate::desired::Desired;
+use crate::mesh::Mesh;
+use crate::mesh::homes::home_record;
+
+/// The files of providers on each host that has answered.
+pub(super) type Files = BTreeMap<HostName, Vec<StoreFile>>;
+
+/// Asks all hosts for their files.
+pub(super) async fn ask_hosts(mesh: &Mesh, backups: &Backups) -> Files {
+    let members = mesh.members();
+    let names = members.iter().filter_map(|member| member.host.name.parse::<HostName>().ok());
+    let names: BTreeSet<_> = names.filter(|name| *name != mesh.name).collect();
+    let asked = names.into_iter().map(async |name| {
+        let answer: StoreFiles = mesh.ask(&name, "/v1/files").await?;
+        Some((name, answer.files))
+    });
+    let mut files: Files = join_all(asked).await.into_iter().flatten().collect();
+    files.insert(mesh.name.clone(), backups.files().await.files);
+    files
+}
+
+/// Returns `entries` with the present homes of providers, and notes for the operator. `own` is the controller's name, `now`
+/// has its records, and `index` is that of the archive.
+///
+/// # Errors
+/// If the home of a provider cannot be decided.
+pub(super) fn adapt(entries: Vec<Entry>, index: Index, own: &HostName, now: &Desired, files: &Files) -> Result<(Vec<Entry>, Vec<String>), String> {
+    if let Some((name, _)) = now.migrations.iter().find(|(_, migration)| migration.is_active()) {
+        return Err(format!(
+            "the data of {name} is being migrated, and nothing was changed: wait for the end, or stop the migration with `weft provider cancel {name}`"
+        ));
+    }
+    let (mut notes, mut providers) = (Vec::new(), Vec::new());
+    let mut adapted = BTreeMap::new();
+    for entry in entries {
+        match key::parse(&entry.key) {
+            // If it went on, it would overwrite a store that may have been in use since.
+            Some(Key::Migration(name)) => {
+                notes.push(format!("the archive's migration of {name} is not continued"));
+                continue;
+            }
+            Some(Key::Provider(_)) => providers.extend(decode::<ProviderRecord>(&entry.key, &entry.value)),
+            _ => {}
+        }
+        adapted.insert(entry.key.clone(), entry);
+    }
+    let mut put = |key: String, value: Vec<u8>| {
+        let entry = Entry {
+            key: key.clone(),
+            value: value.into(),
+            modified: index,
+        };
+        adapted.insert(key, entry);
+    };
+    // A provider that the archive lacks finds its files again when it is deployed.
+    let archived: BTreeSet<_> = providers.iter().map(|record| record.name.clone()).collect();
+    let current = files.iter().flat_map(|(host, files)| {
+        let current = files.iter().filter(|file| file.is_current);
+        current.filter_map(move |file| Some((file.provider.parse::<ProviderName>().ok()?, host.clone())))
+    });
+    let recorded = now.homes.iter().map(|(name, home)| (name.clone(), home.host.clone()));
+    for (name, host) in recorded.chain(current).filter(|(name, _)| !archived.contains(name)) {
+        put(key::home(&name), encode(&home_record(&name, &host)));
+    }
+    for record in providers {
+        let name = record.name.clone();
+        let deployed = now.providers.get(&name);
+        if let Some(deployed) = deployed {
+            let here = BackendConfig {
+                host: record.host.clone(),
+                ..BackendConfig::of(deployed)
+            };
+            if !here.has_same_data(&BackendConfig::of(&record)) {
+                notes.push(format!(
+                    "{name} has the archive's settings for {} again; what was written with its later settings for {} stays in that store, and deploying the later manifest without --copy returns to it",
+                    record.backend, deployed.backend
+                ));
+            }
+        }
+        if !is_single_host(&record.backend) {
+            continue;
+        }
+        let was = record.host.as_ref().unwrap_or(own).clone();
+        let recorded = deployed.filter(|deployed| deployed.backend == record.backend);
+        let recorded = recorded.map(|deployed| deployed.host.as_ref().unwrap_or(own));
+        let home = home_of(&record, &was, recorded, files)?;
+        if home != was {
+            notes.push(format!("{name} stays on {home}, which has its data; the archive says {was}"));
+            put(key::home(&name), encode(&home_record(&name, &home)));
+            let moved = ProviderRecord {
+                host: Some(home),
+                ..record
+            };
+            put(key::provider(&name), encode(&moved));
+        } else if !files.contains_key(&home) {
+            notes.push(format!("{home} did not say whether it has the data of {name}: it is not running, or has an older version"));
+        }
+    }
+    Ok((adapted.into_values().collect(), notes))
+}
+
+/// The host with the newest data of a provider. `was` is its home in the archive, and `recorded` in the controller's records.
+fn home_of(record: &ProviderRecord, was: &HostName, recorded: Option<&HostName>, files: &Files) -> Result<HostName, String> {
+    let holders = |is_wanted: &dyn Fn(&StoreFile) -> bool| -> Vec<&HostName> {
+        let is_it = |file: &StoreFile| file.provider == record.name.as_str() && file.backend == record.backend && is_wanted(file);
+        files.iter().filter(|(_, files)| files.iter().any(is_it)).map(|(host, _)| host).collect()
+    };
+    let (current, all) = (holders(&|file| file.is_current), holders(&|_| true));
+    let candidates = match recorded {
+        _ if !current.is_empty() => current,
+        // Such a host may be stopped for a moment, or keep the data in memory.
+        Some(recorded) if !files.contains_key(recorded) || all.is_empty() => vec![recorded],
+        _ if all.is_empty() || all.contains(&was) || !files.contains_key(was) => vec![was],
+        _ => all,
+    };
+    match candidates[..] {
+        [only] => Ok(only.clone()),
+        _ => Err(format!(
+            "several hosts have data of {} ({}), and nothing was changed: stop those whose data is not the newest, and import again",
+            record.name,
+            Vec::from_iter(candidates.iter().map(|host| host.as_str())).join(", ")
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn home_is_the_host_with_the_newest_file() {
+        let record = r#"{"v":1,"name":"default/shop/db","revision":1,"capability":"sql","backend":"sqlite","config":{}}"#;
+        let record: ProviderRecord = decode("provider/default/shop/db", record.as_bytes()).unwrap();
+        let host = |name: &str| name.parse::<HostName>().unwrap();
+        // The archive names `a`. Each host that answers has the current file (`*`), another file (`+`) or none (`-`).
+        for (answers, recorded, expected) in [
+            ("a* b-", None, Some("a")),
+            ("a- b*", None, Some("b")),
+            ("a+ b*", None, Some("b")),
+            ("b*", None, Some("b")),
+            ("a- b+", None, Some("b")),
+            ("a+ b+", None, Some("a")),
+            ("b+", None, Some("a")),
+            ("a- b-", None, Some("a")),
+            ("a+", Some("b"), Some("b")),
+            ("a- b+ c+", None, None),
+            ("a* b*", None, None),
+        ] {
+            let files = answers.split(' ').map(|answer| {
+                let (name, has) = answer.split_at(1);
+                let file = StoreFile {
+                    provider: record.name.to_string(),
+                    backend: record.backend.clone(),
+                    is_current: has == "*",
+                    has_room_for_copy: true,
+                };
+                (host(name), Vec::from_iter((has != "-").then_some(file)))
+            });
+            let home = home_of(&record, &host("a"), recorded.map(host).as_ref(), &files.collect());
+            assert_eq!(home.ok(), expected.map(host), "{answers}");
+        }
+    }
+}
