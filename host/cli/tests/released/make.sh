@@ -1,12 +1,13 @@
 #!/bin/bash
 # Makes the folder of a release beside this file, from its `app.yaml`: `single` is the data folder of a host by itself, `h1` and
 # `h2` are those of a controller and its follower. What is in `components` belongs into the folder `artifacts` of each.
+# `v1` to `v3` are those of three controllers that vote, if the release has a replicated control store.
 # `answers.json` is what commands told of `single`; the other files are of the release's own documents.
 #
 #   COMMIT=73a01f6 WEFT=.../weft NATS_SERVER=.../nats-server GUESTS=.../target/guests ./make.sh
 #
-# WEFT is built from that commit, and so is what GUESTS has, without paths of the machine in it. The keys and the secret in the
-# folders are of this use only.
+# WEFT is built from that commit. The components in GUESTS must contain no paths of the machine; those of an earlier release will
+# do. The keys and the secret in the folders are of this use only.
 set -euo pipefail
 cd "$(dirname "$0")/$COMMIT"
 work=$(mktemp -d)
@@ -56,7 +57,8 @@ rows() { awk -v row="$1" '/^```hex/{b=1} b; /^```$/{b=0} !b && /^\|/ && $0 ~ row
 git show "$COMMIT:docs/openapi.json" >openapi.json
 git show "$COMMIT:compose/manifest.schema.json" >manifest.schema.json
 git show "$COMMIT:docs/wire.md" | rows '`[0-9a-f][0-9a-f][ `]' >wire.md
-git show "$COMMIT:observability/README.md" | rows '^\| `(weft|http)\.' | cut -d'|' -f1-6 | sed 's/$/|/' >metrics.md
+{ git show "$COMMIT:docs/metrics.md" 2>/dev/null || git show "$COMMIT:observability/README.md"; } |
+  rows '^\| `(weft|http)\.' | cut -d'|' -f1-6 | sed 's/$/|/' >metrics.md
 "$WEFT" completions bash | grep -E '^ +(weft.*\)|opts=)' >commands.bash
 
 start single up
@@ -83,3 +85,16 @@ fill
 sleep 3
 keep h2 $pid
 keep h1 $first_pid
+
+"$WEFT" get controllers --help >/dev/null 2>&1 || exit 0
+for name in v1 v2 v3; do
+  start "$name" host --nats "$url" --name "$name" --controller
+  pids+=("$pid")
+done
+until [ "$("$WEFT" get controllers --nats "$url" | grep -c 'voter\|leader')" = 3 ]; do sleep 0.2; done
+"$WEFT" deploy "$work/app.yaml" --nats "$url"
+"$WEFT" quota put press --messages-per-s 5 --nats "$url"
+until curl -sf "$http/mix" >/dev/null; do sleep 0.1; done
+fill
+sleep 3
+for at in 0 1 2; do keep "v$((at + 1))" "${pids[at]}"; done

@@ -1,10 +1,7 @@
 //! Opens the data folders of hosts of a lattice that an earlier build wrote.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
-use tempfile::TempDir;
 use weft_servers::Nats;
 
 use super::Lattice;
@@ -39,18 +36,6 @@ async fn data_folders_of_a_released_lattice_are_opened_and_its_hosts_agree() {
     }
 }
 
-/// Data folders of three controllers that share a store. Two of them have been learners.
-fn shared_store() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/shared-store")
-}
-
-const CONTROLLERS: [&str; 3] = ["h1", "h2", "h3"];
-
-/// Starts a controller on a data folder.
-fn controller(nats: &Nats, name: &str, data: Arc<TempDir>) -> Weft {
-    Weft::host(&nats.url(), name, &["--controller"], data)
-}
-
 async fn wait_for_three_voters(host: &Weft) {
     let mut told = String::new();
     for _ in 0..300 {
@@ -64,41 +49,22 @@ async fn wait_for_three_voters(host: &Weft) {
     panic!("{told}\n{}", host.log());
 }
 
-/// Writes the folders that [`data_folders_of_three_controllers_are_opened_and_they_agree`] opens. Run it once for each new
-/// format, and keep the older folders.
 #[tokio::test]
-#[ignore = "writes tests/shared-store"]
-async fn write_data_folders_of_three_controllers() {
-    let nats = Nats::start("");
-    let mut hosts = Vec::new();
-    for name in CONTROLLERS {
-        hosts.push(controller(&nats, name, Arc::new(tempfile::tempdir().unwrap())));
-    }
-    let lattice = Lattice { nats, hosts };
-    lattice.wait_for_members(3).await;
-    wait_for_three_voters(&lattice.hosts[0]).await;
-    lattice.cli(&["quota", "put", "press", "--messages-per-s", "5"]);
-    lattice.settle().await;
-    for (name, host) in CONTROLLERS.into_iter().zip(lattice.hosts) {
-        let (data, to) = (host.stop(), shared_store().join(name));
-        std::fs::create_dir_all(&to).unwrap();
-        for file in ["control.redb", "host-id", "version"] {
-            std::fs::copy(data.path().join(file), to.join(file)).unwrap();
-        }
+async fn data_folders_of_three_controllers_are_opened_and_they_agree() {
+    let replicated: Vec<_> = releases()
+        .into_iter()
+        .filter(|release| release.join("v1").exists())
+        .collect();
+    assert!(!replicated.is_empty());
+    for release in replicated {
+        three_controllers_agree(&release).await;
     }
 }
 
-#[tokio::test]
-async fn data_folders_of_three_controllers_are_opened_and_they_agree() {
+async fn three_controllers_agree(release: &std::path::Path) {
     let nats = Nats::start("");
-    let hosts = CONTROLLERS.map(|name| {
-        let data = tempfile::tempdir().unwrap();
-        for file in std::fs::read_dir(shared_store().join(name)).unwrap() {
-            let file = file.unwrap();
-            std::fs::copy(file.path(), data.path().join(file.file_name())).unwrap();
-        }
-        controller(&nats, name, Arc::new(data))
-    });
+    let hosts = ["v1", "v2", "v3"]
+        .map(|name| Weft::host(&nats.url(), name, &["--controller"], folder(release, name)));
     let mut lattice = Lattice {
         nats,
         hosts: hosts.into(),
@@ -106,6 +72,8 @@ async fn data_folders_of_three_controllers_are_opened_and_they_agree() {
     lattice.wait_for_members(3).await;
     wait_for_three_voters(&lattice.hosts[0]).await;
     assert!(lattice.cli(&["get", "quotas"]).contains("press"));
+    lattice.settle().await;
+    assert_stored_data(&lattice.hosts[2]).await;
     // Any of them may fail.
     lattice.hosts.remove(0).kill();
     lattice.cli(&["quota", "delete", "press"]);
