@@ -148,10 +148,19 @@ struct Tools {
     valgrind: Option<PathBuf>,
 }
 
+/// A program that is measured, with an environment that holds only what programs need to find their files. Other variables
+/// change the results: with `RUST_BACKTRACE=1`, `wasmtime serve` is a sixth slower.
+fn measured(program: impl AsRef<std::ffi::OsStr>) -> Command {
+    let kept = ["PATH", "HOME", "TMPDIR", "XDG_CACHE_HOME"].map(|name| Some((name, std::env::var_os(name)?)));
+    let mut command = Command::new(program);
+    command.env_clear().envs(kept.into_iter().flatten());
+    command
+}
+
 impl Subjects {
     /// `weft up` for a component or a manifest, with a data folder of this name.
     fn up(&self, file: &Path, address: SocketAddr, data: &str) -> Command {
-        let mut command = Command::new(&self.weft);
+        let mut command = measured(&self.weft);
         command
             .arg("up")
             .arg(file)
@@ -346,4 +355,21 @@ fn print_table(rows: &[Row]) {
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn measured_programs_do_not_inherit_the_environment() {
+        let output = measured("env").output().unwrap();
+        let seen = String::from_utf8(output.stdout).unwrap();
+        // Cargo gives each test this variable.
+        assert!(std::env::var_os("CARGO_MANIFEST_DIR").is_some());
+        assert!(
+            seen.contains("PATH=") && !seen.contains("CARGO_MANIFEST_DIR"),
+            "{seen}"
+        );
+    }
 }

@@ -7,7 +7,6 @@
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -40,7 +39,7 @@ impl Controllers {
         let hosts = (1..=count).map(|number| {
             let name = format!("h{number}");
             Host::start(Launch {
-                command: Command::new(weft),
+                command: super::measured(weft),
                 name: &name,
                 is_controller: true,
                 labels: &[],

@@ -1,7 +1,6 @@
 //! Latency of an actor while many components are deployed and compiled on the same host.
 
 use std::fs;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -56,7 +55,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     let started = Instant::now();
     let (during, deployed) = std::thread::scope(|scope| {
         let deploy = scope.spawn(|| {
-            let mut command = Command::new(&subjects.weft);
+            let mut command = super::measured(&subjects.weft);
             command.arg("deploy").arg(&app).arg("--data");
             command.arg(subjects.scratch.join("data"));
             let deployed = sh::read(DEPLOY_LIMIT, &mut command);

@@ -32,13 +32,16 @@ pub(super) fn measure(project: &Project, subjects: &Subjects, rows: &mut Vec<Row
         eprintln!("Measuring the {what}");
         let [mut theirs, mut ours, mut unchecked] = [const { Vec::new() }; 3];
         for _ in 0..subjects.rounds() {
-            let (us, expected) = run(Command::new(&native).arg(work))?;
+            let (us, expected) = run(super::measured(&native).arg(work))?;
             theirs.push(us);
             for (program, arguments, times) in [
                 (&subjects.weft, &["--", work][..], &mut ours),
                 (wasmtime, &[work], &mut unchecked),
             ] {
-                let (us, result) = run(Command::new(program).arg("run").arg(&component).args(arguments))?;
+                let (us, result) = run(super::measured(program)
+                    .arg("run")
+                    .arg(&component)
+                    .args(arguments))?;
                 ensure!(
                     result == expected,
                     "the component computed {result}, the native program {expected}"

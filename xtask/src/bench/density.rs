@@ -8,7 +8,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
@@ -56,7 +56,7 @@ impl Drop for Host<'_> {
 
 impl<'a> Host<'a> {
     fn start(subjects: &'a Subjects, data: &'a Path, args: &[&str]) -> anyhow::Result<Self> {
-        let mut child = Command::new(&subjects.weft)
+        let mut child = super::measured(&subjects.weft)
             .args(["up", "--output", "json", "--http", "127.0.0.1:0", "--data"])
             .arg(data)
             .args(args)
@@ -90,7 +90,7 @@ impl<'a> Host<'a> {
     }
 
     fn deploy(&self, manifest: &Path) -> anyhow::Result<()> {
-        let mut command = Command::new(&self.subjects.weft);
+        let mut command = super::measured(&self.subjects.weft);
         command.arg("deploy").arg(manifest).arg("--data").arg(self.data);
         sh::read(DEPLOY_LIMIT, &mut command).map(drop)
     }
@@ -273,7 +273,7 @@ fn held(
     let wanted = wanted.min(host.slots) / 2 * 2;
     eprintln!("Measuring {wanted} instances in flight, profile {profile}");
     let idle = host.resident_kib()?;
-    let mut client = Command::new(&subjects.in_process)
+    let mut client = super::measured(&subjects.in_process)
         .arg("hold")
         .arg(format!("{}/wait?ms={}", host.http, HELD.as_millis()))
         .arg((wanted / 2).to_string())

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -102,7 +101,7 @@ fn app(subjects: &Subjects, name: &str, actors: usize, routes: usize) -> anyhow:
 }
 
 fn deploy(subjects: &Subjects, name: &str, actors: usize, routes: usize) -> anyhow::Result<f64> {
-    let mut command = Command::new(&subjects.weft);
+    let mut command = super::measured(&subjects.weft);
     command.arg("deploy").arg(app(subjects, name, actors, routes)?);
     millis(|| sh::read(LIMIT, command.arg("--data").arg(data(subjects))))
 }
@@ -114,7 +113,7 @@ fn body(subjects: &Subjects, kib: usize) -> anyhow::Result<f64> {
 
 fn manifest(subjects: &Subjects, actors: usize) -> anyhow::Result<f64> {
     let file = app(subjects, "app", actors, actors)?;
-    millis(|| sh::read(LIMIT, Command::new(&subjects.weft).arg("validate").arg(file)))
+    millis(|| sh::read(LIMIT, super::measured(&subjects.weft).arg("validate").arg(file)))
 }
 
 fn deploy_routes(subjects: &Subjects, routes: usize) -> anyhow::Result<f64> {

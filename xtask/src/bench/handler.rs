@@ -1,7 +1,6 @@
 //! A handler as apps have them: JSON in, three key-value reads, a call of another actor, JSON out. The yardstick is
 //! both actors composed into one component, under `wasmtime serve` with its store in memory.
 
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -32,7 +31,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         subjects.scratch.join("composed.wasm"),
         subjects.scratch.join("quote.yaml"),
     );
-    let mut plug = Command::new(subjects.tools.wac.as_ref().context("wac was not set up")?);
+    let mut plug = super::measured(subjects.tools.wac.as_ref().context("wac was not set up")?);
     plug.arg("plug")
         .arg(&quote)
         .arg("--plug")

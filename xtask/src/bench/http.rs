@@ -1,7 +1,6 @@
 //! HTTP hello: wrk runs against one server at a time, and the servers alternate.
 
 use std::net::SocketAddr;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -149,7 +148,7 @@ fn wrk(
         _ => format!("wrk.method = 'POST'\nwrk.body = [==[{body}]==]\n"),
     };
     std::fs::write(&script, post + SCRIPT)?;
-    let mut command = Command::new(&subjects.wrk);
+    let mut command = super::measured(&subjects.wrk);
     command
         .args(["-t1", &format!("-c{connections}"), &format!("-d{seconds}s"), "-s"])
         .arg(script);

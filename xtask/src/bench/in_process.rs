@@ -1,7 +1,6 @@
 //! Reports on the parts that need no server, which the program `weft-bench` (xtask/bench) measures.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -30,7 +29,7 @@ pub(super) fn bare_instance_kib(subjects: &Subjects, instances: usize) -> anyhow
 fn run_with(subjects: &Subjects, part: &str, number: usize) -> anyhow::Result<Value> {
     let data = subjects.scratch.join(format!("{part}-data"));
     let _ = fs::remove_dir_all(&data);
-    let mut command = Command::new(&subjects.in_process);
+    let mut command = super::measured(&subjects.in_process);
     command.arg(part).args([&subjects.weft, &subjects.guests, &data]);
     let text = sh::read(LIMIT, command.arg(number.to_string()))?;
     serde_json::from_str(&text).context("failed to read what weft-bench printed")

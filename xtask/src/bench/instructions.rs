@@ -104,7 +104,7 @@ fn profile(subjects: &Subjects, kind: Kind) -> anyhow::Result<String> {
 }
 
 fn tool(root: &Path, name: &str) -> Command {
-    let mut command = Command::new(root.join("usr/bin").join(name));
+    let mut command = super::measured(root.join("usr/bin").join(name));
     command.env("VALGRIND_LIB", root.join("usr/libexec/valgrind"));
     command
 }

@@ -56,7 +56,7 @@ impl Lattice {
         fs::create_dir_all(&scratch)?;
         let address = free_address()?;
         let nats = subjects.nats.as_ref().context("nats-server was not set up")?;
-        let mut server = Command::new(nats);
+        let mut server = super::measured(nats);
         server.args(["--addr", "127.0.0.1", "--port", &address.port().to_string()]);
         let nats = KillOnDrop(quiet(&mut server)?);
         wait_for("nats-server", || TcpStream::connect(address).is_ok())?;
@@ -64,7 +64,7 @@ impl Lattice {
         let (mut hosts, mut http) = (Vec::new(), Vec::new());
         for name in ["h1", "h2"] {
             let address = free_address()?;
-            let mut host = Command::new(&subjects.weft);
+            let mut host = super::measured(&subjects.weft);
             host.args([
                 "host",
                 "--nats",
@@ -91,7 +91,7 @@ impl Lattice {
     }
 
     fn weft(&self, subjects: &Subjects, args: &[&str]) -> anyhow::Result<String> {
-        let mut command = Command::new(&subjects.weft);
+        let mut command = super::measured(&subjects.weft);
         command.args(args).args(["--nats", &self.url]);
         sh::read(COMMAND_LIMIT, &mut command)
     }
@@ -198,7 +198,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     let rounds = subjects.rounds();
 
     eprintln!("Measuring calls over NATS to native code and to an actor, beside bare async-nats");
-    let mut program = Command::new(&subjects.calls);
+    let mut program = super::measured(&subjects.calls);
     program.args([&lattice.url, "default", &lattice.address_of(subjects, "h2")?]);
     program.arg(lattice.hosts[1].0.id().to_string());
     let text = sh::read(EXAMPLE_LIMIT, &mut program)?;

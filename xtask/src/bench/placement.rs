@@ -1,7 +1,6 @@
 //! How long the planner takes, and how long a new component takes until ten hosts serve it.
 
 use std::fs;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -15,7 +14,7 @@ const HOSTS: usize = 10;
 const COMPONENT_LEN: usize = 1_000_000;
 
 pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
-    let mut planner = Command::new(&subjects.in_process);
+    let mut planner = super::measured(&subjects.in_process);
     planner.args(["planner", &subjects.rounds().to_string()]);
     let mut raw: Value = serde_json::from_str(&sh::read(Duration::from_secs(600), &mut planner)?)?;
     raw["push_ms"] = json!(pushes(subjects, HOSTS, subjects.rounds())?);
@@ -54,7 +53,7 @@ pub(super) fn pushes(subjects: &Subjects, hosts: usize, rounds: usize) -> anyhow
     )?;
     let hosts = (1..=hosts).map(|number| {
         let name = format!("h{number}");
-        let mut command = Command::new(&subjects.weft);
+        let mut command = super::measured(&subjects.weft);
         // Each compiles for itself, as on a machine of its own.
         command.env("WEFT_CACHE_DIR", folder.join(format!("cache-{name}")));
         Host::start(Launch {

@@ -81,7 +81,7 @@ impl Kind {
         let hello = subjects.guest("hello");
         let mut command = match self {
             Self::Native => {
-                let mut command = Command::new(&subjects.native);
+                let mut command = super::measured(&subjects.native);
                 command.arg(address.to_string());
                 command
             }
@@ -98,7 +98,7 @@ impl Kind {
                 command
             }
             Self::WeftBefore => {
-                let mut command = Command::new(subjects.before.as_ref().context("--before is missing")?);
+                let mut command = super::measured(subjects.before.as_ref().context("--before is missing")?);
                 command.args(subjects.up(&hello, address, "before-data").get_args());
                 command
             }
@@ -114,7 +114,7 @@ impl Kind {
 
 /// `wasmtime serve`, without its component.
 pub(super) fn wasmtime_serve(program: Option<&PathBuf>, address: SocketAddr) -> anyhow::Result<Command> {
-    let mut command = Command::new(program.context("wasmtime was not set up")?);
+    let mut command = super::measured(program.context("wasmtime was not set up")?);
     command.args(["serve", "-S", "cli=y", "--addr", &address.to_string()]);
     Ok(command)
 }

@@ -1,7 +1,6 @@
 //! Memory of a host with the shop, an app of five actors and three stores, before and after load.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -43,7 +42,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         let shop = Server::start(Kind::Shop, subjects)?;
         weights.rss_idle.push(shop.resident_mib()?);
         weights.pss_idle.push(shop.proportional_mib()?);
-        let mut load = Command::new(subjects.shop.join("load"));
+        let mut load = super::measured(subjects.shop.join("load"));
         load.arg("-u").arg(format!("http://{}", shop.address));
         sh::read(
             Duration::from_secs(seconds + 60),

@@ -3,7 +3,6 @@
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
@@ -97,7 +96,8 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
 
 impl Case<'_> {
     fn run(&mut self, subjects: &Subjects) -> anyhow::Result<()> {
-        let (address, monitor, mut command) = (free_address()?, free_address()?, Command::new(self.program));
+        let (address, monitor, mut command) =
+            (free_address()?, free_address()?, super::measured(self.program));
         command
             .arg("up")
             .arg(subjects.guest("hello"))
