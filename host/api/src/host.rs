@@ -13,6 +13,9 @@ pub struct Host {
     pub host: String,
     /// Version of Weft that the host runs.
     pub version: String,
+    /// The git commit from which it was built. Versions up to 0.2 do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// `draining` once the host has begun to stop.
     #[schemars(extend("enum" = ["ready", "draining"]))]
     pub state: String,

@@ -378,7 +378,9 @@ const PROVIDERS: &[Column<Provider>] = &[
     ("LINKED BY", |provider| joined(&provider.linked_by)),
     ("MOVE", migration),
     ("HOST", |provider| or_dash(provider.host.as_ref())),
-    ("BACKUP", |provider| or_dash(provider.backup.as_ref().map(last_backup))),
+    ("BACKUP", |provider| {
+        or_dash(provider.backup.as_ref().map(last_backup))
+    }),
 ];
 
 const LINKS: &[Column<Link>] = &[
@@ -438,7 +440,11 @@ const CONTROLLERS: &[Column<Controller>] = &[
 
 const HOSTS: &[Column<Host>] = &[
     ("HOST", |host| text(&host.host)),
-    ("VERSION", |host| text(&host.version)),
+    // The commit is written as build metadata, so that the other columns keep their places.
+    ("VERSION", |host| match &host.commit {
+        Some(commit) => text(&format!("{}+{commit}", host.version)),
+        None => text(&host.version),
+    }),
     ("STATE", |host| match &host.seen {
         Some(Seen { standing, .. }) if standing != "alive" => text(standing),
         Some(Seen { cordoned: true, .. }) if host.state == "ready" => "cordoned".to_owned(),
@@ -579,8 +585,13 @@ fn state(provider: &Provider) -> String {
 /// The age of the last scheduled backup, and whether backups fail or are overdue.
 fn last_backup(backup: &weft_api::BackupStatus) -> String {
     let now = jiff::Timestamp::now().as_second().unsigned_abs();
-    let age = backup.last.map(|at| std::time::Duration::from_secs(now.saturating_sub(at)));
-    let age = age.map_or_else(|| "none yet".to_owned(), |age| format!("{} ago", weft_compose::units::age_text(age)));
+    let age = backup
+        .last
+        .map(|at| std::time::Duration::from_secs(now.saturating_sub(at)));
+    let age = age.map_or_else(
+        || "none yet".to_owned(),
+        |age| format!("{} ago", weft_compose::units::age_text(age)),
+    );
     match (&backup.error, backup.overdue) {
         (Some(_), _) => format!("{age}, failing"),
         (None, true) => format!("{age}, overdue"),

@@ -168,7 +168,7 @@ impl From<HostError> for Failure {
 #[derive(Debug, Parser)]
 #[command(
     name = "weft",
-    version,
+    version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("WEFT_COMMIT"), ")"),
     about = "A distributed actor mesh of WebAssembly microservices",
     max_term_width = 100,
     arg_required_else_help = true
@@ -304,6 +304,7 @@ enum Command {
 static ALLOCATOR: weft_runtime::memory::Allocator = weft_runtime::memory::Allocator;
 
 fn main() -> ExitCode {
+    weft_host::build::set_commit(env!("WEFT_COMMIT"));
     weft_runtime::memory::disable_huge_pages();
     let Cli { output, command } = match Cli::try_parse() {
         Ok(cli) => cli,

@@ -181,6 +181,7 @@ impl HostStatus {
         weft_api::Host {
             host: self.host_id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: crate::build::commit(),
             state: state.to_owned(),
             pid: Some(std::process::id()),
             uptime_s: Some(self.started.elapsed().as_secs()),

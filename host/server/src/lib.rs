@@ -14,6 +14,7 @@
 
 pub mod admin;
 pub mod backup;
+pub mod build;
 mod capacity;
 pub mod command;
 pub mod config;

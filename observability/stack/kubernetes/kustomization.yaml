@@ -4,4 +4,4 @@ namespace: weft
 resources: [nats.yaml, hosts.yaml]
 images:
   # Where you have pushed the image.
-  - { name: weft, newName: registry.example.com/weft, newTag: 0.1.0 }
+  - { name: weft, newName: registry.example.com/weft, newTag: 0.3.0-dev }

@@ -92,6 +92,7 @@ fn other_host(member: &Member) -> api::Host {
     api::Host {
         host: details.name.clone(),
         version: details.version,
+        commit: details.commit,
         state: state.to_owned(),
         http: details.http,
         seen: Some(api::Seen {

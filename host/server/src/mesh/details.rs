@@ -34,6 +34,9 @@ pub struct Details {
     /// The version of Weft that it runs.
     #[serde(default)]
     pub version: String,
+    /// The git commit from which it was built. Versions up to 0.2 do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// The commit of the control store that it has applied.
     #[serde(default)]
     pub applied: u64,

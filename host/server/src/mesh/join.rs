@@ -241,7 +241,9 @@ impl Mesh {
             artifacts.serve().await?,
             server.serve_control(&calls, &subjects).await?,
             server.serve(&calls, &subjects, HOST_NAMESPACE).await?,
-            server.serve_scoped(&calls, subjects.identity(name)?, HOST_NAMESPACE).await?,
+            server
+                .serve_scoped(&calls, subjects.identity(name)?, HOST_NAMESPACE)
+                .await?,
         ];
         if settings.controller {
             let subject = subjects.controller();
@@ -399,6 +401,7 @@ impl Mesh {
             labels: self.settings.labels.clone(),
             http: links.http.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: crate::build::commit(),
             applied: progress.applied.0,
             conditions: progress.all_conditions().len(),
             store: Some(position.store).filter(|store| !store.is_empty()),
