@@ -53,6 +53,13 @@ groups:
         annotations:
           summary: "Less than 15 % of the disk of {{ $labels.instance }} is available."
           runbook: docs/operations.md#weftdisklow
+      - alert: WeftBackupFailing
+        expr: max by (job, weft_subject) (weft_condition_active{weft_kind="backup"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The scheduled backup of {{ $labels.weft_subject }} fails or is overdue."
+          runbook: docs/operations.md#weftbackupfailing
       - alert: WeftBuildsMixed
         expr: max by (job) (weft_lattice_builds) > 1
         for: 30m

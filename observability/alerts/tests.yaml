@@ -111,6 +111,19 @@ tests:
               summary: "Less than 15 % of the disk of h1 is available."
               runbook: docs/operations.md#weftdisklow
   - input_series:
+      - { series: 'weft_condition_active{job="bad", instance="h1", weft_kind="backup", weft_subject="p"}', values: 1x20 }
+      - { series: 'weft_condition_active{job="bad", instance="h2", weft_kind="backup", weft_subject="p"}', values: 1x20 }
+      - { series: 'weft_condition_active{job="other", weft_kind="actor", weft_subject="a"}', values: 1x20 }
+      - { series: 'weft_condition_active{job="brief", weft_kind="backup", weft_subject="p"}', values: _x10 1x10 }
+    alert_rule_test:
+      - alertname: WeftBackupFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning, weft_subject: p }
+            exp_annotations:
+              summary: "The scheduled backup of p fails or is overdue."
+              runbook: docs/operations.md#weftbackupfailing
+  - input_series:
       - { series: 'weft_lattice_builds{job="bad"}', values: 2x40 }
       - { series: 'weft_lattice_builds{job="good"}', values: 1x40 }
       - { series: 'weft_lattice_builds{job="brief"}', values: 1x9 2x30 }

@@ -1,6 +1,6 @@
 // All apps, and one app with its map and its releases.
 
-import { appOf, clock, count, percent, seconds, short } from "../format.js";
+import { appOf, clock, count, percent, seconds, short, span } from "../format.js";
 import { map } from "../map.js";
 import { timeline } from "../timeline.js";
 import {
@@ -129,10 +129,19 @@ export async function app(reader, params) {
           "wide",
         ],
         ["State", (row) => health(row, conditions)],
+        ["Backup", backup, "wide"],
         ...FIGURES,
       ]),
     ),
   ];
+}
+
+/** The age of the last scheduled backup, or a link to the reason why there is no newer one. @param {Api["Provider"]} provider */
+function backup({ backup }) {
+  if (!backup) return "";
+  if (backup.error || backup.overdue)
+    return link({ view: "overview" }, badge(backup.error ? "failing" : "overdue", "bad"));
+  return backup.last ? `${span(seconds() - backup.last)} ago` : "none yet";
 }
 
 /** Its `state` is only that on the host that answered. @param {Api["Provider"]} provider @param {Api["Condition"][]} conditions */

@@ -570,6 +570,13 @@ fn stores() -> Vec<Vec<Panel>> {
                 "max by (weft_provider) (weft_provider_usage_bytes{JOB})",
                 "A stream that grows: its handlers are too slow, or gone.",
             ),
+            graph(
+                "Age of the last backup",
+                "s",
+                name,
+                "min by (weft_provider) (weft_backup_age_seconds{JOB})",
+                "Older than its schedule allows: `weft get conditions` has the reason.",
+            ),
         ],
         vec![
             graph(

@@ -172,6 +172,10 @@ async fn each_panel_and_each_selector_of_an_alert_has_series() {
         component(HELLO)
     );
     lattice.cli(&["deploy", &AppFile::new(&many).arg()]);
+    lattice.cli(&[
+        "deploy",
+        &super::backups::one_works_and_one_fails("@hourly").arg(),
+    ]);
     lattice.cli(&["drain", "h3", "--keep-data"]);
 
     let (panels, selectors) = (dashboard_queries(), alert_selectors(&servers[0]).await);
