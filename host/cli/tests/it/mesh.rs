@@ -1,8 +1,10 @@
 //! Lattices of several host processes with a real nats-server between them.
 
 mod archive;
+mod backups;
 mod clients;
 mod controllers;
+mod copies;
 mod credentials;
 mod data;
 mod drain;

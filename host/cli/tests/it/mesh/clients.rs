@@ -273,7 +273,10 @@ async fn client_reaches_no_interface_of_hosts_or_providers_directly_or_forwarded
     let (client, _) = restricted.client().await;
     let hosts = hosts_of(&restricted.lattice.hosts[0]).await;
     let second = hosts.iter().find(|host| host["name"] == "h2").unwrap();
-    let of_second = format!("weft.default.h.{}.call.default", second["address"].as_str().unwrap());
+    let of_second = format!(
+        "weft.default.h.{}.call.default",
+        second["address"].as_str().unwrap()
+    );
     // This connection forwards calls as a released host does, which checks no interface.
     let seed = std::fs::read_to_string(restricted.key("operator")).unwrap();
     let options = ConnectOptions::with_nkey(seed).custom_inbox_prefix("_INBOX_cli");
@@ -284,7 +287,15 @@ async fn client_reaches_no_interface_of_hosts_or_providers_directly_or_forwarded
     };
     assert!(call_at(&old_host, &of_second, &forwarded(sum())).await.is_ok());
 
-    let of_hosts = ["api", "address", "records", "http", "schedule", "watch", "migration"];
+    let of_hosts = [
+        "api",
+        "address",
+        "records",
+        "http",
+        "schedule",
+        "watch",
+        "migration",
+    ];
     let of_providers = ["key-value", "sql", "blob-store", "parts"];
     let of_hosts = of_hosts.map(|name| format!("weft:host/{name}@1.0.0"));
     let of_providers = of_providers.map(|name| format!("weft:provider/{name}@1.0.0"));
@@ -301,7 +312,10 @@ async fn client_reaches_no_interface_of_hosts_or_providers_directly_or_forwarded
         }
         for outcome in outcomes {
             let failure = outcome.unwrap_err();
-            assert_eq!((failure.kind, failure.may_have_started), (FailureKind::Denied, false));
+            assert_eq!(
+                (failure.kind, failure.may_have_started),
+                (FailureKind::Denied, false)
+            );
             assert!(failure.detail.contains("a client may call only"), "{failure}");
         }
     }

@@ -419,19 +419,26 @@ async fn change_above_max_payload_is_rejected_and_later_changes_reach_all_hosts(
         let actors: String = (0..actors).map(actor).collect();
         crate::support::AppFile::new(&format!("apiVersion: weft/v1\nname: {name}\nactors:\n{actors}"))
     };
-    lattice.hosts.push(Weft::host(&lattice.nats.url(), "h4", &[], fresh()));
+    lattice
+        .hosts
+        .push(Weft::host(&lattice.nats.url(), "h4", &[], fresh()));
     // A lone controller accepts it, so the follower and the next controllers have to copy it in several pages.
     lattice.hosts[0].cli(&["deploy", &app("before", 12).arg()]).await;
     for name in ["h2", "h3"] {
         lattice.hosts.push(controller(&lattice, name, fresh()));
     }
     wait_for_voters(&lattice.hosts[0], &["h1", "h2", "h3"]).await;
-    let refused = lattice.hosts[0].cli_fails(3, &["deploy", &app("large", 12).arg()]).await;
+    let refused = lattice.hosts[0]
+        .cli_fails(3, &["deploy", &app("large", 12).arg()])
+        .await;
     assert!(refused.contains("max_payload"), "{refused}");
     lattice.hosts[0].cli(&["deploy", &app("small", 1).arg()]).await;
     lattice.settle().await;
     for host in &lattice.hosts {
         let apps = host.cli(&["get", "apps"]).await;
-        assert!(apps.contains("before") && apps.contains("small") && !apps.contains("large"), "{apps}");
+        assert!(
+            apps.contains("before") && apps.contains("small") && !apps.contains("large"),
+            "{apps}"
+        );
     }
 }

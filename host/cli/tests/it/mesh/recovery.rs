@@ -14,13 +14,20 @@ use crate::support::{Weft, assert_has, weft};
 
 fn recover(data: &TempDir) -> String {
     let output = weft(&["controller", "recover", "--data", data.path().to_str().unwrap()]);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).unwrap()
 }
 
 fn clone_of(data: &TempDir) -> Arc<TempDir> {
     let clone = fresh();
-    let copied = Command::new("cp").arg("-aT").args([data.path(), clone.path()]).status();
+    let copied = Command::new("cp")
+        .arg("-aT")
+        .args([data.path(), clone.path()])
+        .status();
     assert!(copied.unwrap().success());
     clone
 }
@@ -42,15 +49,21 @@ async fn former_controller_recovers_from_its_newer_copy_whatever_the_file_times_
         lattice.hosts.remove(0).kill();
     }
     let third = lattice.hosts.pop().unwrap().stop();
-    let store = File::options().write(true).open(third.path().join("control.redb"));
+    let store = File::options()
+        .write(true)
+        .open(third.path().join("control.redb"));
     store.unwrap().set_modified(SystemTime::now()).unwrap();
 
     assert_has(&recover(&third), "took the copy `records` at commit");
     assert!(third.path().join("control.redb.before").exists());
     // A repeated command finds the store that the first one made.
     assert_has(&recover(&third), "took the control store");
-    lattice.hosts.insert(0, Weft::host(&url, "h3", &["--controller"], third));
-    lattice.hosts[0].cli(&["quota", "put", "after", "--connections", "7"]).await;
+    lattice
+        .hosts
+        .insert(0, Weft::host(&url, "h3", &["--controller"], third));
+    lattice.hosts[0]
+        .cli(&["quota", "put", "after", "--connections", "7"])
+        .await;
     for host in &lattice.hosts {
         assert_has(&host.cli_until(&["get", "quotas"], "after").await, "later");
         assert!(!host.cli(&["get", "tokens"]).await.contains("old"));
@@ -69,7 +82,9 @@ async fn host_that_never_was_a_controller_recovers_and_rolls_back_no_newer_copy(
     assert_has(&recover(&behind), "took the copy `records` at commit");
     let recovered = Weft::host(&lattice.nats.url(), "h2", &["--controller"], behind);
     assert_eq!(recovered.get("/").await.status, 200);
-    recovered.cli_until(&["get", "conditions"], "weft controller restore --from").await;
+    recovered
+        .cli_until(&["get", "conditions"], "weft controller restore --from")
+        .await;
     assert_has(&lattice.hosts[0].cli(&["get", "quotas"]).await, "later");
     recovered.cli(&["controller", "restore", "--from", "h3"]).await;
     recovered.cli_until(&["get", "quotas"], "later").await;
@@ -87,7 +102,17 @@ async fn second_process_of_a_host_refuses_to_start() {
         lattice.hosts.push(Weft::host(&url, name, role, data));
         for folder in [clone, fresh()] {
             let folder = folder.path().to_str().unwrap();
-            let args = ["host", "--nats", &url, "--name", name, "--http", "127.0.0.1:0", "--data", folder];
+            let args = [
+                "host",
+                "--nats",
+                &url,
+                "--name",
+                name,
+                "--http",
+                "127.0.0.1:0",
+                "--data",
+                folder,
+            ];
             let refused = weft(&[&args, role].concat());
             assert_eq!(refused.status.code(), Some(4));
             let expected = format!("another process is already running as the host `{name}`");

@@ -171,7 +171,9 @@ async fn database_of_an_earlier_version_keeps_deploying_and_runs_skipped_files_o
         // This is what version 0.2 left after it had run the file and its user had created the table again.
         for statement in [
             "CREATE TABLE weft_migrations (name TEXT PRIMARY KEY, digest TEXT NOT NULL, applied_at TEXT NOT NULL)",
-            &format!("INSERT INTO weft_migrations VALUES ('1.sql', '{digest}', CAST(CURRENT_TIMESTAMP AS TEXT))"),
+            &format!(
+                "INSERT INTO weft_migrations VALUES ('1.sql', '{digest}', CAST(CURRENT_TIMESTAMP AS TEXT))"
+            ),
             "CREATE TABLE t (n)",
         ] {
             sql(&host, statement).await;
@@ -189,7 +191,8 @@ async fn database_of_an_earlier_version_keeps_deploying_and_runs_skipped_files_o
         assert_has(&warnings, "read 1.sql differently");
         assert_eq!(sql(&host, "select count(*) as n from t").await, "n\n0\n");
 
-        host.cli(&["deploy", &app.arg(), "--skipped-migrations", action]).await;
+        host.cli(&["deploy", &app.arg(), "--skipped-migrations", action])
+            .await;
         in_folder("3_later", "INSERT INTO t VALUES (2)");
         host.cli(&["deploy", &app.arg()]).await;
         assert_eq!(sql(&host, "select n from t order by n").await, rows);
@@ -200,11 +203,17 @@ async fn database_of_an_earlier_version_keeps_deploying_and_runs_skipped_files_o
 async fn failed_statement_is_named_with_its_line_in_both_databases() {
     let server = Postgres::start();
     let postgres = format!("postgres, config: {{ url: '{}' }}", server.url());
-    for (backend, denied) in [("sqlite", "PRAGMA writable_schema = ON"), (&postgres, "SET no_such_setting = 1")] {
+    for (backend, denied) in [
+        ("sqlite", "PRAGMA writable_schema = ON"),
+        (&postgres, "SET no_such_setting = 1"),
+    ] {
         let app = AppFile::new(&manifest(backend));
         let host = Weft::app(&app, &[]);
         for statement in [denied, "INSERT INTO t VALUES (NULL)", "\\copy t from x"] {
-            app.beside("1.sql", format!("CREATE TABLE t (n TEXT NOT NULL);; -- ;\nSELECT ';\n';\n\n{statement};"));
+            app.beside(
+                "1.sql",
+                format!("CREATE TABLE t (n TEXT NOT NULL);; -- ;\nSELECT ';\n';\n\n{statement};"),
+            );
             assert_has(&host.cli_fails(3, &["deploy", &app.arg()]).await, "line 5: ");
         }
     }
@@ -222,10 +231,17 @@ async fn full_text_search_works_in_sqlite_and_other_virtual_tables_are_denied() 
     sql(&host, "INSERT INTO notes VALUES ('warp and weft'), ('a loom')").await;
     // A repeated read is the kind that may run on the caller's stack.
     for _ in 0..10 {
-        let found = sql(&host, "SELECT text FROM words WHERE words MATCH 'weft' ORDER BY rank").await;
+        let found = sql(
+            &host,
+            "SELECT text FROM words WHERE words MATCH 'weft' ORDER BY rank",
+        )
+        .await;
         assert_eq!(found, "text\nwarp and weft\n");
     }
     app.beside("2.sql", "\nCREATE VIRTUAL TABLE pages USING dbstat;");
     let refused = host.cli_fails(3, &["deploy", &app.arg()]).await;
-    assert_has(&refused, "line 2: `CREATE VIRTUAL TABLE pages USING dbstat;` is not authorized");
+    assert_has(
+        &refused,
+        "line 2: `CREATE VIRTUAL TABLE pages USING dbstat;` is not authorized",
+    );
 }

@@ -1,0 +1,330 @@
+//! What `weft deploy --copy` and `weft provider move` check before they move data.
+
+use std::cell::Cell;
+
+use serde_json::json;
+use weft_capabilities::Sql as _;
+use weft_postgres::{PostgresOptions, PostgresSql};
+use weft_servers::{Nats, Postgres, Redis, S3};
+
+use super::moving::{run, store, succeeded, tables};
+use super::{Lattice, component};
+use crate::support::guests::{BLOB, SQL};
+use crate::support::{AppFile, Weft, assert_has, wait_until};
+
+fn at(backend: &str, url: &str) -> String {
+    format!("{backend}, config: {{ url: '{url}' }}")
+}
+
+async fn execute(url: &str, statements: &[&str]) {
+    let database = PostgresSql::open(&PostgresOptions::new(url.to_owned())).unwrap();
+    for statement in statements {
+        let done = database.execute(statement, Vec::new(), None).await;
+        done.unwrap_or_else(|error| panic!("{statement}: {error}"));
+    }
+}
+
+/// Deploys with `--copy --replace`, and asserts that the store is recognized.
+async fn assert_is_not_copied(host: &Weft, app: &AppFile) {
+    let output = host.try_cli(&["deploy", &app.arg(), "--copy", "--replace"]).await;
+    succeeded(&output);
+    assert_has(
+        &String::from_utf8_lossy(&output.stderr),
+        "name the same store, so nothing is copied",
+    );
+}
+
+fn backend(host: &Weft) -> String {
+    host.api("/v1/providers")["providers"][0]["backend"]
+        .as_str()
+        .unwrap()
+        .to_owned()
+}
+
+#[tokio::test]
+async fn database_under_another_url_is_not_copied_into_itself() {
+    let server = Postgres::start();
+    let url = server.url();
+    execute(
+        &url,
+        &["CREATE TABLE log (line TEXT)", "INSERT INTO log VALUES ('kept')"],
+    )
+    .await;
+    let host = Weft::app(&tables(&at("postgres", &url)), &[]);
+    for other in [
+        format!("{url}?sslmode=disable"),
+        url.replace("127.0.0.1", "localhost"),
+    ] {
+        assert_is_not_copied(&host, &tables(&at("postgres", &other))).await;
+        assert_eq!(
+            host.cli(&["sql", "tables", "SELECT line FROM log"]).await,
+            "line\nkept\n"
+        );
+    }
+    let markers = "SELECT count(*) AS n FROM pg_tables WHERE tablename LIKE 'weft_marker%'";
+    assert_eq!(host.cli(&["sql", "tables", markers]).await, "n\n0\n");
+}
+
+#[tokio::test]
+async fn keys_and_objects_under_another_url_are_not_copied_into_themselves() {
+    let (redis, nats, s3) = (Redis::start(), Nats::start_with_jetstream(""), S3::start());
+    for (backend, url) in [("redis", redis.url()), ("nats", nats.url())] {
+        let host = Weft::app(&store(&at(backend, &url)), &[]);
+        assert_eq!(host.send("PUT", "/b/k", "kept").await.status, 200);
+        assert_is_not_copied(
+            &host,
+            &store(&at(backend, &url.replace("127.0.0.1", "localhost"))),
+        )
+        .await;
+        assert_eq!(host.get("/b/k").await.text(), "kept");
+    }
+    let objects = |url: &str| {
+        AppFile::new(&format!(
+            "{{ apiVersion: weft/v1, name: objects, routes: [{{ actor: blob }}],
+               actors: {{ blob: {{ component: {}, links: {{ wasi:blobstore: {{ provider: objects }} }} }} }},
+               providers: {{ objects: {{ capability: blob-store, backend: {} }} }} }}",
+            component(BLOB),
+            format_args!(
+                "s3, config: {{ bucket: {}, endpoint: '{url}', accessKeyId: {}, secretAccessKey: {} }}",
+                S3::BUCKET,
+                S3::ID,
+                S3::KEY
+            )
+        ))
+    };
+    let host = Weft::app(&objects(&s3.url()), &[]);
+    host.send("POST", "/container?container=c", "").await;
+    assert_eq!(
+        host.send("PUT", "/object?container=c&name=o", "kept")
+            .await
+            .status,
+        200
+    );
+    assert_is_not_copied(&host, &objects(&s3.url().replace("127.0.0.1", "localhost"))).await;
+    assert_eq!(host.get("/object?container=c&name=o").await.text(), "kept");
+}
+
+#[tokio::test]
+async fn database_of_another_app_is_not_replaced() {
+    let server = Postgres::start();
+    execute(
+        &server.url(),
+        &["CREATE TABLE t (n BIGINT)", "INSERT INTO t VALUES (1)"],
+    )
+    .await;
+    let host = Weft::app(&tables("sqlite"), &[]);
+    host.cli(&["sql", "tables", "CREATE TABLE t (n INTEGER)"]).await;
+    host.cli(&[
+        "deploy",
+        &AppFile::new(&books(&at("postgres", &server.url()), "")).arg(),
+    ])
+    .await;
+    let same = tables(&at("postgres", &format!("{}?sslmode=disable", server.url())));
+    let refused = host
+        .cli_fails(3, &["deploy", &same.arg(), "--copy", "--replace"])
+        .await;
+    assert_has(&refused, "default/books/db would use the same database");
+    assert_eq!(host.cli(&["sql", "books", "SELECT n FROM t"]).await, "n\n1\n");
+}
+
+#[tokio::test]
+async fn copy_that_would_leave_parts_of_postgres_behind_is_refused_with_their_names() {
+    let server = Postgres::start();
+    let parts = [
+        ("CREATE TABLE t (n BIGINT PRIMARY KEY)", ""),
+        ("INSERT INTO t VALUES (1)", ""),
+        ("CREATE SCHEMA audit", ""),
+        ("CREATE TABLE audit.log (line TEXT)", "the table audit.log"),
+        ("CREATE SEQUENCE invoices", "the sequence invoices"),
+        (
+            "CREATE TABLE audit.parts (n BIGINT) PARTITION BY RANGE (n)",
+            "the partitioned table audit.parts",
+        ),
+        ("CREATE TYPE mood AS ENUM ('good')", "the type mood"),
+        (
+            "CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1'",
+            "the function one",
+        ),
+    ];
+    execute(&server.url(), &parts.map(|(statement, _)| statement)).await;
+    let (host, in_file) = (
+        Weft::app(&tables(&at("postgres", &server.url())), &[]),
+        tables("sqlite"),
+    );
+    let refused = host.cli_fails(3, &["deploy", &in_file.arg(), "--copy"]).await;
+    parts.iter().for_each(|(_, name)| assert_has(&refused, name));
+    assert_eq!(backend(&host), "postgres");
+    host.cli(&["deploy", &in_file.arg(), "--copy", "--leave-behind"])
+        .await;
+    assert_eq!(backend(&host), "sqlite");
+    assert_eq!(host.cli(&["sql", "tables", "SELECT n FROM t"]).await, "n\n1\n");
+}
+
+fn books(backend: &str, more: &str) -> String {
+    format!(
+        "
+apiVersion: weft/v1
+name: books
+actors:
+  web: {{ component: {}, links: {{ weft:sql: {{ provider: db }} }} }}
+providers:
+  db: {{ capability: sql, {more} backend: {backend} }}
+",
+        component(SQL)
+    )
+}
+
+/// Deploys an app on SQLite whose only table has the rows 1 and 2 with the same title, and changes its manifest to Postgres.
+async fn before_copy(server: &Postgres) -> (Weft, AppFile) {
+    let app = AppFile::new(&books("sqlite", "migrations: db,"));
+    for dialect in ["sqlite", "postgres"] {
+        std::fs::create_dir_all(app.path().with_file_name("db").join(dialect)).unwrap();
+    }
+    let first = "CREATE TABLE t (n INTEGER PRIMARY KEY AUTOINCREMENT, title TEXT); INSERT INTO t (title) VALUES ('seed');";
+    app.beside("db/sqlite/1_first.sql", first);
+    let host = Weft::app(&app, &[]);
+    host.cli(&["sql", "books", "INSERT INTO t (title) VALUES ('seed')"])
+        .await;
+    app.write(&books(&at("postgres", &server.url()), "migrations: db,"));
+    (host, app)
+}
+
+const FOR_POSTGRES: &str = "BEGIN; CREATE TABLE t (n BIGSERIAL PRIMARY KEY, title TEXT); INSERT INTO t (title) VALUES ('seed'); COMMIT;";
+
+#[tokio::test]
+async fn copy_to_another_dialect_uses_that_dialects_migrations() {
+    for name in ["1_first.sql", "1_under_another_name.sql"] {
+        let server = Postgres::start();
+        let (host, app) = before_copy(&server).await;
+        app.beside(&format!("db/postgres/{name}"), FOR_POSTGRES);
+        host.cli(&["deploy", &app.arg(), "--copy"]).await;
+        assert_eq!(backend(&host), "postgres");
+        app.beside("db/postgres/2_next.sql", "INSERT INTO t (title) VALUES ('next')");
+        assert_has(&host.cli(&["deploy", &app.arg()]).await, "+ migration 2_next.sql");
+        assert_eq!(
+            host.cli(&["sql", "books", "SELECT n FROM t ORDER BY n"]).await,
+            "n\n1\n2\n3\n"
+        );
+    }
+}
+
+#[tokio::test]
+async fn deploy_that_would_be_refused_switches_no_provider() {
+    let server = Postgres::start();
+    let (host, app) = before_copy(&server).await;
+    app.beside("db/postgres/1_first.sql", FOR_POSTGRES);
+    let copy = ["deploy", &app.arg(), "--copy", "--replace"];
+    let unknown_link = [
+        &copy[..],
+        &["--set", "actors.web.links.weft:sql.provider=default/none/db"],
+    ]
+    .concat();
+    host.cli_fails(3, &[&copy[..], &["--paused"]].concat()).await;
+    host.cli_fails(3, &unknown_link).await;
+    // The first file fails on any database, and the second only on these rows.
+    for (text, reason) in [
+        ("\nSELEC 1", "line 2"),
+        ("CREATE UNIQUE INDEX ON t (title)", "unique"),
+    ] {
+        app.beside("db/postgres/2_next.sql", text);
+        let refused = host.cli_fails(3, &copy).await;
+        assert_has(&refused, "2_next.sql failed");
+        assert_has(&refused, reason);
+        assert_eq!(backend(&host), "sqlite");
+    }
+    app.beside("db/postgres/2_next.sql", "UPDATE t SET title = 'changed'");
+    host.cli(&copy).await;
+    assert_eq!(
+        host.cli(&["sql", "books", "SELECT title FROM t"]).await,
+        "title\nchanged\nchanged\n"
+    );
+}
+
+#[tokio::test]
+async fn refusal_of_one_provider_stops_the_others_of_the_same_deploy() {
+    let (postgres, redis) = (Postgres::start(), Redis::start());
+    let manifest = |tables: &str, keys: &str| {
+        format!(
+            "{}  cache: {{ capability: key-value, backend: {keys} }}\n",
+            books(tables, "")
+        )
+    };
+    let app = AppFile::new(&manifest("sqlite", "redb"));
+    let host = Weft::app(&app, &[]);
+    for statement in [
+        "CREATE TABLE t (n INTEGER PRIMARY KEY, m INTEGER)",
+        "INSERT INTO t VALUES (1, 'no number')",
+    ] {
+        host.cli(&["sql", "books", statement]).await;
+    }
+    app.write(&manifest(
+        &at("postgres", &postgres.url()),
+        &at("redis", &redis.url()),
+    ));
+    assert_has(
+        &host.cli_fails(3, &["deploy", &app.arg(), "--copy"]).await,
+        "no whole number",
+    );
+    assert_eq!(backend(&host), "redb");
+}
+
+#[tokio::test]
+async fn any_sqlite_database_moves_to_another_host_under_writes() {
+    let lattice = Lattice::of(3).await;
+    lattice.deploy(&tables("sqlite, host: h2")).await;
+    let host = &lattice.hosts[0];
+    let execute = async |sql: &str| {
+        let reply = host
+            .send("POST", "/execute", json!({ "sql": sql }).to_string())
+            .await;
+        assert_eq!(reply.status, 200, "{sql}: {}", reply.text());
+    };
+    for statement in [
+        "CREATE TABLE tree (id INTEGER PRIMARY KEY, parent REFERENCES tree, twice AS (id * 2))",
+        "CREATE TABLE log (id)",
+        "CREATE VIRTUAL TABLE words USING fts5(text)",
+        "INSERT INTO words VALUES ('some words')",
+        "CREATE INDEX children ON tree (parent) WHERE parent IS NOT NULL",
+        "CREATE VIEW counts AS SELECT (SELECT count(*) FROM tree) AS nodes, count(*) AS logged FROM log",
+        "CREATE TRIGGER logged AFTER INSERT ON tree BEGIN INSERT INTO log VALUES (new.id); END",
+    ] {
+        execute(statement).await;
+    }
+    let (written, is_over) = (Cell::new(0), Cell::new(false));
+    let writing = async {
+        while !is_over.get() {
+            execute("INSERT INTO tree (parent) SELECT max(id) FROM tree").await;
+            written.set(written.get() + 1);
+        }
+    };
+    let moving = async {
+        // Between two other hosts, to the leader, from the leader, and back to a host that had the data before.
+        for to in ["h3", "h1", "h2"] {
+            let wanted = written.get() + 20;
+            wait_until("more is written", || written.get() >= wanted).await;
+            succeeded(&run(&lattice, &["provider", "move", "tables", "--to", to]).await);
+        }
+        is_over.set(true);
+    };
+    tokio::join!(writing, moving);
+    let counts = json!({ "sql": "SELECT *, (SELECT count(*) FROM words('words')) FROM counts" });
+    let counts = host.send("POST", "/query", counts.to_string()).await;
+    assert_eq!(counts.json()["rows"], json!([[written.get(), written.get(), 1]]));
+}
+
+#[tokio::test]
+async fn data_does_not_move_during_a_rollout() {
+    let lattice = Lattice::of(2).await;
+    let (host, app) = (&lattice.hosts[0], store("redb, host: h2"));
+    lattice.deploy(&app).await;
+    host.cli(&["deploy", &app.arg(), "--paused", "--set", "actors.kv.config.a=b"])
+        .await;
+    for refused in [
+        &["provider", "move", "values", "--to", "h1"][..],
+        &["deploy", &store("memory").arg(), "--copy"],
+    ] {
+        assert_has(&host.cli_fails(3, refused).await, "is being rolled out");
+    }
+    host.cli(&["rollout", "abort", "store"]).await;
+    host.cli(&["provider", "move", "values", "--to", "h1"]).await;
+}
