@@ -89,7 +89,8 @@ impl BackupPolicy {
     /// Whether a backup should begin `now`. The first backup begins at once.
     pub fn is_due(&self, record: &BackupRecord, now: u64) -> bool {
         // A time in the future was written by a clock that was ahead, and must not stop the backups.
-        let has_ticked = |at| at > now.saturating_add(GRACE_MIN_S) || self.tick_after(at).is_some_and(|tick| tick <= now);
+        let has_ticked =
+            |at| at > now.saturating_add(GRACE_MIN_S) || self.tick_after(at).is_some_and(|tick| tick <= now);
         match (&record.failure, &record.last) {
             (Some(failure), _) => {
                 let pause = RETRY_MIN_S << failure.count.saturating_sub(1).min(8);
@@ -145,14 +146,18 @@ impl Reader {
         }
         let fields = self.object(entry.key_span, &entry.node, &KEYS)?;
         let every = fields.get("every").and_then(|entry| self.cron(entry));
-        let keep = fields.get("keep").and_then(|entry| self.count(entry, &(1..=KEEP_MAX)));
+        let keep = fields
+            .get("keep")
+            .and_then(|entry| self.count(entry, &(1..=KEEP_MAX)));
         let to = fields.get("to")?;
         let name = self.label(&to.node)?;
         self.known_provider(&name, to.node.span);
         let policy = BackupPolicy {
             every: every?,
             to: self.own_provider(&name)?,
-            keep: keep.and_then(|keep| u32::try_from(keep).ok()).unwrap_or(KEEP_DEFAULT),
+            keep: keep
+                .and_then(|keep| u32::try_from(keep).ok())
+                .unwrap_or(KEEP_DEFAULT),
         };
         Some(Spanned::new(policy, to.node.span))
     }
@@ -163,7 +168,10 @@ impl Reader {
             let Some(target) = providers.get(backup.value.to.name()) else {
                 continue;
             };
-            let is_plain = target.config.get("layout").is_some_and(|layout| layout == "plain");
+            let is_plain = target
+                .config
+                .get("layout")
+                .is_some_and(|layout| layout == "plain");
             let reason = match target.backend.value.as_str() {
                 _ if target.capability != Capability::BlobStore => "it is not a blob store",
                 "memory" => "its data is lost when its host stops",
@@ -172,7 +180,10 @@ impl Reader {
                 _ if target.backup.is_some() => "it is backed up itself",
                 _ => continue,
             };
-            let text = format!("`{}` cannot receive backups, because {reason}: name another provider", backup.value.to.name());
+            let text = format!(
+                "`{}` cannot receive backups, because {reason}: name another provider",
+                backup.value.to.name()
+            );
             self.faults.push(backup.span, || crate::FaultKind::Found(text));
         }
     }
@@ -227,7 +238,10 @@ mod tests {
         let (policy, record) = hourly(Some(HOUR), None);
         assert_eq!(policy.overdue_since(&record, 3 * HOUR), None);
         assert_eq!(policy.overdue_since(&record, 3 * HOUR + 1), Some(2 * HOUR));
-        assert_eq!(policy.overdue_since(&hourly(None, None).1, 2 * HOUR + 1), Some(HOUR));
+        assert_eq!(
+            policy.overdue_since(&hourly(None, None).1, 2 * HOUR + 1),
+            Some(HOUR)
+        );
     }
 
     #[test]
@@ -245,8 +259,16 @@ mod tests {
         for (backend, target, expected) in [
             ("postgres", "blob-store, backend: fs", "only the backends"),
             ("sqlite", "key-value, backend: redb", "not a blob store"),
-            ("sqlite", "blob-store, backend: memory", "lost when its host stops"),
-            ("sqlite", "blob-store, backend: fs, backup: { every: '@daily', to: safe }", "backed up itself"),
+            (
+                "sqlite",
+                "blob-store, backend: memory",
+                "lost when its host stops",
+            ),
+            (
+                "sqlite",
+                "blob-store, backend: fs, backup: { every: '@daily', to: safe }",
+                "backed up itself",
+            ),
         ] {
             let fault = parse(backend, target).unwrap_err();
             assert!(fault.contains(expected), "{fault}");

@@ -29,7 +29,8 @@ async fn put(store: &Store, key: &str, value: &[u8]) {
 /// Follows `store` until the copy is up to date (`None`), or is refused by a store, whose id is returned.
 async fn catch_up(replica: &Replica, store: &Store) -> Option<String> {
     let call = |request: Bytes, _| {
-        async move { Ok::<_, Failure>(answer(store, &request, Instant::now(), usize::MAX).await.unwrap()) }.boxed()
+        async move { Ok::<_, Failure>(answer(store, &request, Instant::now(), usize::MAX).await.unwrap()) }
+            .boxed()
     };
     let (ended, mut end) = tokio::sync::mpsc::unbounded_channel();
     let told = |followed: FollowResult<'_>| match followed {
@@ -108,7 +109,11 @@ async fn a_new_copy_is_read_however_often_the_store_changes_meanwhile() {
                 store.commit(Transaction::by("test").delete(gone)).await.unwrap();
                 put(&store, &format!("new/{call}"), b"1").await;
             }
-            Ok::<_, Failure>(answer(&store, &request, Instant::now(), usize::MAX).await.unwrap())
+            Ok::<_, Failure>(
+                answer(&store, &request, Instant::now(), usize::MAX)
+                    .await
+                    .unwrap(),
+            )
         }
         .boxed()
     };

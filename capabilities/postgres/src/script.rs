@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::time::Instant;
 
 use futures::StreamExt as _;
-use tokio_postgres::{Client, SimpleQueryMessage};
 use tokio_postgres::error::ErrorPosition;
+use tokio_postgres::{Client, SimpleQueryMessage};
 use weft_capabilities::sql::SqlError;
 use weft_capabilities::sql::lexer::{line_at, statements};
 use weft_capabilities::sql::schema::Script;

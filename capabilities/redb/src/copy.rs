@@ -43,10 +43,14 @@ pub(crate) fn write(
 /// # Errors
 /// What is wrong with the file.
 pub fn verify(path: &Path) -> io::Result<()> {
-    let mut database = builder(RedbOptions::default()).open(path).map_err(io::Error::other)?;
+    let mut database = builder(RedbOptions::default())
+        .open(path)
+        .map_err(io::Error::other)?;
     if !database.check_integrity().map_err(io::Error::other)? {
         return Err(io::Error::other("some of its pages do not match their checksums"));
     }
     drop(database);
-    RedbKeyValue::open(path, RedbOptions::default()).map(drop).map_err(io::Error::other)
+    RedbKeyValue::open(path, RedbOptions::default())
+        .map(drop)
+        .map_err(io::Error::other)
 }

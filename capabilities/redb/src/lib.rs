@@ -225,7 +225,10 @@ impl Ordered for RedbKeyValue {
     }
 
     fn write_copy(&self, path: &Path, progress: &dyn Fn(u64) -> io::Result<()>) -> io::Result<()> {
-        let keys = self.snapshot.load_full().ok_or_else(|| io::Error::other(KeyValueError::Closed))?;
+        let keys = self
+            .snapshot
+            .load_full()
+            .ok_or_else(|| io::Error::other(KeyValueError::Closed))?;
         copy::write(&keys, path, progress).map_err(io::Error::other)
     }
 

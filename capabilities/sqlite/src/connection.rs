@@ -319,7 +319,11 @@ fn authorize(rules: &Rules, action: AuthAction<'_>) -> Authorization {
             pragma_name: "quick_check",
             ..
         } => is_script,
-        A::CreateVtable { module_name, .. } if !MODULES.iter().any(|name| name.eq_ignore_ascii_case(module_name)) => false,
+        A::CreateVtable { module_name, .. }
+            if !MODULES.iter().any(|name| name.eq_ignore_ascii_case(module_name)) =>
+        {
+            false
+        }
         A::CreateVtable { .. }
         | A::DropVtable { .. }
         | A::CreateIndex { .. }

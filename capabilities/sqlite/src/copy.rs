@@ -22,8 +22,12 @@ pub fn copy(from: &Path, to: &Path, progress: &dyn Fn(u64) -> io::Result<()>) ->
     let source = Connection::open_with_flags(from, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(failed)?;
     // The read transaction fixes the commit. Without it, each write of an actor would restart the copy.
     source.execute_batch("BEGIN").map_err(failed)?;
-    source.query_row("SELECT count(*) FROM sqlite_schema", [], |_| Ok(())).map_err(failed)?;
-    let page_len: u32 = source.query_row("PRAGMA page_size", [], |row| row.get(0)).map_err(failed)?;
+    source
+        .query_row("SELECT count(*) FROM sqlite_schema", [], |_| Ok(()))
+        .map_err(failed)?;
+    let page_len: u32 = source
+        .query_row("PRAGMA page_size", [], |row| row.get(0))
+        .map_err(failed)?;
     let mut target = Connection::open(to).map_err(failed)?;
     target.execute_batch("PRAGMA synchronous = OFF").map_err(failed)?;
     let backup = Backup::new(&source, &mut target).map_err(failed)?;

@@ -58,7 +58,10 @@ fn run_all(connection: &Connection, text: &str) -> Result<(), Failed> {
 }
 
 fn with_line(error: Error, text: &str, completed: usize) -> Failed {
-    let statement = statements(text, Dialect::Sqlite).into_iter().nth(completed).unwrap_or_default();
+    let statement = statements(text, Dialect::Sqlite)
+        .into_iter()
+        .nth(completed)
+        .unwrap_or_default();
     let line = line_at(text, statement.start);
     let code = match &error {
         Error::SqliteFailure(code, _) | Error::SqlInputError { error: code, .. } => code.code,

@@ -109,7 +109,8 @@ impl Reader {
     pub(crate) fn cron(&mut self, entry: &Entry) -> Option<String> {
         let text = self.text("every", &entry.node)?;
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        self.fits("every", &text, EVERY_LEN_MAX, entry.node.span).then_some(())?;
+        self.fits("every", &text, EVERY_LEN_MAX, entry.node.span)
+            .then_some(())?;
         self.checked("every", &entry.node, cron(&text)).map(|_| text)
     }
 }

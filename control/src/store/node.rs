@@ -402,10 +402,15 @@ impl Node {
         let command = Command::Commit { epoch, transaction }.encode();
         // The library sends an entry whole, so an entry that fits into no message would block all later entries. A
         // controller that is alone sends no entries, but other hosts still have to copy each row.
-        let len = if self.is_only() { longest_row } else { command.len() };
+        let len = if self.is_only() {
+            longest_row
+        } else {
+            command.len()
+        };
         let max = self.shared.message_room();
         if len > max {
-            let subject = "the change, which has to fit into the `max_payload` of NATS (1MB is enough for any change),";
+            let subject =
+                "the change, which has to fit into the `max_payload` of NATS (1MB is enough for any change),";
             let subject = subject.to_owned();
             answer.send(Err(CommitError::TooLarge { subject, len, max })).ok();
             return Ok(());

@@ -710,12 +710,17 @@ fn repeated_read_has_a_new_context_for_each_attempt() {
 
     use super::codec::{Body, Envelope};
 
-    let mut hosts = [Host::new("h0".to_owned(), true), Host::new("h1".to_owned(), false)];
+    let mut hosts = [
+        Host::new("h0".to_owned(), true),
+        Host::new("h1".to_owned(), false),
+    ];
     let first = NodeId(hosts[0].id);
     hosts[1].node.as_mut().unwrap().join(first);
     let tick = |host: &mut Host, received: Vec<(NodeId, Bytes)>| {
         let node = host.node.as_mut().unwrap();
-        received.iter().for_each(|(_, bytes)| node.receive(bytes).unwrap());
+        received
+            .iter()
+            .for_each(|(_, bytes)| node.receive(bytes).unwrap());
         node.tick().and_then(|()| node.run()).unwrap();
         std::mem::take(&mut *host.outbox.0.lock().unwrap())
     };

@@ -40,8 +40,8 @@ mod trace;
 pub use archive::{Import, Imported, MissingKey, RecordQuery, StoredRecord, StoredRecords};
 pub use artifact::{Artifact, ArtifactQuery, Artifacts, Collect, Collected, Pushed};
 pub use backup::{
-    BackupQuery, BackupStatus, BeginBackup, BeginRestore, FetchFile, SendBlocks, StoreFile, StoreFiles, StoredBackup,
-    StoredBackups, Transfer, TransferQuery, TransferStep,
+    BackupQuery, BackupStatus, BeginBackup, BeginRestore, FetchFile, SendBlocks, StoreFile, StoreFiles,
+    StoredBackup, StoredBackups, Transfer, TransferQuery, TransferStep,
 };
 pub use call::{Call, Called};
 pub use capacity::{Capacity, CapacityQuery, RegionCapacity};
@@ -63,7 +63,8 @@ pub use operation::{Operation, operations};
 pub use problem::{Fault, Problem};
 pub use profile::{Profile, ProfileQuery};
 pub use provider::{
-    BeginMoves, BegunMove, CancelMove, CancelledMove, Move, MoveToHost, Moves, PlannedDeploy, Process, Provider, Providers,
+    BeginMoves, BegunMove, CancelMove, CancelledMove, Move, MoveToHost, Moves, PlannedDeploy, Process,
+    Provider, Providers,
 };
 pub use quota::{DeleteQuota, PutQuota, Quota, Quotas, Refused};
 pub use revision::{DeployedManifest, ManifestQuery, Revision, Revisions, RollBack};

@@ -311,7 +311,11 @@ impl AdminClient {
     pub(super) fn bytes(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, Failure> {
         self.exchange(method, path, body, async |response| {
             let (status, body) = (response.status(), read_body(response).await?);
-            if status.is_success() { Ok(body) } else { Err(refused(status, &body)) }
+            if status.is_success() {
+                Ok(body)
+            } else {
+                Err(refused(status, &body))
+            }
         })
     }
 

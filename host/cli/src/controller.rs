@@ -138,7 +138,10 @@ enum RecordsFile {
 /// Makes a stopped host the only controller.
 fn recover(folder: &Path, from: Option<RecordsFile>, output: Output) -> Result<(), Failure> {
     if !folder.join("host-id").exists() {
-        let text = format!("{} is not the data folder of a host: correct --data", folder.display());
+        let text = format!(
+            "{} is not the data folder of a host: correct --data",
+            folder.display()
+        );
         return Err(Failure::text(Exit::Failed, text));
     }
     let data = DataDir::open(folder)?;

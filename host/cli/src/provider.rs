@@ -3,11 +3,13 @@
 
 mod backup;
 
-
 use std::time::Duration;
 
 use http::Method;
-use weft_api::{BeginMoves, BegunMove, CancelMove, CancelledMove, Deploy, Move, MoveToHost, Moves, PlannedDeploy, Providers};
+use weft_api::{
+    BeginMoves, BegunMove, CancelMove, CancelledMove, Deploy, Move, MoveToHost, Moves, PlannedDeploy,
+    Providers,
+};
 use weft_compose::Capability;
 use weft_compose::migration::Step;
 
@@ -138,7 +140,12 @@ pub(super) struct MigrationOptions {
 }
 
 /// Has the host migrate the data of each provider whose store `deploy` changes, and waits until that is done.
-pub(super) fn migrate_data(client: &AdminClient, deploy: &Deploy, options: &MigrationOptions, output: Output) -> Result<(), Failure> {
+pub(super) fn migrate_data(
+    client: &AdminClient,
+    deploy: &Deploy,
+    options: &MigrationOptions,
+    output: Output,
+) -> Result<(), Failure> {
     let mut body = BeginMoves {
         manifest: deploy.manifest.clone(),
         file: deploy.file.clone(),
@@ -154,12 +161,20 @@ pub(super) fn migrate_data(client: &AdminClient, deploy: &Deploy, options: &Migr
         }),
         by: None,
     };
-    let begun = with_progress("checking the stores", output, || client.send(Method::POST, "/v1/moves", &body));
+    let begun = with_progress("checking the stores", output, || {
+        client.send(Method::POST, "/v1/moves", &body)
+    });
     let Moves { moves, unchanged } = match begun {
-        Err(failure) if failure.message.contains("unknown field `deploy`") || failure.message.contains("unknown field `leave_behind`") => {
-            let older = "the leading controller runs an older version, which does not check the stores before a copy";
+        Err(failure)
+            if failure.message.contains("unknown field `deploy`")
+                || failure.message.contains("unknown field `leave_behind`") =>
+        {
+            let older =
+                "the leading controller runs an older version, which does not check the stores before a copy";
             if options.replace {
-                let text = format!("{older}: update it first, because --replace would empty a store that is copied into itself");
+                let text = format!(
+                    "{older}: update it first, because --replace would empty a store that is copied into itself"
+                );
                 return Err(Failure::text(Exit::Failed, text));
             }
             print_stderr(&format!("weft: warning: {older}"));
@@ -169,7 +184,9 @@ pub(super) fn migrate_data(client: &AdminClient, deploy: &Deploy, options: &Migr
         begun => begun?,
     };
     for name in unchanged {
-        print_stderr(&format!("weft: the new settings of {name} name the same store, so nothing is copied"));
+        print_stderr(&format!(
+            "weft: the new settings of {name} name the same store, so nothing is copied"
+        ));
     }
     moves.iter().try_for_each(|begun| follow(client, begun))
 }
@@ -226,7 +243,7 @@ pub(super) fn progress(capability: Capability, moving: &Move) -> String {
     };
     let keys = match (moving.keys, moving.bytes) {
         // A file is being copied.
-        (Some(0), Some(bytes @ 1..)) => Some(format!(", {}", weft_compose::units::show_bytes(bytes))),
+        (Some(0), Some(bytes @ 1..)) => Some(format!(", {}", crate::args::show_bytes(bytes))),
         (keys, _) => keys.map(|keys| format!(", {keys} {unit}")),
     };
     let waiting = moving.waiting.as_ref();

@@ -56,11 +56,18 @@ impl Found {
 /// Returns the files for `backend` in the order in which they run. A file without statements is left out, because it may
 /// have just been created.
 pub(super) fn read(folder: &Path, backend: &str) -> Result<Vec<SchemaFile>, Failure> {
-    let dialect = if backend == "postgres" { Dialect::Postgres } else { Dialect::Sqlite };
+    let dialect = if backend == "postgres" {
+        Dialect::Postgres
+    } else {
+        Dialect::Sqlite
+    };
     let (found, other_dialect) = find(folder, dialect)?;
     let names: BTreeSet<_> = found.iter().map(|file| file.name.to_lowercase()).collect();
     let (mut files, mut len) = (Vec::<SchemaFile>::new(), 0);
-    for file in found.iter().filter(|file| !is_undo(&file.name.to_lowercase(), &names)) {
+    for file in found
+        .iter()
+        .filter(|file| !is_undo(&file.name.to_lowercase(), &names))
+    {
         if let Some(problem) = layout_problem(&file.name, &names) {
             if file.was_read() {
                 return Err(Failure::text(Exit::Input, problem));
@@ -68,7 +75,11 @@ pub(super) fn read(folder: &Path, backend: &str) -> Result<Vec<SchemaFile>, Fail
             files.push(unreadable(&file.name, problem));
             continue;
         }
-        len += file.path.metadata().map_err(Failure::io("read", &file.path))?.len();
+        len += file
+            .path
+            .metadata()
+            .map_err(Failure::io("read", &file.path))?
+            .len();
         if len > LEN_MAX {
             let text = format!(
                 "the migrations have more than {} MiB: load data with the database's own tools",
@@ -88,7 +99,10 @@ pub(super) fn read(folder: &Path, backend: &str) -> Result<Vec<SchemaFile>, Fail
     }
     files.sort_by_cached_key(|file| (order(&file.name), file.name.clone()));
     if let Some(twice) = files.windows(2).find(|pair| pair[0].name == pair[1].name) {
-        let text = format!("there are two migrations named {}: keep it in one folder only", twice[0].name);
+        let text = format!(
+            "there are two migrations named {}: keep it in one folder only",
+            twice[0].name
+        );
         return Err(Failure::text(Exit::Input, text));
     }
     Ok(files)
@@ -107,10 +121,18 @@ fn unreadable(name: &str, problem: String) -> SchemaFile {
 fn find(folder: &Path, dialect: Dialect) -> Result<(Vec<Found>, Option<String>), Failure> {
     let (mut found, mut has_own, mut other) = (Vec::new(), false, None);
     // A missing folder gets the usual message.
-    folder.read_dir().map_err(Failure::io("read the folder", folder))?;
-    let entries = WalkDir::new(folder).min_depth(1).follow_links(true).sort_by_file_name();
+    folder
+        .read_dir()
+        .map_err(Failure::io("read the folder", folder))?;
+    let entries = WalkDir::new(folder)
+        .min_depth(1)
+        .follow_links(true)
+        .sort_by_file_name();
     let is_visible = |name: &str| !name.starts_with('.') && name != "node_modules";
-    for entry in entries.into_iter().filter_entry(|entry| is_visible(&entry.file_name().to_string_lossy())) {
+    for entry in entries
+        .into_iter()
+        .filter_entry(|entry| is_visible(&entry.file_name().to_string_lossy()))
+    {
         let (path, is_folder) = match entry {
             Ok(entry) => (entry.path().to_owned(), entry.file_type().is_dir()),
             // A broken link is reported when it is read, if its name says that it is SQL.
@@ -119,12 +141,20 @@ fn find(folder: &Path, dialect: Dialect) -> Result<(Vec<Found>, Option<String>),
                 _ => return Err(Failure::new(Exit::Input, &error)),
             },
         };
-        let relative = path.strip_prefix(folder).unwrap_or(&path).to_string_lossy().into_owned();
+        let relative = path
+            .strip_prefix(folder)
+            .unwrap_or(&path)
+            .to_string_lossy()
+            .into_owned();
         let (first, rest) = relative.split_once('/').unwrap_or((&relative, ""));
-        let of = DIALECT_FOLDERS.iter().find(|(name, _)| name.eq_ignore_ascii_case(first));
+        let of = DIALECT_FOLDERS
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(first));
         let of = of.map(|(_, of)| *of);
         has_own |= of == Some(Some(dialect));
-        let is_sql = EXTENSIONS.iter().any(|end| relative.to_lowercase().ends_with(end));
+        let is_sql = EXTENSIONS
+            .iter()
+            .any(|end| relative.to_lowercase().ends_with(end));
         if is_folder || !is_sql || !relative.split('/').all(is_visible) {
             continue;
         }
@@ -150,7 +180,10 @@ fn is_undo(name: &str, all: &BTreeSet<String>) -> bool {
         return false;
     };
     if let Some((folder, file)) = stem.split_once('/') {
-        return UNDO_WORDS.contains(&file) && FORWARD_FILES.iter().any(|up| all.contains(&format!("{folder}/{up}")));
+        return UNDO_WORDS.contains(&file)
+            && FORWARD_FILES
+                .iter()
+                .any(|up| all.contains(&format!("{folder}/{up}")));
     }
     let parts: Vec<_> = stem.split('.').skip(1).collect();
     // In `0003_scale_down.sql`, the word undoes nothing unless there is a file for it to undo.
@@ -167,9 +200,12 @@ fn is_undo(name: &str, all: &BTreeSet<String>) -> bool {
 /// Says why a file fits no known layout.
 fn layout_problem(name: &str, all: &BTreeSet<String>) -> Option<String> {
     let lower = name.to_lowercase();
-    let is_second = |folder: &str, file: &str| file == "up.sql" && all.contains(&format!("{folder}/migration.sql"));
+    let is_second =
+        |folder: &str, file: &str| file == "up.sql" && all.contains(&format!("{folder}/migration.sql"));
     match lower.split_once('/') {
-        _ if !lower.ends_with(".sql") => Some(format!("{name} does not end in .sql: rename it, or move it out of the folder")),
+        _ if !lower.ends_with(".sql") => Some(format!(
+            "{name} does not end in .sql: rename it, or move it out of the folder"
+        )),
         Some((folder, file)) if !FORWARD_FILES.contains(&file) || is_second(folder, file) => Some(format!(
             "{name} fits no known layout: a migration is a file such as 0002_users.sql, or a folder such as 0002_users \
              with one migration.sql or up.sql; rename the file, or move it out of the folder of migrations"
@@ -183,7 +219,9 @@ fn layout_problem(name: &str, all: &BTreeSet<String>) -> Option<String> {
 
 /// The numbers of the version that a name begins with, so that 9 comes before 10, and `V1__` before `V1.1__`.
 fn order(name: &str) -> Vec<u128> {
-    let parts = name.trim_start_matches(['v', 'V']).split(['.', '_', '-', ' ', '/']);
+    let parts = name
+        .trim_start_matches(['v', 'V'])
+        .split(['.', '_', '-', ' ', '/']);
     parts.map_while(|part| part.parse().ok()).collect()
 }
 
@@ -204,11 +242,16 @@ mod tests {
     /// The names of the files that run, each with `!` if it has a problem and `?` if earlier versions skipped it.
     fn names(files: &[&str], backend: &str) -> String {
         let files: Vec<_> = files.iter().map(|name| (*name, "SELECT 1;")).collect();
-        let marked = read_all(&files, backend).unwrap().into_iter().map(|file| match file {
-            SchemaFile { problem: Some(_), .. } => file.name + "!",
-            SchemaFile { was_skipped: true, .. } => file.name + "?",
-            _ => file.name,
-        });
+        let marked = read_all(&files, backend)
+            .unwrap()
+            .into_iter()
+            .map(|file| match file {
+                SchemaFile { problem: Some(_), .. } => file.name + "!",
+                SchemaFile {
+                    was_skipped: true, ..
+                } => file.name + "?",
+                _ => file.name,
+            });
         marked.collect::<Vec<_>>().join(" ")
     }
 
@@ -224,7 +267,11 @@ mod tests {
             ("U9__b.sql", "DROP"),
             ("README.md", "x"),
         ];
-        let texts: Vec<_> = read_all(&files, "sqlite").unwrap().into_iter().map(|file| file.sql).collect();
+        let texts: Vec<_> = read_all(&files, "sqlite")
+            .unwrap()
+            .into_iter()
+            .map(|file| file.sql)
+            .collect();
         assert_eq!(texts, ["a;\n", "b;", "c;\n"]);
         assert!(read_all(&[("reset.sql", "DROP")], "sqlite").is_err());
     }
@@ -232,14 +279,43 @@ mod tests {
     #[test]
     fn each_layout_gives_its_forward_files_and_unknown_sql_is_a_problem() {
         for (files, expected) in [
-            (&["001.do.a.sql", "001.undo.a.sql", "002.do.rollback.sql", "002.undo.sql"][..], "001.do.a.sql 002.do.rollback.sql"),
-            (&["1-a-up.sql", "1-a-down.sql", "2_b.sql", "2_b_down.sql", "2_b.rollback.sql"], "1-a-up.sql 2_b.sql"),
+            (
+                &[
+                    "001.do.a.sql",
+                    "001.undo.a.sql",
+                    "002.do.rollback.sql",
+                    "002.undo.sql",
+                ][..],
+                "001.do.a.sql 002.do.rollback.sql",
+            ),
+            (
+                &[
+                    "1-a-up.sql",
+                    "1-a-down.sql",
+                    "2_b.sql",
+                    "2_b_down.sql",
+                    "2_b.rollback.sql",
+                ],
+                "1-a-up.sql 2_b.sql",
+            ),
             (&["3_scale_down.sql"], "3_scale_down.sql"),
-            (&["20_b/migration.sql", "3_a/migration.sql", "migration_lock.toml"], "3_a/migration.sql? 20_b/migration.sql?"),
+            (
+                &["20_b/migration.sql", "3_a/migration.sql", "migration_lock.toml"],
+                "3_a/migration.sql? 20_b/migration.sql?",
+            ),
             (&["0000_a.sql", "meta/_journal.json"], "0000_a.sql"),
-            (&["2024-03-01-120000_a/up.sql", "2024-03-01-120000_a/down.sql"], "2024-03-01-120000_a/up.sql?"),
-            (&["seeds/1.sql", "1_a/other.sql", "2.psql", "u3_b.sql"], "seeds/1.sql! u3_b.sql! 1_a/other.sql! 2.psql!"),
-            (&["1_a/down.sql", "first/migration.sql"], "first/migration.sql! 1_a/down.sql!"),
+            (
+                &["2024-03-01-120000_a/up.sql", "2024-03-01-120000_a/down.sql"],
+                "2024-03-01-120000_a/up.sql?",
+            ),
+            (
+                &["seeds/1.sql", "1_a/other.sql", "2.psql", "u3_b.sql"],
+                "seeds/1.sql! u3_b.sql! 1_a/other.sql! 2.psql!",
+            ),
+            (
+                &["1_a/down.sql", "first/migration.sql"],
+                "first/migration.sql! 1_a/down.sql!",
+            ),
         ] {
             assert_eq!(names(files, "sqlite"), expected);
         }

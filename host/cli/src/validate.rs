@@ -45,7 +45,12 @@ pub(super) fn files(files: &[PathBuf], output: Output) -> Result<(), Failure> {
         };
         let before = faults.len();
         // Whether these refuse a deploy depends on the database, which may have run the files already.
-        for problem in deployment.migrations.values().flatten().filter_map(|file| file.problem.as_ref()) {
+        for problem in deployment
+            .migrations
+            .values()
+            .flatten()
+            .filter_map(|file| file.problem.as_ref())
+        {
             print_stderr(&format!("weft: warning: {problem}"));
         }
         // Several actors may run the same component.

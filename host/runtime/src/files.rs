@@ -71,7 +71,9 @@ pub fn set_aside(path: &Path) -> io::Result<PathBuf> {
 pub fn free_name(wanted: &Path) -> PathBuf {
     let numbered = (1_u32..).map(|number| wanted.with_added_extension(number.to_string()));
     let mut names = std::iter::once(wanted.to_owned()).chain(numbered);
-    names.find(|path| !path.exists()).unwrap_or_else(|| wanted.to_owned())
+    names
+        .find(|path| !path.exists())
+        .unwrap_or_else(|| wanted.to_owned())
 }
 
 /// Renames a closed store durably. If SQLite left a write-ahead log beside it, the log is renamed too, because it may

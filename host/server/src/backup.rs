@@ -34,8 +34,8 @@ use weft_runtime::provider::{Backend, data_path, files};
 
 use self::archive::Header;
 pub(crate) use self::peers::PeerJob;
-pub use self::transfer::PART_LEN;
 pub(crate) use self::stored::scope;
+pub use self::transfer::PART_LEN;
 use self::transfer::{Job, PipeWriter, Transfers};
 use crate::desired::Desired;
 use crate::locks::Locks;
@@ -96,7 +96,9 @@ impl Backups {
                 this.forget_ended_moves();
             }
         };
-        shutdown.servers.spawn(shutdown.end.clone().run_until_cancelled_owned(sweep));
+        shutdown
+            .servers
+            .spawn(shutdown.end.clone().run_until_cancelled_owned(sweep));
         backups
     }
 
@@ -123,13 +125,17 @@ impl Backups {
     }
 
     fn is_home(&self, record: &ProviderRecord) -> bool {
-        self.0.mesh.as_ref().is_none_or(|mesh| mesh.is_home(record) == Some(true))
+        self.0
+            .mesh
+            .as_ref()
+            .is_none_or(|mesh| mesh.is_home(record) == Some(true))
     }
 
     /// The host that has the data of a provider, unless that is this host or unknown.
     pub(crate) fn other_home(&self, record: &ProviderRecord) -> Option<HostName> {
         let mesh = self.0.mesh.as_ref()?;
-        mesh.home_of(record.host.as_ref()).filter(|home| *home != mesh.name)
+        mesh.home_of(record.host.as_ref())
+            .filter(|home| *home != mesh.name)
     }
 
     /// The blob store that receives the scheduled backups of a provider, and how many backups it keeps.
@@ -143,7 +149,10 @@ impl Backups {
         let guard = self.0.progress.borrow().guards.get(&policy.to).cloned();
         match guard.and_then(|guard| guard.gate).map(|gate| gate.backend()) {
             Some(Backend::BlobStore(store)) => Ok((store, policy.keep)),
-            _ => Err(refused(format!("the blob store {} is not open: see `weft get conditions`", policy.to))),
+            _ => Err(refused(format!(
+                "the blob store {} is not open: see `weft get conditions`",
+                policy.to
+            ))),
         }
     }
 
@@ -154,7 +163,8 @@ impl Backups {
             let found = staging::stores(&this.0.folder).map(|(name, backend, path)| {
                 let record = desired.providers.get(&name);
                 StoreFile {
-                    is_current: record.is_some_and(|record| record.backend == backend && this.is_home(record)),
+                    is_current: record
+                        .is_some_and(|record| record.backend == backend && this.is_home(record)),
                     has_room_for_copy: staging::check_room(&path, staging::copy_len(&path)).is_ok(),
                     provider: name.to_string(),
                     backend: backend.to_owned(),
@@ -172,16 +182,25 @@ impl Backups {
         let name = &job.provider;
         let _copying = self.0.locks.get(name).read_owned().await;
         let (record, path) = self.record(name)?;
-        let gate = self.0.progress.borrow().guards.get(name).and_then(|guard| guard.gate.clone());
+        let gate = self
+            .0
+            .progress
+            .borrow()
+            .guards
+            .get(name)
+            .and_then(|guard| guard.gate.clone());
         let Some(gate) = gate.filter(|_| self.is_home(&record) && path.exists()) else {
-            return Err(refused(format!("{name} is not open on this host: see `weft get conditions`")));
+            return Err(refused(format!(
+                "{name} is not open on this host: see `weft get conditions`"
+            )));
         };
         let len = staging::copy_len(&path);
         let staging = staging::create(&path, len)?;
         job.begin(TransferStep::Copying, len);
         let reporting = job.clone();
         let progress = Arc::new(move |bytes| reporting.report(bytes));
-        gate.copy_files(&path, &staging.path().join(STAGED), progress).await?;
+        gate.copy_files(&path, &staging.path().join(STAGED), progress)
+            .await?;
         Ok((record, staging))
     }
 
@@ -216,23 +235,33 @@ impl Backups {
     /// If too many transfers are running, or the provider has no blob store for backups.
     pub(crate) fn back_up_to_store(&self, name: &ProviderName) -> io::Result<Transfer> {
         let (this, (store, keep)) = (self.clone(), self.blob_store(&self.record(name)?.0)?);
-        self.0.transfers.start(name, TransferStep::Copying, |job| async move {
-            let (at, (pipe, parts)) = (Timestamp::now(), job.pipe());
-            let upload = stored::Upload::begin(&*store, &job.provider, at).await?;
-            // The pipe also ends when the archive fails, so the upload is committed only after both have succeeded.
-            let (upload, ()) = tokio::try_join!(upload.write_all(parts), this.write_archive(&job, at, pipe))?;
-            upload.commit(&*store, keep).await
-        })
+        self.0
+            .transfers
+            .start(name, TransferStep::Copying, |job| async move {
+                let (at, (pipe, parts)) = (Timestamp::now(), job.pipe());
+                let upload = stored::Upload::begin(&*store, &job.provider, at).await?;
+                // The pipe also ends when the archive fails, so the upload is committed only after both have succeeded.
+                let (upload, ()) =
+                    tokio::try_join!(upload.write_all(parts), this.write_archive(&job, at, pipe))?;
+                upload.commit(&*store, keep).await
+            })
     }
 
     /// Starts to restore a provider's store on this host, from the scheduled `backup` or from a client's upload.
     ///
     /// # Errors
     /// If too many transfers are running, or the provider cannot be restored.
-    pub(crate) fn restore(&self, name: &ProviderName, backup: Option<String>, force: bool) -> io::Result<Transfer> {
+    pub(crate) fn restore(
+        &self,
+        name: &ProviderName,
+        backup: Option<String>,
+        force: bool,
+    ) -> io::Result<Transfer> {
         let (this, (record, path)) = (self.clone(), self.record(name)?);
         crate::reconcile::refuse_during_migration(&self.desired(), name).map_err(refused)?;
-        let stored = backup.map(|backup| self.blob_store(&record).map(|(store, _)| (store, backup))).transpose()?;
+        let stored = backup
+            .map(|backup| self.blob_store(&record).map(|(store, _)| (store, backup)))
+            .transpose()?;
         self.0.transfers.start(name, TransferStep::Receiving, |job| {
             let (parts, pipe) = job.reverse_pipe();
             let parts = match stored {
@@ -280,7 +309,11 @@ impl Backups {
             done,
         };
         let stopping = || refused("this host is stopping");
-        self.0.replacements.send(replacement).await.map_err(|_| stopping())?;
+        self.0
+            .replacements
+            .send(replacement)
+            .await
+            .map_err(|_| stopping())?;
         replaced.await.map_err(|_| stopping())?.map_err(refused)
     }
 }
@@ -296,17 +329,33 @@ pub(crate) fn no_files(record: &ProviderRecord) -> String {
 }
 
 /// Unpacks a backup into a staging folder beside `path`, and verifies it. Blocks.
-fn unpack(job: &Job, record: &ProviderRecord, path: &Path, force: bool, input: impl Read) -> io::Result<TempDir> {
+fn unpack(
+    job: &Job,
+    record: &ProviderRecord,
+    path: &Path,
+    force: bool,
+    input: impl Read,
+) -> io::Result<TempDir> {
     let mut staging = None;
     archive::read(input, |header| {
         check_fit(header, record, force)?;
         job.set_total(header.bytes);
-        Ok(Some(staging.insert(staging::create(path, header.bytes)?).path().to_owned()))
+        Ok(Some(
+            staging
+                .insert(staging::create(path, header.bytes)?)
+                .path()
+                .to_owned(),
+        ))
     })?;
     let staging = staging.ok_or_else(|| refused("the backup is empty"))?;
     job.set_step(TransferStep::Verifying);
     let verified = files::verify(record.capability, &staging.path().join(STAGED));
-    verified.map_err(|error| refused(format!("the backup contains no usable {} store: {error}", record.backend)))?;
+    verified.map_err(|error| {
+        refused(format!(
+            "the backup contains no usable {} store: {error}",
+            record.backend
+        ))
+    })?;
     staging::sync(staging.path())?;
     Ok(staging)
 }
@@ -315,14 +364,19 @@ fn unpack(job: &Job, record: &ProviderRecord, path: &Path, force: bool, input: i
 fn check_fit(header: &Header, record: &ProviderRecord, force: bool) -> io::Result<()> {
     let (name, backend) = (&record.name, &record.backend);
     if header.backend != *backend {
-        return Err(refused(format!("the backup is of a {} store, and {name} uses {backend}", header.backend)));
+        return Err(refused(format!(
+            "the backup is of a {} store, and {name} uses {backend}",
+            header.backend
+        )));
     }
     match &header.provider {
-        Some(of) if of.app_name() != name.app_name() && record.capability != Capability::Sql => Err(refused(format!(
-            "the backup is of {of}, and its keys and objects carry the name of that app, so the actors of {} would find none \
+        Some(of) if of.app_name() != name.app_name() && record.capability != Capability::Sql => {
+            Err(refused(format!(
+                "the backup is of {of}, and its keys and objects carry the name of that app, so the actors of {} would find none \
              of them",
-            name.app_name()
-        ))),
+                name.app_name()
+            )))
+        }
         Some(of) if of != name && !force => Err(refused(format!(
             "the backup is of {of}, not of {name}: add --force if that is intended"
         ))),

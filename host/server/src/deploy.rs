@@ -112,9 +112,14 @@ impl Deployer {
     ///
     /// # Errors
     /// If they take too long.
-    pub(crate) async fn exclude_deploys(&self, app: &AppName) -> Result<OwnedRwLockWriteGuard<()>, DeployError> {
+    pub(crate) async fn exclude_deploys(
+        &self,
+        app: &AppName,
+    ) -> Result<OwnedRwLockWriteGuard<()>, DeployError> {
         let locked = timeout(LOCK_WAIT, self.locks.get(app).write_owned()).await;
-        locked.map_err(|_| DeployError::refused(format!("{app} is being deployed: try again when that has ended")))
+        locked.map_err(|_| {
+            DeployError::refused(format!("{app} is being deployed: try again when that has ended"))
+        })
     }
 
     /// How far this host has applied the desired state.
@@ -185,7 +190,9 @@ impl Deployer {
         let _shared = match options.dry_run {
             true => None,
             false => Some(timeout(LOCK_WAIT, lock.read()).await.map_err(|_| {
-                DeployError::refused("a migration of this app's data is being prepared: try again when it has begun")
+                DeployError::refused(
+                    "a migration of this app's data is being prepared: try again when it has begun",
+                )
             })?),
         };
         let desired = self.desired().await?;
@@ -262,7 +269,9 @@ impl Deployer {
         deployed.changed |= !migrated.summary.is_empty();
         deployed.summary.splice(..0, migrated.summary);
         deployed.warnings.extend(migrated.warnings);
-        deployed.warnings.extend(backups_beside_their_data(manifest, &homes, &desired));
+        deployed
+            .warnings
+            .extend(backups_beside_their_data(manifest, &homes, &desired));
         Ok(deployed)
     }
 
@@ -614,8 +623,13 @@ async fn planned<T>(
 /// would take it back to the old one, which lacks the newest writes.
 fn refuse_after_switch(checked: &Desired, current: &CurrentApp) -> Result<(), DeployError> {
     for Stored { record: now, .. } in current.providers.values() {
-        let migration = checked.migrations.get(&now.name).filter(|migration| migration.step < Step::Switched);
-        if migration.is_some_and(|migration| (&migration.from.backend, &migration.from.config) != (&now.backend, &now.config)) {
+        let migration = checked
+            .migrations
+            .get(&now.name)
+            .filter(|migration| migration.step < Step::Switched);
+        if migration.is_some_and(|migration| {
+            (&migration.from.backend, &migration.from.config) != (&now.backend, &now.config)
+        }) {
             return Err(DeployError::refused(format!(
                 "the data of {} was migrated to {} during this deploy: deploy a manifest that names the new backend",
                 now.name, now.backend
@@ -635,8 +649,16 @@ fn delete(current: &CurrentApp, _: &deploy::Claims) -> Result<Change, DeployErro
 }
 
 /// Warnings about providers whose backups would be lost together with their data.
-fn backups_beside_their_data(manifest: &Manifest, homes: &BTreeMap<String, HostName>, desired: &Desired) -> Vec<String> {
-    let home = |name: &ProviderName| homes.get(name.name()).or_else(|| desired.providers.get(name)?.host.as_ref());
+fn backups_beside_their_data(
+    manifest: &Manifest,
+    homes: &BTreeMap<String, HostName>,
+    desired: &Desired,
+) -> Vec<String> {
+    let home = |name: &ProviderName| {
+        homes
+            .get(name.name())
+            .or_else(|| desired.providers.get(name)?.host.as_ref())
+    };
     let warnings = manifest.providers.values().filter_map(|provider| {
         let (name, to) = (&provider.name.value, &provider.backup.as_ref()?.value.to);
         let is_local = is_single_host(&manifest.providers.get(to.name())?.backend.value);

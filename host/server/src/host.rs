@@ -218,7 +218,9 @@ impl Host {
             .map(|settings| Ok::<_, HostError>(Mesh::new(settings, data.host_name()?, started)))
             .transpose()?;
         let (copy, embedded) = match &mesh {
-            Some(mesh) if mesh.settings.controller => (None, Some(stored_records::for_controller(&data).await?)),
+            Some(mesh) if mesh.settings.controller => {
+                (None, Some(stored_records::for_controller(&data).await?))
+            }
             Some(_) => (Some(stored_records::for_plain_host(&data).await), None),
             None => (None, Some(Store::open(&data.control(), data.host_id())?)),
         };
@@ -296,7 +298,14 @@ impl Host {
         });
         let reconciling = CancellationToken::new();
         let (replacements, to_replace) = mpsc::channel(1);
-        let backups = Backups::start(data.host_id(), data.providers(), progress.clone(), mesh.clone(), replacements, &shutdown);
+        let backups = Backups::start(
+            data.host_id(),
+            data.providers(),
+            progress.clone(),
+            mesh.clone(),
+            replacements,
+            &shutdown,
+        );
         let reconciler = reconciler.run(to_replace, reconciling.clone());
         shutdown
             .servers

@@ -241,7 +241,9 @@ impl Mesh {
     /// Whether the host `name` runs a version below `level`.
     pub(crate) fn is_older(&self, name: &HostName, level: u32) -> bool {
         let members = self.members();
-        let mut runs = members.iter().filter(|member| member.host.name == name.as_str() && member.is_there());
+        let mut runs = members
+            .iter()
+            .filter(|member| member.host.name == name.as_str() && member.is_there());
         runs.clone().next().is_some() && runs.all(|run| run.details.level < level)
     }
 

@@ -34,7 +34,6 @@ use weft_compose::{HostName, ProviderName, key};
 use weft_lattice::control::{CommitError, ControlStore, Expected, ReadError, Transaction};
 use weft_lattice::envelope::Standing;
 
-
 pub(crate) use self::begin::{BeginError, MigrationOptions};
 use self::copy::{Copied, Scope};
 use self::data::tables_of;
@@ -149,8 +148,6 @@ enum DriveError {
     Tables(#[from] TablesError),
     #[error(transparent)]
     Objects(#[from] objects::CopyError),
-    #[error(transparent)]
-    Blobs(weft_capabilities::BlobError),
     #[error("failed to copy the file")]
     File(#[source] std::io::Error),
     #[error("failed to find out whether the new settings name another store: {0}")]
@@ -337,7 +334,8 @@ impl Migrator {
                 self.migrations.set_waiting(name, None);
                 let copied = self.copy(&record, pass).await;
                 pass.copied = check_refused(copied, &mut pass.refused)?;
-                self.migrations.update(name, |report| report.was_copied |= pass.copied);
+                self.migrations
+                    .update(name, |report| report.was_copied |= pass.copied);
                 return Ok(true);
             }
             Action::Drain => {
@@ -353,8 +351,13 @@ impl Migrator {
                     Err(_) => {
                         pass.pause_ended = true;
                         pass.timed_out_pauses += 1;
-                        let reason = if pass.copies_file { FILE_TOO_LARGE } else { TOO_LARGE };
-                        pass.refused = (pass.timed_out_pauses >= TIMED_OUT_PAUSES_MAX).then(|| reason.to_owned());
+                        let reason = if pass.copies_file {
+                            FILE_TOO_LARGE
+                        } else {
+                            TOO_LARGE
+                        };
+                        pass.refused =
+                            (pass.timed_out_pauses >= TIMED_OUT_PAUSES_MAX).then(|| reason.to_owned());
                     }
                 }
                 return Ok(true);
@@ -454,16 +457,24 @@ impl Migrator {
         }
         let desired = self.progress.borrow().desired.clone();
         let others = desired.migrations.values().filter(|other| {
-            other.provider != record.provider && other.provider.app_name() == record.provider.app_name() && other.at == record.at
+            other.provider != record.provider
+                && other.provider.app_name() == record.provider.app_name()
+                && other.at == record.at
         });
         let mut awaited = None;
         for other in others {
             let name = &other.provider;
-            let was_copied = || self.migrations.report(name).is_some_and(|report| report.was_copied);
+            let was_copied = || {
+                self.migrations
+                    .report(name)
+                    .is_some_and(|report| report.was_copied)
+            };
             match other.step {
                 Step::Failed => {
                     let why = other.reason.as_deref().unwrap_or_default();
-                    return Action::Put(record.failed(&format!("the migration of {name} in the same deploy failed: {why}")));
+                    return Action::Put(record.failed(&format!(
+                        "the migration of {name} in the same deploy failed: {why}"
+                    )));
                 }
                 Step::Checking => awaited = Some(format!("{name} is being checked")),
                 Step::Copying if pauses && !was_copied() => awaited = Some(format!("{name} is being copied")),

@@ -259,7 +259,11 @@ impl Reconciler {
     }
 
     /// Reconciles until `stop`, then closes all providers. Stop it only when no invocation runs any more.
-    pub(crate) async fn run(mut self, mut replacements: mpsc::Receiver<Replacement>, stop: CancellationToken) {
+    pub(crate) async fn run(
+        mut self,
+        mut replacements: mpsc::Receiver<Replacement>,
+        stop: CancellationToken,
+    ) {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         if let Some(mesh) = &self.mesh {
             // Data may have moved away from this host while it was stopped.
@@ -449,7 +453,9 @@ impl Reconciler {
             match opened {
                 Ok(Ok(mut provider)) => {
                     provider.secrets = used;
-                    if let Some(path) = data_path(record, &self.provider_folder).filter(|_| !provider.is_remote()) {
+                    if let Some(path) =
+                        data_path(record, &self.provider_folder).filter(|_| !provider.is_remote())
+                    {
                         self.copied_files.remove(&path);
                     }
                     let open = (record.clone(), Arc::new(provider));
@@ -566,7 +572,9 @@ impl Reconciler {
                 host = mesh.name
             ),
             (None, Some(host)) => format!("its data is on the host {host}, and this one is in no lattice"),
-            (None, None) => format!("its data is missing ({path}): restore a backup with `weft provider restore {name}`"),
+            (None, None) => {
+                format!("its data is missing ({path}): restore a backup with `weft provider restore {name}`")
+            }
         })
     }
 

@@ -42,8 +42,17 @@ pub struct Taken {
 impl fmt::Display for Taken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = ["the control store `control.redb`", "the copy `records`"];
-        let [name, other_name] = if self.source == Source::Store { names } else { [names[1], names[0]] };
-        write!(f, "{name} at commit {}, last written {} ago", self.index, age_text(self.age))?;
+        let [name, other_name] = if self.source == Source::Store {
+            names
+        } else {
+            [names[1], names[0]]
+        };
+        write!(
+            f,
+            "{name} at commit {}, last written {} ago",
+            self.index,
+            age_text(self.age)
+        )?;
         match self.other {
             Some(index) => write!(f, ", and not {other_name} at commit {index}"),
             None => Ok(()),
@@ -58,7 +67,9 @@ pub enum RecordsError {
     #[error(transparent)]
     Store(#[from] OpenError),
     /// A file cannot be renamed.
-    #[error("failed to replace `control.redb`; check the owner, permissions and free space of the data folder")]
+    #[error(
+        "failed to replace `control.redb`; check the owner, permissions and free space of the data folder"
+    )]
     Replace(#[from] io::Error),
     /// The folder has no records to recover.
     #[error(
@@ -175,7 +186,10 @@ fn read_copy(data: &DataDir) -> (Replica, Option<Found>) {
 pub(crate) async fn for_plain_host(data: &DataDir) -> Replica {
     let unreadable = |error: &dyn std::error::Error| {
         let error = error_chain(error);
-        tracing::warn!(error, "the control store from this host's time as the controller can't be read");
+        tracing::warn!(
+            error,
+            "the control store from this host's time as the controller can't be read"
+        );
     };
     let (copy, found) = read_copy(data);
     let store = inspect_store(data).inspect_err(|error| unreadable(error));
@@ -194,7 +208,10 @@ pub(crate) async fn for_plain_host(data: &DataDir) -> Replica {
         write_whole(&data.records(), &copied.to_bytes())?;
         Ok::<_, Box<dyn std::error::Error + Send + Sync>>(copied)
     };
-    copied.await.inspect_err(|error| unreadable(&**error)).unwrap_or(copy)
+    copied
+        .await
+        .inspect_err(|error| unreadable(&**error))
+        .unwrap_or(copy)
 }
 
 /// Opens the control store of a controller in a lattice. If the host's copy is newer, the old store is set aside, and the
@@ -237,7 +254,7 @@ pub fn recover(data: &DataDir, from: Option<Source>) -> Result<Taken, RecordsErr
     };
     let (path, host) = (data.control(), data.host_id());
     // A store whose tables are still empty may have its first changes in its log.
-    let empty_store = (from != Some(Source::Copy) && path.exists()).then(|| Taken {
+    let empty_store = (from != Some(Source::Copy) && path.exists()).then_some(Taken {
         source: Source::Store,
         index: Index(0),
         age: Duration::ZERO,
@@ -267,7 +284,9 @@ mod tests {
     use super::*;
 
     fn found(store: &str, index: u64, replaced: &[(&str, u64)]) -> Option<Found> {
-        let replaced = replaced.iter().map(|(store, last)| ((*store).to_owned(), Index(*last)));
+        let replaced = replaced
+            .iter()
+            .map(|(store, last)| ((*store).to_owned(), Index(*last)));
         Some(Found {
             origin: Origin {
                 store: store.to_owned(),

@@ -78,7 +78,10 @@ mod tests {
         mirror(&store, &copy, &|| Ok(())).unwrap();
         put("a/same", "too late");
         let read = |name: &str| fs::read_to_string(copy.join("objects").join(name)).unwrap_or_default();
-        assert_eq!(["a/same", "a/replaced", "a/deleted", "c/added"].map(read), ["old", "new", "", "new"]);
+        assert_eq!(
+            ["a/same", "a/replaced", "a/deleted", "c/added"].map(read),
+            ["old", "new", "", "new"]
+        );
         assert!(!copy.join("objects/b").exists());
     }
 }

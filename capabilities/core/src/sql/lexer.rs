@@ -75,7 +75,9 @@ fn first_piece(text: &str, first: char, dialect: Dialect) -> (PieceKind, Option<
         '\'' | '"' => (PieceKind::Quoted, until(&text[..1], 1)),
         '`' if !is_postgres => (PieceKind::Quoted, until("`", 1)),
         '[' if !is_postgres => (PieceKind::Quoted, until("]", 1)),
-        'e' | 'E' if is_postgres && text[1..].starts_with('\'') => (PieceKind::Quoted, escaped_string_len(text)),
+        'e' | 'E' if is_postgres && text[1..].starts_with('\'') => {
+            (PieceKind::Quoted, escaped_string_len(text))
+        }
         '$' if is_postgres => {
             let tag = text[1..].find(|c| !is_of_word(c)).map(|len| len + 1);
             match tag.filter(|end| text[*end..].starts_with('$')) {
@@ -132,7 +134,9 @@ pub fn statements(script: &str, dialect: Dialect) -> Vec<Range<usize>> {
         match piece.text {
             "(" => parentheses += 1,
             ")" => parentheses = parentheses.saturating_sub(1),
-            _ if is_atomic_body || has_body && piece.is("BEGIN") || blocks > 0 && piece.is("CASE") => blocks += 1,
+            _ if is_atomic_body || has_body && piece.is("BEGIN") || blocks > 0 && piece.is("CASE") => {
+                blocks += 1
+            }
             _ if piece.is("END") => blocks = blocks.saturating_sub(1),
             _ => {}
         }
@@ -152,17 +156,35 @@ mod tests {
     use super::*;
 
     fn split(script: &str, dialect: Dialect) -> Vec<&str> {
-        statements(script, dialect).into_iter().map(|range| &script[range]).collect()
+        statements(script, dialect)
+            .into_iter()
+            .map(|range| &script[range])
+            .collect()
     }
 
     #[test]
     fn semicolons_in_strings_comments_and_bodies_end_no_statement() {
         for (dialect, statement) in [
-            (Dialect::Sqlite, "SELECT 'a;''b', \";\", `;`, [;] /* ; /* */ -- ;\n;"),
-            (Dialect::Sqlite, "CREATE TRIGGER t AFTER INSERT ON a BEGIN SELECT CASE 1 WHEN 1 THEN 2 END; END;"),
-            (Dialect::Postgres, "SELECT E'\\';é', $$;$$, $é$ $$; $é$, $1, a$b$ /* /* ; */ ; */;"),
-            (Dialect::Postgres, "CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT 1; END;"),
-            (Dialect::Postgres, "CREATE RULE r AS ON INSERT TO a DO (SELECT 1; SELECT 2);"),
+            (
+                Dialect::Sqlite,
+                "SELECT 'a;''b', \";\", `;`, [;] /* ; /* */ -- ;\n;",
+            ),
+            (
+                Dialect::Sqlite,
+                "CREATE TRIGGER t AFTER INSERT ON a BEGIN SELECT CASE 1 WHEN 1 THEN 2 END; END;",
+            ),
+            (
+                Dialect::Postgres,
+                "SELECT E'\\';é', $$;$$, $é$ $$; $é$, $1, a$b$ /* /* ; */ ; */;",
+            ),
+            (
+                Dialect::Postgres,
+                "CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT 1; END;",
+            ),
+            (
+                Dialect::Postgres,
+                "CREATE RULE r AS ON INSERT TO a DO (SELECT 1; SELECT 2);",
+            ),
         ] {
             let script = format!("-- first\nBEGIN;; {statement}\nEND");
             assert_eq!(split(&script, dialect), ["BEGIN;", statement, "END"]);

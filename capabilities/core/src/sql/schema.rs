@@ -114,7 +114,8 @@ pub struct Plan<'m> {
 /// If the database does not answer.
 pub async fn has_tables(database: &dyn Sql) -> Result<bool, SqlError> {
     const OF_SQLITE: &str = "SELECT 1 FROM sqlite_schema LIMIT 1";
-    const OF_POSTGRES: &str = "SELECT 1 FROM pg_catalog.pg_tables WHERE schemaname = current_schema() LIMIT 1";
+    const OF_POSTGRES: &str =
+        "SELECT 1 FROM pg_catalog.pg_tables WHERE schemaname = current_schema() LIMIT 1";
     let tables = match database.query(OF_SQLITE, Vec::new(), None).await {
         Err(SqlError::Syntax { .. }) => database.query(OF_POSTGRES, Vec::new(), None).await,
         read => read,
@@ -128,7 +129,11 @@ impl History {
     /// # Errors
     /// If the database does not answer.
     pub async fn read(database: &dyn Sql) -> Result<Self, SqlError> {
-        let read = database.query("SELECT name, digest, applied_at FROM weft_migrations", Vec::new(), None);
+        let read = database.query(
+            "SELECT name, digest, applied_at FROM weft_migrations",
+            Vec::new(),
+            None,
+        );
         let rows = match read.await {
             // The table does not exist yet.
             Err(SqlError::Syntax { .. }) => Vec::new(),
@@ -176,7 +181,9 @@ impl History {
         let names: HashSet<_> = all.iter().map(|migration| &migration.name).collect();
         let gone = self.digests.iter().filter(|(name, _)| !names.contains(name));
         let gone: HashMap<_, _> = gone.map(|(name, digest)| (digest, name)).collect();
-        let was_confirmed = all.iter().any(|file| file.was_skipped && self.contains(&file.name));
+        let was_confirmed = all
+            .iter()
+            .any(|file| file.was_skipped && self.contains(&file.name));
         let holds = self.is_of_earlier_version && !is_confirmed && !was_confirmed;
         let mut plan = Plan::default();
         for file in all {
@@ -214,7 +221,9 @@ impl Migration {
         let update = "UPDATE weft_migrations SET digest = $1 WHERE name = $2";
         if History::read(database).await?.contains(&self.name) {
             let updated = database.execute(update, params.into(), Some(deadline)).await;
-            return updated.map(drop).map_err(|error| MigrationError::Failed(self.name.clone(), error));
+            return updated
+                .map(drop)
+                .map_err(|error| MigrationError::Failed(self.name.clone(), error));
         }
         let empty = Self {
             sql: String::new(),
@@ -228,7 +237,9 @@ impl Migration {
     /// # Errors
     /// [`MigrationError`].
     pub async fn run(&self, database: &dyn Sql, deadline: Instant) -> Result<bool, MigrationError> {
-        let Self { name, digest, sql, .. } = self;
+        let Self {
+            name, digest, sql, ..
+        } = self;
         if name
             .chars()
             .chain(digest.chars())

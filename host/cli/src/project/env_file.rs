@@ -14,17 +14,24 @@ pub(super) struct LineError {
 }
 
 const NAME: &str = "expected NAME=VALUE, with `_` for `-` in the name";
-const CLOSED: &str = "the quote that begins this value is not closed: close it, or put other quotes around the whole value";
-const AFTER_QUOTE: &str = "expected only a comment after the closing quote: put other quotes around the whole value";
+const CLOSED: &str =
+    "the quote that begins this value is not closed: close it, or put other quotes around the whole value";
+const AFTER_QUOTE: &str =
+    "expected only a comment after the closing quote: put other quotes around the whole value";
 const ESCAPE: &str = r#"between double quotes, a backslash must be followed by n, r, t, \, ", ', $ or a space: use single quotes instead"#;
-const UNDEFINED: &str =
-    "between double quotes, `$` refers to a variable, and this one is not set: use single quotes, or write `\\$`";
+const UNDEFINED: &str = "between double quotes, `$` refers to a variable, and this one is not set: use single quotes, or write `\\$`";
 
 type Variables = BTreeMap<String, String>;
 
 /// Returns the variables of a file. `environment` resolves names that double-quoted values refer to.
-pub(super) fn parse(text: &str, environment: impl Fn(&str) -> Option<String>) -> Result<Variables, LineError> {
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+pub(super) fn parse(
+    text: &str,
+    environment: impl Fn(&str) -> Option<String>,
+) -> Result<Variables, LineError> {
+    let text = text
+        .trim_start_matches('\u{feff}')
+        .replace("\r\n", "\n")
+        .replace('\r', "\n");
     let (mut variables, mut rest) = (Variables::new(), text.trim_start());
     while !rest.is_empty() {
         let failed = |expected| LineError {
@@ -55,16 +62,26 @@ fn first_line(text: &str) -> (&str, &str) {
 
 fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || "_.".contains(c))
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_.".contains(c))
 }
 
 /// Reads the value that `text` begins with, and returns it with the lines after it.
-fn value<'t>(text: &'t str, lookup: &impl Fn(&str) -> Option<String>) -> Result<(String, &'t str), &'static str> {
+fn value<'t>(
+    text: &'t str,
+    lookup: &impl Fn(&str) -> Option<String>,
+) -> Result<(String, &'t str), &'static str> {
     let mut rest = text.trim_start_matches([' ', '\t']);
     if !rest.starts_with(['\'', '"']) {
         let (line, next) = first_line(text);
         let comment = [" #", "\t#"].iter().filter_map(|start| line.find(start)).min();
-        return Ok((line[..comment.unwrap_or(line.len())].trim_matches([' ', '\t']).to_owned(), next));
+        return Ok((
+            line[..comment.unwrap_or(line.len())]
+                .trim_matches([' ', '\t'])
+                .to_owned(),
+            next,
+        ));
     }
     let mut value = String::new();
     // Adjacent quoted parts are joined, as in `'it'\''s'`.
@@ -131,7 +148,11 @@ mod tests {
 
     fn read(text: &str) -> Result<String, LineError> {
         let environment = |name: &str| (name == "HOME").then(|| "/home/a".to_owned());
-        parse(&format!("# A comment\r\n\r\nOTHER=1\n{text}\nLAST=2"), environment).map(|all| {
+        parse(
+            &format!("# A comment\r\n\r\nOTHER=1\n{text}\nLAST=2"),
+            environment,
+        )
+        .map(|all| {
             assert_eq!((all.len(), all["LAST"].as_str()), (3, "2"), "{text}");
             all["KEY"].clone()
         })
@@ -139,7 +160,20 @@ mod tests {
 
     #[test]
     fn unquoted_value_arrives_exactly_as_typed() {
-        for value in ["pa$word1", "$2b$10$abc", r#"{"id":"a"}"#, r"C:\new\x", "it's", "a#b", "#a", "a b", "${HOME}", "a=b==", "é\\", ""] {
+        for value in [
+            "pa$word1",
+            "$2b$10$abc",
+            r#"{"id":"a"}"#,
+            r"C:\new\x",
+            "it's",
+            "a#b",
+            "#a",
+            "a b",
+            "${HOME}",
+            "a=b==",
+            "é\\",
+            "",
+        ] {
             assert_eq!(read(&format!("KEY={value}")).unwrap(), value);
         }
     }

@@ -232,6 +232,9 @@ fn read_env(project: &Project) -> Result<BTreeMap<String, String>, Failure> {
     }
     let text = app_files::text_of("the file", &file)?;
     super::env_file::parse(&text, |name| std::env::var(name).ok()).map_err(|error| {
-        Failure::text(Exit::Input, format!("{}:{}: {}", file.display(), error.line, error.expected))
+        Failure::text(
+            Exit::Input,
+            format!("{}:{}: {}", file.display(), error.line, error.expected),
+        )
     })
 }

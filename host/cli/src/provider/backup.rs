@@ -91,7 +91,12 @@ impl<'c> Followed<'c> {
 
     fn path(&self, route: &str) -> String {
         let Transfer { host, id, .. } = &self.status;
-        format!("{route}?host={}&id={}&offset={}", percent_encoded(host), percent_encoded(id), self.offset)
+        format!(
+            "{route}?host={}&id={}&offset={}",
+            percent_encoded(host),
+            percent_encoded(id),
+            self.offset
+        )
     }
 
     /// Sends a request of the transfer. Each names its offset, so it is safe to repeat.
@@ -99,7 +104,9 @@ impl<'c> Followed<'c> {
         let started = Instant::now();
         loop {
             match self.client.bytes(method.clone(), &self.path(route), body.clone()) {
-                Err(failure) if failure.exit != Exit::Input && started.elapsed() < PATIENCE => sleep(PROGRESS_INTERVAL),
+                Err(failure) if failure.exit != Exit::Input && started.elapsed() < PATIENCE => {
+                    sleep(PROGRESS_INTERVAL)
+                }
                 answer => return answer,
             }
         }
@@ -108,7 +115,13 @@ impl<'c> Followed<'c> {
     /// Takes the state in a response, and shows it from time to time.
     fn update(&mut self, response: &[u8]) -> Result<(), Failure> {
         self.status = serde_json::from_slice(response).map_err(|error| Failure::new(Exit::Failed, &error))?;
-        let Transfer { host, provider, bytes, total, .. } = &self.status;
+        let Transfer {
+            host,
+            provider,
+            bytes,
+            total,
+            ..
+        } = &self.status;
         let amount = match total {
             0 => String::new(),
             _ => format!(": {} of {}", show_bytes(*bytes.min(total)), show_bytes(*total)),
@@ -171,7 +184,10 @@ impl Write for Followed<'_> {
 impl Drop for Followed<'_> {
     fn drop(&mut self) {
         // If this fails, the host cancels the transfer once it is idle.
-        drop(self.client.bytes(Method::DELETE, &self.path("/v1/transfer"), Bytes::new()));
+        drop(
+            self.client
+                .bytes(Method::DELETE, &self.path("/v1/transfer"), Bytes::new()),
+        );
     }
 }
 
@@ -181,33 +197,57 @@ fn verify(file: &Path) -> io::Result<Header> {
 
 /// Checks that a backup of `provider` may replace `file`: it must be new, empty, or an earlier backup of that provider.
 fn check_replaceable(file: &Path, provider: &str) -> Result<(), Failure> {
-    let mut is_replaceable = file.metadata().map_or(true, |found| found.is_file() && found.len() == 0);
-    if file.is_file() && let Ok(existing) = File::open(file) {
+    let mut is_replaceable = file
+        .metadata()
+        .map_or(true, |found| found.is_file() && found.len() == 0);
+    if file.is_file()
+        && let Ok(existing) = File::open(file)
+    {
         // Only the header is needed, so the reading is stopped there.
         drop(archive::read(existing, |header| {
             is_replaceable = header.provider.as_ref().is_some_and(|of| of.as_str() == provider);
             Err(io::ErrorKind::Other.into())
         }));
     }
-    let text = format!("{} exists and is not a backup of {provider}: name another file with --to", file.display());
-    is_replaceable.then_some(()).ok_or_else(|| Failure::text(Exit::Input, text))
+    let text = format!(
+        "{} exists and is not a backup of {provider}: name another file with --to",
+        file.display()
+    );
+    is_replaceable
+        .then_some(())
+        .ok_or_else(|| Failure::text(Exit::Input, text))
 }
 
 pub(super) fn back_up(wanted: &Backup, output: Output) -> Result<(), Failure> {
     let file = &wanted.to;
     if file == Path::new("-") {
-        return Err(Failure::text(Exit::Usage, "a backup is verified after it is written: name a file instead of `-`"));
+        return Err(Failure::text(
+            Exit::Usage,
+            "a backup is verified after it is written: name a file instead of `-`",
+        ));
     }
-    let failed = |error: io::Error| Failure::text(Exit::Environment, format!("failed to write {}: {error}", file.display()));
+    let failed = |error: io::Error| {
+        Failure::text(
+            Exit::Environment,
+            format!("failed to write {}: {error}", file.display()),
+        )
+    };
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
     let mut builder = tempfile::Builder::new();
-    let mut unfinished = builder.prefix(".weft-backup-").tempfile_in(folder.unwrap_or(Path::new("."))).map_err(failed)?;
+    let mut unfinished = builder
+        .prefix(".weft-backup-")
+        .tempfile_in(folder.unwrap_or(Path::new(".")))
+        .map_err(failed)?;
     let client = wanted.host.client()?;
     let request = BeginBackup {
         provider: wanted.provider.clone(),
         store: false,
     };
-    let mut transfer = Followed::new(&client, client.send(Method::POST, "/v1/backups", &request)?, output);
+    let mut transfer = Followed::new(
+        &client,
+        client.send(Method::POST, "/v1/backups", &request)?,
+        output,
+    );
     check_replaceable(file, &transfer.status.provider)?;
     while let Some(part) = transfer.next_part()? {
         unfinished.write_all(&part).map_err(failed)?;
@@ -219,7 +259,12 @@ pub(super) fn back_up(wanted: &Backup, output: Output) -> Result<(), Failure> {
     let header = header.map_err(failed)?;
     unfinished.persist(file).map_err(|error| failed(error.error))?;
     weft_runtime::files::sync_folder(file).map_err(failed)?;
-    let Transfer { host, provider, bytes, .. } = &transfer.status;
+    let Transfer {
+        host,
+        provider,
+        bytes,
+        ..
+    } = &transfer.status;
     match output {
         Output::Json => print_json(&json!({
             "provider": provider, "host": host, "file": file, "bytes": bytes, "at": header.at,
@@ -243,7 +288,9 @@ pub(super) fn list(wanted: &List, output: Output) -> Result<(), Failure> {
     if backups.is_empty() {
         return print("no backups");
     }
-    let rows = backups.iter().map(|backup| format!("\n{:16}  {}", backup.name, show_bytes(backup.bytes)));
+    let rows = backups
+        .iter()
+        .map(|backup| format!("\n{:16}  {}", backup.name, show_bytes(backup.bytes)));
     print(&format!("{:16}  SIZE{}", "BACKUP", rows.collect::<String>()))
 }
 
@@ -265,7 +312,9 @@ impl<'f> Source<'f> {
             _ if path.join("objects").is_dir() => "fs",
             b"SQLite format 3\0" => "sqlite",
             [b'r', b'e', b'd', b'b', 0x1a, ..] => "redb",
-            _ if path.is_dir() => return Err(io::Error::other("this folder is not a store of the backend `fs`")),
+            _ if path.is_dir() => {
+                return Err(io::Error::other("this folder is not a store of the backend `fs`"));
+            }
             _ => return verify(path).map(|_| Self::Backup(path)),
         };
         let mut log = path.as_os_str().to_owned();
@@ -276,25 +325,41 @@ impl<'f> Source<'f> {
                  and restore that copy",
             ));
         }
-        Ok(Self::Store(path, Header::new(None, backend, jiff::Timestamp::now(), path)?))
+        Ok(Self::Store(
+            path,
+            Header::new(None, backend, jiff::Timestamp::now(), path)?,
+        ))
     }
 
     fn upload(&self, transfer: &mut Followed<'_>) -> Result<(), Failure> {
         let mut out = BufWriter::with_capacity(PART_LEN, &mut *transfer);
         let (path, sent) = match self {
-            Self::Backup(path) => (path, File::open(path).and_then(|mut file| io::copy(&mut file, &mut out)).map(drop)),
+            Self::Backup(path) => (
+                path,
+                File::open(path)
+                    .and_then(|mut file| io::copy(&mut file, &mut out))
+                    .map(drop),
+            ),
             Self::Store(path, header) => (path, archive::write(header, path, &mut out)),
         };
         let sent = sent.and_then(|()| out.flush());
         drop(out);
-        transfer.failure.take().map_or_else(|| sent.map_err(Failure::io("read", path)), Err)
+        transfer
+            .failure
+            .take()
+            .map_or_else(|| sent.map_err(Failure::io("read", path)), Err)
     }
 }
 
 pub(super) fn restore(wanted: &Restore, output: Output) -> Result<(), Failure> {
     let source = wanted.from.as_deref().map(|file| {
         let source = with_progress("verifying the backup", output, || Source::open(file));
-        source.map_err(|error| Failure::text(Exit::Input, format!("{} cannot be restored: {error}", file.display())))
+        source.map_err(|error| {
+            Failure::text(
+                Exit::Input,
+                format!("{} cannot be restored: {error}", file.display()),
+            )
+        })
     });
     let (source, client) = (source.transpose()?, wanted.host.client()?);
     let request = BeginRestore {
@@ -303,14 +368,20 @@ pub(super) fn restore(wanted: &Restore, output: Output) -> Result<(), Failure> {
         backup: wanted.backup.clone(),
         force: wanted.force,
     };
-    let mut transfer = Followed::new(&client, client.send(Method::POST, "/v1/restores", &request)?, output);
+    let mut transfer = Followed::new(
+        &client,
+        client.send(Method::POST, "/v1/restores", &request)?,
+        output,
+    );
     if let Some(source) = source {
         source.upload(&mut transfer)?;
     }
     while !transfer.is_done()? {
         sleep(POLL_INTERVAL);
     }
-    let Transfer { host, provider, kept, .. } = &transfer.status;
+    let Transfer {
+        host, provider, kept, ..
+    } = &transfer.status;
     if wanted.to.is_some() {
         serve_from(&client, provider, host, wanted.force).map_err(|failure| {
             let text = format!(
@@ -324,16 +395,25 @@ pub(super) fn restore(wanted: &Restore, output: Output) -> Result<(), Failure> {
     match output {
         Output::Json => print_json(&json!({ "provider": provider, "host": host, "kept": kept })),
         Output::Text => {
-            let kept = kept.as_ref().map(|kept| format!("\nthe data that it replaced is kept there in {kept}"));
-            print(&format!("restored {provider} on {host}{}", kept.unwrap_or_default()))
+            let kept = kept
+                .as_ref()
+                .map(|kept| format!("\nthe data that it replaced is kept there in {kept}"));
+            print(&format!(
+                "restored {provider} on {host}{}",
+                kept.unwrap_or_default()
+            ))
         }
     }
 }
 
 /// Makes `host` the home of a provider, unless it is that already.
 fn serve_from(client: &AdminClient, provider: &str, host: &str, force: bool) -> Result<(), Failure> {
-    let Providers { providers, .. } = client.get(&format!("/v1/providers?name={}", percent_encoded(provider)))?;
-    if providers.iter().all(|found| found.host.as_deref().is_none_or(|home| home == host)) {
+    let Providers { providers, .. } =
+        client.get(&format!("/v1/providers?name={}", percent_encoded(provider)))?;
+    if providers
+        .iter()
+        .all(|found| found.host.as_deref().is_none_or(|home| home == host))
+    {
         return Ok(());
     }
     let request = MoveToHost {

@@ -23,7 +23,15 @@ const OF_TOOLS: [(&str, Marker); 10] = [
 ];
 /// Comments that people write above an undo part, but also above ordinary statements.
 const DOUBTFUL: [&str; 10] = [
-    "down", "@down", "undo", "rollback", "revert", "downgrade", "migration down", "rollback migration", "undo migration",
+    "down",
+    "@down",
+    "undo",
+    "rollback",
+    "revert",
+    "downgrade",
+    "migration down",
+    "rollback migration",
+    "undo migration",
     "revert migration",
 ];
 
@@ -40,12 +48,23 @@ enum Marker {
 
 fn marker(comment: &str) -> Option<Marker> {
     let words = comment.split(|c: char| !c.is_alphanumeric() && !"+!@".contains(c));
-    let words = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
+    let words = words
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join(" ");
     let words = words.to_lowercase().replace("+ ", "+");
-    let begins = |start: &str| words.strip_prefix(start).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '));
+    let begins = |start: &str| {
+        words
+            .strip_prefix(start)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
+    };
     // "Migrate down the hierarchy" is prose, whereas dbmate writes a colon.
-    let is_prose = |start: &str| start.starts_with("migrate") && words != start && !comment.to_lowercase().contains("migrate:");
-    let of_tool = OF_TOOLS.iter().find(|(start, _)| begins(start) && !is_prose(start));
+    let is_prose = |start: &str| {
+        start.starts_with("migrate") && words != start && !comment.to_lowercase().contains("migrate:")
+    };
+    let of_tool = OF_TOOLS
+        .iter()
+        .find(|(start, _)| begins(start) && !is_prose(start));
     match words.as_str() {
         _ if of_tool.is_some() => of_tool.map(|(_, marker)| *marker),
         "down migration" => Some(Marker::Down),
@@ -59,7 +78,10 @@ fn marker(comment: &str) -> Option<Marker> {
 /// Reads the file `name`. Returns `None` if it contains no statement to run. `was_read` says whether versions up to 0.2
 /// read a file of this name.
 pub(super) fn read(name: &str, text: &str, dialect: Dialect, was_read: bool) -> Option<SchemaFile> {
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+    let text = text
+        .trim_start_matches('\u{feff}')
+        .replace("\r\n", "\n")
+        .replace('\r', "\n");
     let earlier = earlier_forward_part(&text).filter(|_| was_read);
     let (sql, problem) = match forward_part(&text, dialect) {
         Ok(sql) => (sql, None),
@@ -68,7 +90,11 @@ pub(super) fn read(name: &str, text: &str, dialect: Dialect, was_read: bool) -> 
             (earlier.unwrap_or_default().to_owned(), Some(problem))
         }
     };
-    let code = |sql| pieces(sql, dialect).filter(Piece::is_code).map(|piece| piece.text);
+    let code = |sql| {
+        pieces(sql, dialect)
+            .filter(Piece::is_code)
+            .map(|piece| piece.text)
+    };
     // Where only comments differ, the earlier text keeps the digest that databases have recorded.
     let sql = match earlier {
         Some(earlier) if code(earlier).eq(code(&sql)) => earlier.to_owned(),
@@ -98,7 +124,10 @@ fn forward_part(text: &str, dialect: Dialect) -> Result<String, Problem> {
         Err(Problem { at, text })
     };
     if let Some(at) = text.find('\0') {
-        return problem(at, "there is a NUL character, at which the database would stop reading: remove it");
+        return problem(
+            at,
+            "there is a NUL character, at which the database would stop reading: remove it",
+        );
     }
     // A marker is the first thing on its line.
     let line_start = |piece: &Piece<'_>| {
@@ -109,7 +138,9 @@ fn forward_part(text: &str, dialect: Dialect) -> Result<String, Problem> {
         let start = (piece.kind == PieceKind::Comment).then(|| line_start(piece))??;
         Some((start, marker(piece.text)?))
     };
-    let markers: Vec<_> = pieces(text, dialect).filter_map(|piece| Some(marker_of(&piece)?.1)).collect();
+    let markers: Vec<_> = pieces(text, dialect)
+        .filter_map(|piece| Some(marker_of(&piece)?.1))
+        .collect();
     let has_up = markers.contains(&Marker::Up);
     let has_down = markers.contains(&Marker::Down);
     let marks_undo = has_down || markers.contains(&Marker::DownIfUp);
@@ -124,10 +155,14 @@ fn forward_part(text: &str, dialect: Dialect) -> Result<String, Problem> {
                 sql.extend(text[copied..start].matches('\n'));
                 (copied, is_undo) = (start, false);
             }
-            (_, PieceKind::Unterminated) => return problem(piece.at, "a comment or a string begins here and does not end"),
+            (_, PieceKind::Unterminated) => {
+                return problem(piece.at, "a comment or a string begins here and does not end");
+            }
             _ if is_undo => {}
             (Some((_, Marker::DownIfUp)), _) if has_down => {}
-            (Some((start, marker @ (Marker::Down | Marker::DownIfUp))), _) if marker == Marker::Down || has_up => {
+            (Some((start, marker @ (Marker::Down | Marker::DownIfUp))), _)
+                if marker == Marker::Down || has_up =>
+            {
                 sql.push_str(&text[copied..start]);
                 (copied, is_undo) = (start, true);
             }
@@ -137,7 +172,9 @@ fn forward_part(text: &str, dialect: Dialect) -> Result<String, Problem> {
                 let command = piece.text.split_whitespace().next().unwrap_or_default();
                 // pg_dump writes these two around a dump, to restrict the commands that psql accepts.
                 if !["\\restrict", "\\unrestrict"].contains(&command) {
-                    let text = format!("`{command:.40}` is a command of psql, which the database does not know: remove it");
+                    let text = format!(
+                        "`{command:.40}` is a command of psql, which the database does not know: remove it"
+                    );
                     return problem(piece.at, &text);
                 }
                 sql.push_str(&text[copied..piece.at]);
@@ -154,7 +191,10 @@ fn forward_part(text: &str, dialect: Dialect) -> Result<String, Problem> {
                 }
                 statement.push(piece);
                 if matches!(statement[..], [first, .., last] if first.is("COPY") && last.is("stdin")) {
-                    return problem(piece.at, "`COPY ... FROM stdin` needs psql: write the dump with `pg_dump --inserts` or `--schema-only`");
+                    return problem(
+                        piece.at,
+                        "`COPY ... FROM stdin` needs psql: write the dump with `pg_dump --inserts` or `--schema-only`",
+                    );
                 }
             }
             _ => {}
@@ -171,12 +211,16 @@ fn earlier_forward_part(text: &str) -> Option<&str> {
     let is_down = |line: &str| {
         let comment = line.trim_start().strip_prefix("--").unwrap_or_default();
         let comment = comment.replace(' ', "").to_lowercase();
-        ["+goosedown", "+migratedown", "migrate:down"].iter().any(|marker| comment.starts_with(marker))
+        ["+goosedown", "+migratedown", "migrate:down"]
+            .iter()
+            .any(|marker| comment.starts_with(marker))
     };
     let lines = text.split_inclusive('\n').take_while(|line| !is_down(line));
     let part = &text[..lines.map(str::len).sum()];
     let mut lines = part.lines().map(str::trim);
-    lines.any(|line| !line.is_empty() && !line.starts_with("--")).then_some(part)
+    lines
+        .any(|line| !line.is_empty() && !line.starts_with("--"))
+        .then_some(part)
 }
 
 #[cfg(test)]
@@ -240,19 +284,28 @@ mod tests {
             ("SELECT 1;\n\0SELECT 2;", "NUL"),
         ] {
             let problem = file(text).problem.unwrap();
-            assert!(problem.starts_with("1.sql, line 2: ") && problem.contains(expected), "{problem}");
+            assert!(
+                problem.starts_with("1.sql, line 2: ") && problem.contains(expected),
+                "{problem}"
+            );
         }
     }
 
     #[test]
     fn restrict_lines_of_pg_dump_are_removed() {
-        assert_eq!(file("\\restrict a1\nSELECT 1;\n\\unrestrict a1\n").sql, "\nSELECT 1;\n\n");
+        assert_eq!(
+            file("\\restrict a1\nSELECT 1;\n\\unrestrict a1\n").sql,
+            "\nSELECT 1;\n\n"
+        );
     }
 
     #[test]
     fn file_says_how_earlier_versions_read_it() {
         let both = "-- Up\nCREATE t;\n-- Down\nDROP t;";
-        assert_eq!(file(both).earlier_digest, Some(Digest::of(both.as_bytes()).to_string()));
+        assert_eq!(
+            file(both).earlier_digest,
+            Some(Digest::of(both.as_bytes()).to_string())
+        );
         let unchanged = file("-- Up\nCREATE t;\n-- Down\n");
         assert_eq!((unchanged.earlier_digest, unchanged.was_skipped), (None, false));
         assert!(file("-- +goose Down\nDROP t;\n-- +goose Up\nCREATE t;").was_skipped);

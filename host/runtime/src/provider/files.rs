@@ -124,7 +124,12 @@ impl Provider {
     ///
     /// # Errors
     /// [`ReplaceError`]
-    pub async fn replace_files(&self, record: &ProviderRecord, folder: &Path, swap: Swap) -> Result<bool, ReplaceError> {
+    pub async fn replace_files(
+        &self,
+        record: &ProviderRecord,
+        folder: &Path,
+        swap: Swap,
+    ) -> Result<bool, ReplaceError> {
         let unsupported = || ReplaceError::Unchanged(io::ErrorKind::Unsupported.into());
         let gate = self.guard.gate.as_ref().ok_or_else(unsupported)?;
         let _held = gate.hold_writes().await.map_err(ReplaceError::Unchanged)?;
@@ -139,11 +144,16 @@ impl Provider {
             let swapped = swap.run();
             if !swap.path.exists() {
                 // Opening would create an empty store.
-                return Err(swapped.err().unwrap_or_else(|| io::ErrorKind::NotFound.into()).into());
+                return Err(swapped
+                    .err()
+                    .unwrap_or_else(|| io::ErrorKind::NotFound.into())
+                    .into());
             }
             open(&record, &folder).map(|backend| (swapped, backend))
         });
-        let reopened = reopened.await.map_err(|error| ReplaceError::Closed(error.into()))?;
+        let reopened = reopened
+            .await
+            .map_err(|error| ReplaceError::Closed(error.into()))?;
         let (swapped, backend) = reopened.map_err(ReplaceError::Closed)?;
         match (gate, backend) {
             (Gate::KeyValue(gate), Backend::KeyValue(store)) => drop(gate.replace(store)),

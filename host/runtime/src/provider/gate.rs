@@ -138,7 +138,9 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
     /// Waits for running writes, and makes new ones wait until the returned guard is dropped. Unlike
     /// [`Self::pause_writes`], this is independent of migrations. `None` if running writes did not end in time.
     pub async fn hold_writes(&self) -> Option<OwnedRwLockWriteGuard<()>> {
-        timeout(DRAIN_TIMEOUT, self.writes.clone().write_owned()).await.ok()
+        timeout(DRAIN_TIMEOUT, self.writes.clone().write_owned())
+            .await
+            .ok()
     }
 
     /// Whether writes are paused.

@@ -215,7 +215,8 @@ pub(super) async fn import(
     let files = homes::ask_hosts(mesh, &admin.status.migrator.backups).await;
     let now = admin.status.deployer.progress().desired;
     let adapted = homes::adapt(entries, Index(import.index), &mesh.name, &now, &files);
-    let (entries, notes) = adapted.map_err(|detail| Problem::new(StatusCode::CONFLICT, "conflict", detail))?;
+    let (entries, notes) =
+        adapted.map_err(|detail| Problem::new(StatusCode::CONFLICT, "conflict", detail))?;
     let records = entries.len() as u64;
     let index = match import.dry_run {
         true => store.index(),

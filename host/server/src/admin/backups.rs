@@ -14,8 +14,8 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use serde::Serialize;
 use weft_api::{
-    BackupQuery, BeginBackup, BeginRestore, DataAccess, DataKind, FetchFile, SendBlocks, StoreFiles, StoredBackups, Transfer,
-    TransferQuery,
+    BackupQuery, BeginBackup, BeginRestore, DataAccess, DataKind, FetchFile, SendBlocks, StoreFiles,
+    StoredBackups, Transfer, TransferQuery,
 };
 use weft_capabilities::error_chain;
 use weft_compose::HostName;
@@ -62,22 +62,41 @@ fn provider(admin: &Admin, text: &str) -> Result<Arc<ProviderRecord>, Problem> {
 }
 
 /// Forwards a request to `host`. A request is forwarded only once, because two hosts may disagree about a home.
-async fn forward(admin: &Admin, sender: &Sender, host: &HostName, mut request: Request) -> Result<Response, Problem> {
+async fn forward(
+    admin: &Admin,
+    sender: &Sender,
+    host: &HostName,
+    mut request: Request,
+) -> Result<Response, Problem> {
     let mesh = admin.status.mesh.as_ref();
-    let mesh = mesh.ok_or_else(|| refused(format!("this host is in no lattice, so there is no host {host}")))?;
-    if request.headers_mut().insert(FORWARDED, HeaderValue::from_static("+")).is_some() {
-        return Err(unavailable("the provider's data is moving to another host: try again".to_owned()));
+    let mesh =
+        mesh.ok_or_else(|| refused(format!("this host is in no lattice, so there is no host {host}")))?;
+    if request
+        .headers_mut()
+        .insert(FORWARDED, HeaderValue::from_static("+"))
+        .is_some()
+    {
+        return Err(unavailable(
+            "the provider's data is moving to another host: try again".to_owned(),
+        ));
     }
     if mesh.is_older(host, KNOWS_BACKUPS) {
-        return Err(refused(format!("{host} runs a version that knows no backups: update it first")));
+        return Err(refused(format!(
+            "{host} runs a version that knows no backups: update it first"
+        )));
     }
-    let reach = reach_soon(&mesh.host(host)).await.ok_or_else(|| unavailable(mesh.not_there(host)))?;
+    let reach = reach_soon(&mesh.host(host))
+        .await
+        .ok_or_else(|| unavailable(mesh.not_there(host)))?;
     Ok(forward_to_host(&reach, HOST_TARGET, sender.as_str(), request).await)
 }
 
 fn post(path: &str, headers: HeaderMap, body: &impl Serialize) -> Result<Request, Problem> {
     let request = Request::post(path).header("host", "localhost");
-    let request = headers.get(FORWARDED).into_iter().fold(request, |request, value| request.header(FORWARDED, value));
+    let request = headers
+        .get(FORWARDED)
+        .into_iter()
+        .fold(request, |request, value| request.header(FORWARDED, value));
     let request = request.body(serde_json::json!(body).to_string().into());
     request.map_err(|error| refused(error.to_string()))
 }
@@ -141,7 +160,11 @@ pub(super) async fn restore(
     let mut host = wanted.clone();
     if let Some(mesh) = &admin.status.mesh {
         let home = mesh.home_of(record.host.as_ref());
-        let home = home.ok_or_else(|| unavailable(format!("the host with the data of {name} is not known yet: try again")))?;
+        let home = home.ok_or_else(|| {
+            unavailable(format!(
+                "the host with the data of {name} is not known yet: try again"
+            ))
+        })?;
         match &wanted {
             None if !mesh.is_there(&home) => {
                 return Err(unavailable(format!(
@@ -183,7 +206,12 @@ pub(super) async fn transfer(
     if query.host != admin.status.host_id {
         return forward(&admin, &sender, &host_name(&query.host)?, request).await;
     }
-    let status = admin.status.backups.job(&query.id).ok_or_else(unknown_transfer)?.status();
+    let status = admin
+        .status
+        .backups
+        .job(&query.id)
+        .ok_or_else(unknown_transfer)?
+        .status();
     if request.method() == Method::DELETE {
         admin.status.backups.cancel(&query.id);
     }
@@ -216,9 +244,17 @@ pub(super) async fn files(State(admin): State<Admin>) -> Json<StoreFiles> {
 }
 
 /// Starts to fetch the file of a provider that moves to this host.
-pub(super) async fn fetch(State(admin): State<Admin>, JsonBody(request): JsonBody<FetchFile>) -> Result<Json<Transfer>, Problem> {
+pub(super) async fn fetch(
+    State(admin): State<Admin>,
+    JsonBody(request): JsonBody<FetchFile>,
+) -> Result<Json<Transfer>, Problem> {
     let record = provider(&admin, &request.provider)?;
-    admin.status.backups.fetch(&record.name, request).map(Json).map_err(failed)
+    admin
+        .status
+        .backups
+        .fetch(&record.name, request)
+        .map(Json)
+        .map_err(failed)
 }
 
 /// Starts to offer the blocks of a provider's file to the host that the provider moves to.
@@ -227,5 +263,10 @@ pub(super) async fn send_blocks(
     JsonBody(request): JsonBody<SendBlocks>,
 ) -> Result<Json<Transfer>, Problem> {
     let record = provider(&admin, &request.provider)?;
-    admin.status.backups.send_blocks(&record.name, request.digests).map(Json).map_err(failed)
+    admin
+        .status
+        .backups
+        .send_blocks(&record.name, request.digests)
+        .map(Json)
+        .map_err(failed)
 }

@@ -30,7 +30,10 @@ pub(super) async fn begin(
         .map_err(|faults| Problem::faults(&faults, &request.manifest))?;
     scope.allows_app(&manifest)?;
     let deploy = request.deploy.map(|deploy| {
-        let digests = deploy.digests.into_iter().map(|(actor, digest)| Ok((actor, parse_digest(&digest)?)));
+        let digests = deploy
+            .digests
+            .into_iter()
+            .map(|(actor, digest)| Ok((actor, parse_digest(&digest)?)));
         let options = DeployOptions {
             migrations: deploy.migrations,
             skipped_migrations: deploy.skipped_migrations,
@@ -45,7 +48,11 @@ pub(super) async fn begin(
         force: request.force,
         leave_behind: request.leave_behind,
     };
-    let begun = admin.status.migrator.begin(&manifest, deploy.transpose()?, options, &by).await;
+    let begun = admin
+        .status
+        .migrator
+        .begin(&manifest, deploy.transpose()?, options, &by)
+        .await;
     let begun = begun.map_err(|error| match error {
         BeginError::Deploy(error) => Problem::of_change(&error, &request.manifest),
         error => problem(&error),
@@ -90,7 +97,10 @@ pub(super) async fn to_host(
         no_copy = request.no_copy,
         "moving a provider's data to another host"
     );
-    Ok(Json(Moves { moves, unchanged: Vec::new() }))
+    Ok(Json(Moves {
+        moves,
+        unchanged: Vec::new(),
+    }))
 }
 
 /// Cancels a migration.

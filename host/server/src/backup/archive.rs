@@ -51,7 +51,12 @@ impl Header {
     ///
     /// # Errors
     /// If the store cannot be read.
-    pub fn new(provider: Option<&ProviderName>, backend: &str, at: Timestamp, data: &Path) -> io::Result<Self> {
+    pub fn new(
+        provider: Option<&ProviderName>,
+        backend: &str,
+        at: Timestamp,
+        data: &Path,
+    ) -> io::Result<Self> {
         let mut bytes = 0;
         for entry in WalkDir::new(data) {
             let file = entry?.path().metadata()?;
@@ -93,7 +98,11 @@ pub fn write(header: &Header, data: &Path, out: &mut dyn Write) -> io::Result<()
     let (mut tar, mut sum) = (tar::Builder::new(out), Sha256::new());
     let mut append = |name: &Path, file: Option<(u64, &mut dyn Read)>, written: u64, sum: &mut Sha256| {
         let mut entry = tar::Header::new_gnu();
-        entry.set_entry_type(if file.is_some() { EntryType::Regular } else { EntryType::Directory });
+        entry.set_entry_type(if file.is_some() {
+            EntryType::Regular
+        } else {
+            EntryType::Directory
+        });
         entry.set_mode(if file.is_some() { 0o600 } else { 0o700 });
         entry.set_mtime(written);
         let mut nothing = io::empty();
@@ -102,7 +111,12 @@ pub fn write(header: &Header, data: &Path, out: &mut dyn Write) -> io::Result<()
         tar.append_data(&mut entry, name, Hashing::new(name, len, content.take(len), sum))
     };
     let (now, text) = (crate::mesh::seconds_now(), serde_json::to_vec(header)?);
-    append(HEADER.as_ref(), Some((text.len() as u64, &mut &text[..])), now, &mut sum)?;
+    append(
+        HEADER.as_ref(),
+        Some((text.len() as u64, &mut &text[..])),
+        now,
+        &mut sum,
+    )?;
     for entry in WalkDir::new(data) {
         let path = entry?.into_path();
         let below = path.strip_prefix(data).map_err(io::Error::other)?;
@@ -112,11 +126,21 @@ pub fn write(header: &Header, data: &Path, out: &mut dyn Write) -> io::Result<()
         if about.is_dir() {
             append(&name, None, written, &mut sum)?;
         } else {
-            append(&name, Some((about.len(), &mut File::open(&path)?)), written, &mut sum)?;
+            append(
+                &name,
+                Some((about.len(), &mut File::open(&path)?)),
+                written,
+                &mut sum,
+            )?;
         }
     }
     let text = hex(&sum.finalize_reset());
-    append(CHECKSUM.as_ref(), Some((text.len() as u64, &mut text.as_bytes())), now, &mut sum)?;
+    append(
+        CHECKSUM.as_ref(),
+        Some((text.len() as u64, &mut text.as_bytes())),
+        now,
+        &mut sum,
+    )?;
     tar.into_inner()?.flush()
 }
 
@@ -126,7 +150,10 @@ pub fn write(header: &Header, data: &Path, out: &mut dyn Write) -> io::Result<()
 ///
 /// # Errors
 /// If the backup is incomplete or damaged, if it cannot be unpacked, or the error of `accept`.
-pub fn read(input: impl Read, accept: impl FnOnce(&Header) -> io::Result<Option<PathBuf>>) -> io::Result<Header> {
+pub fn read(
+    input: impl Read,
+    accept: impl FnOnce(&Header) -> io::Result<Option<PathBuf>>,
+) -> io::Result<Header> {
     let damaged = |what: &str| refused(format!("the backup is damaged or incomplete: {what}"));
     let (mut tar, mut sum) = (tar::Archive::new(input), Sha256::new());
     let mut entries = tar.entries()?;
@@ -136,7 +163,9 @@ pub fn read(input: impl Read, accept: impl FnOnce(&Header) -> io::Result<Option<
     let text = Hashing::new(HEADER.as_ref(), first.size(), first.take(TEXT_LEN_MAX), &mut sum);
     let header: Header = serde_json::from_reader(text).map_err(|_| damaged("its header cannot be read"))?;
     if header.format > FORMAT {
-        return Err(refused("a newer version of Weft wrote this backup: restore it with that version"));
+        return Err(refused(
+            "a newer version of Weft wrote this backup: restore it with that version",
+        ));
     }
     let folder = accept(&header)?;
     let mut left = header.bytes;
@@ -147,10 +176,13 @@ pub fn read(input: impl Read, accept: impl FnOnce(&Header) -> io::Result<Option<
             let mut found = Vec::new();
             entry.take(TEXT_LEN_MAX).read_to_end(&mut found)?;
             let is_same = found == hex(&sum.finalize()).as_bytes();
-            return is_same.then_some(header).ok_or_else(|| damaged("its checksum does not match"));
+            return is_same
+                .then_some(header)
+                .ok_or_else(|| damaged("its checksum does not match"));
         }
         let (kind, len, written) = (entry.header().entry_type(), entry.size(), entry.header().mtime()?);
-        let is_within = name.starts_with(STAGED) && name.components().all(|part| matches!(part, Component::Normal(_)));
+        let is_within =
+            name.starts_with(STAGED) && name.components().all(|part| matches!(part, Component::Normal(_)));
         if !is_within || !(kind.is_file() || kind.is_dir()) || len > left {
             return Err(damaged("it has an entry that does not belong to the data"));
         }
@@ -178,7 +210,13 @@ mod tests {
         let store = tempfile::tempdir().unwrap();
         fs::create_dir_all(store.path().join("objects/empty")).unwrap();
         fs::write(store.path().join("objects").join("o".repeat(200)), [7; 700]).unwrap();
-        let header = Header::new(Some(&"a/b/c".parse().unwrap()), "fs", Timestamp::UNIX_EPOCH, store.path()).unwrap();
+        let header = Header::new(
+            Some(&"a/b/c".parse().unwrap()),
+            "fs",
+            Timestamp::UNIX_EPOCH,
+            store.path(),
+        )
+        .unwrap();
         let mut bytes = Vec::new();
         write(&header, store.path(), &mut bytes).unwrap();
         (header, bytes)
@@ -188,7 +226,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let header = read(bytes, |_| Ok(Some(folder.path().to_owned())))?;
         assert!(folder.path().join("data/objects/empty").is_dir());
-        Ok((header, fs::read(folder.path().join("data/objects").join("o".repeat(200))).unwrap()))
+        Ok((
+            header,
+            fs::read(folder.path().join("data/objects").join("o".repeat(200))).unwrap(),
+        ))
     }
 
     #[test]
@@ -203,14 +244,21 @@ mod tests {
             let mut changed = bytes.clone();
             changed[at] ^= 0x21;
             // A byte of padding may change without effect.
-            assert!(unpacked(&changed).ok().is_none_or(|found| found == expected), "changed at {at}");
+            assert!(
+                unpacked(&changed).ok().is_none_or(|found| found == expected),
+                "changed at {at}"
+            );
         }
     }
 
     #[test]
     fn entry_outside_of_the_data_or_a_link_is_rejected() {
         let (_, bytes) = backup_of_folder();
-        for (name, kind) in [("data/../x", EntryType::Regular), ("/x", EntryType::Regular), ("data", EntryType::Symlink)] {
+        for (name, kind) in [
+            ("data/../x", EntryType::Regular),
+            ("/x", EntryType::Regular),
+            ("data", EntryType::Symlink),
+        ] {
             let mut entry = tar::Header::new_gnu();
             entry.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
             entry.set_entry_type(kind);

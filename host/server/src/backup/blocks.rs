@@ -49,7 +49,11 @@ pub(super) fn send(path: &Path, known: &[String], out: &mut dyn Write) -> io::Re
 
 /// Applies what [`send`] wrote to the file `path`, whose blocks have `digests`, and syncs it. Returns the new digests.
 pub(super) fn apply(path: &Path, mut digests: Vec<String>, mut input: impl Read) -> io::Result<Vec<String>> {
-    let file = File::options().write(true).create(true).truncate(false).open(path)?;
+    let file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(path)?;
     let differs = || refused("the copy of the file differs from the original");
     loop {
         let mut number = || {
@@ -68,7 +72,9 @@ pub(super) fn apply(path: &Path, mut digests: Vec<String>, mut input: impl Read)
             input.read_exact(&mut found)?;
             file.set_len(offset)?;
             file.sync_all()?;
-            return (found == expected.as_bytes()).then_some(digests).ok_or_else(differs);
+            return (found == expected.as_bytes())
+                .then_some(digests)
+                .ok_or_else(differs);
         }
         let mut block = vec![0; len as usize];
         input.read_exact(&mut block)?;
@@ -87,7 +93,12 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (original, copy) = (folder.path().join("original"), folder.path().join("copy"));
         let (block, mut digests) = (BLOCK_LEN as usize, Vec::new());
-        for (len, changed, blocks_sent) in [(3 * block, 0, 3), (3 * block, 9, 1), (4 * block + 5, 9, 2), (block + 5, 9, 1)] {
+        for (len, changed, blocks_sent) in [
+            (3 * block, 0, 3),
+            (3 * block, 9, 1),
+            (4 * block + 5, 9, 2),
+            (block + 5, 9, 1),
+        ] {
             let mut bytes = vec![1; len];
             bytes[changed] = 2;
             std::fs::write(&original, &bytes).unwrap();

@@ -60,9 +60,16 @@ impl Backups {
         Ok(transfer)
     }
 
-    async fn fetch_file(&self, job: &Arc<Job>, copy: Option<(TempDir, Vec<String>)>, request: FetchFile) -> io::Result<()> {
+    async fn fetch_file(
+        &self,
+        job: &Arc<Job>,
+        copy: Option<(TempDir, Vec<String>)>,
+        request: FetchFile,
+    ) -> io::Result<()> {
         let (record, path) = self.record(&job.provider)?;
-        let home = self.other_home(&record).ok_or_else(|| refused("this host has the provider's data already"))?;
+        let home = self
+            .other_home(&record)
+            .ok_or_else(|| refused("this host has the provider's data already"))?;
         let (staging, digests) = match copy {
             Some(copy) => copy,
             None => (staging::create(&path, 0)?, Vec::new()),
@@ -80,7 +87,9 @@ impl Backups {
         self.download_blocks(&home, &wanted, parts).await?;
         let (staging, digests) = applied.await??;
         if request.install {
-            let kept = self.install(job, &record.backend, staging, Some((request.at, request.pass))).await?;
+            let kept = self
+                .install(job, &record.backend, staging, Some((request.at, request.pass)))
+                .await?;
             job.set_kept(kept);
         } else if let Some(fetch) = lock(&self.0.fetches).get_mut(&job.provider) {
             fetch.copy = Some((staging, digests));
@@ -91,8 +100,15 @@ impl Backups {
     /// Deletes the copies of moves that were cancelled or have ended.
     pub(super) fn forget_ended_moves(&self) {
         let desired = self.desired();
-        let is_active = |name: &ProviderName| desired.migrations.get(name).is_some_and(|record| record.is_active());
-        let ended: Vec<_> = lock(&self.0.fetches).extract_if(|name, _| !is_active(name)).collect();
+        let is_active = |name: &ProviderName| {
+            desired
+                .migrations
+                .get(name)
+                .is_some_and(|record| record.is_active())
+        };
+        let ended: Vec<_> = lock(&self.0.fetches)
+            .extract_if(|name, _| !is_active(name))
+            .collect();
         ended.iter().for_each(|(_, fetch)| self.cancel(&fetch.id));
     }
 }

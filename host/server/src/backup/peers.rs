@@ -61,7 +61,15 @@ impl Backups {
             (Some(host), PeerJob::Fetch(request)) => self.start_on(host, "/v1/files/fetch", &request).await?,
             (Some(host), PeerJob::Backup) => {
                 let provider = name.to_string();
-                self.start_on(host, "/v1/backups", &BeginBackup { provider, store: true }).await?
+                self.start_on(
+                    host,
+                    "/v1/backups",
+                    &BeginBackup {
+                        provider,
+                        store: true,
+                    },
+                )
+                .await?
             }
         };
         let mut pause = POLL_MIN;
@@ -78,7 +86,12 @@ impl Backups {
     }
 
     /// Has `home` send blocks of a provider's file, and passes them on to `parts` until that is closed.
-    pub(super) async fn download_blocks(&self, home: &HostName, wanted: &SendBlocks, parts: mpsc::Sender<Bytes>) -> io::Result<()> {
+    pub(super) async fn download_blocks(
+        &self,
+        home: &HostName,
+        wanted: &SendBlocks,
+        parts: mpsc::Sender<Bytes>,
+    ) -> io::Result<()> {
         let started = self.start_on(home, "/v1/files/blocks", wanted).await?;
         let mut offset = 0;
         while !parts.is_closed() {
@@ -97,8 +110,17 @@ impl Backups {
         Ok(())
     }
 
-    async fn start_on<'b>(&'b self, host: &'b HostName, path: &str, body: &impl Serialize) -> io::Result<Started<'b>> {
-        let mesh = self.0.mesh.as_deref().ok_or_else(|| refused("this host is in no lattice"))?;
+    async fn start_on<'b>(
+        &'b self,
+        host: &'b HostName,
+        path: &str,
+        body: &impl Serialize,
+    ) -> io::Result<Started<'b>> {
+        let mesh = self
+            .0
+            .mesh
+            .as_deref()
+            .ok_or_else(|| refused("this host is in no lattice"))?;
         let started = mesh.post::<Transfer>(host, path, body).await;
         Ok(Started {
             backups: self,
@@ -111,7 +133,11 @@ impl Backups {
 impl Started<'_> {
     async fn request(&self, method: Method, path: &str, offset: u64) -> io::Result<Bytes> {
         let (mesh, host) = self.host.ok_or(io::ErrorKind::Unsupported)?;
-        let wait = if path.ends_with("/data") { PART_WAIT } else { SILENCE_MAX };
+        let wait = if path.ends_with("/data") {
+            PART_WAIT
+        } else {
+            SILENCE_MAX
+        };
         let path = format!("{path}?host={host}&id={}&offset={offset}", self.id);
         let answer = timeout(wait, mesh.request(host, method, &path, Bytes::new())).await;
         let answer = answer.unwrap_or_else(|_| Err("the host does not answer".to_owned()));

@@ -40,7 +40,10 @@ pub(super) fn stores(folder: &Path) -> impl Iterator<Item = (ProviderName, &'sta
 
 /// Deletes the staging folders of an earlier run.
 pub(super) fn delete_leftovers(folder: &Path) {
-    let is_staging = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(PREFIX));
+    let is_staging = |path: &PathBuf| {
+        path.file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with(PREFIX))
+    };
     for path in entries(folder).filter(is_staging) {
         if let Err(error) = fs::remove_dir_all(&path) {
             tracing::warn!(path = %path.display(), %error, "failed to delete the rest of an interrupted backup or restore");
@@ -58,7 +61,10 @@ pub(super) fn copy_len(path: &Path) -> u64 {
 /// Checks that the disk of the existing `path` has room for `len` more bytes.
 pub(super) fn check_room(path: &Path, len: u64) -> io::Result<()> {
     let disk = rustix::fs::statvfs(path)?;
-    let (available, needed) = (disk.f_bavail.saturating_mul(disk.f_frsize), len.saturating_add(RESERVE));
+    let (available, needed) = (
+        disk.f_bavail.saturating_mul(disk.f_frsize),
+        len.saturating_add(RESERVE),
+    );
     if available < needed {
         return Err(refused(format!(
             "a temporary copy of the store needs {} MiB on the disk of {}, and {} MiB are available: make room there",
@@ -83,5 +89,9 @@ pub(super) fn sync(staging: &Path) -> io::Result<()> {
     for entry in WalkDir::new(staging) {
         File::open(entry?.path())?.sync_all()?;
     }
-    staging.ancestors().skip(1).take(4).try_for_each(|folder| File::open(folder)?.sync_all())
+    staging
+        .ancestors()
+        .skip(1)
+        .take(4)
+        .try_for_each(|folder| File::open(folder)?.sync_all())
 }

@@ -22,11 +22,17 @@ const AT_ONCE: usize = 16;
 
 /// The namespace and the app name under which the backups of `provider`'s app are stored. No app's name contains a dot.
 pub(crate) fn scope(provider: &ProviderName) -> (String, String) {
-    (provider.namespace().to_owned(), format!("{}.backups", provider.app()))
+    (
+        provider.namespace().to_owned(),
+        format!("{}.backups", provider.app()),
+    )
 }
 
 fn failed(error: BlobError) -> io::Error {
-    refused(format!("the blob store for backups failed: {}", error_chain(&error)))
+    refused(format!(
+        "the blob store for backups failed: {}",
+        error_chain(&error)
+    ))
 }
 
 fn container(provider: &ProviderName) -> io::Result<Container> {
@@ -51,7 +57,11 @@ async fn names(store: &dyn BlobStore, container: &Container) -> io::Result<Vec<S
             page => page.map_err(failed)?,
         };
         let found = page.names.iter().filter_map(|name| name.strip_suffix(EXTENSION));
-        names.extend(found.filter(|name| name.parse::<Timestamp>().is_ok()).map(str::to_owned));
+        names.extend(
+            found
+                .filter(|name| name.parse::<Timestamp>().is_ok())
+                .map(str::to_owned),
+        );
         cursor = page.cursor;
         if cursor.is_none() {
             break;
@@ -68,7 +78,14 @@ pub(crate) async fn list(store: &dyn BlobStore, provider: &ProviderName) -> io::
         match store.object_info(&object(container, &name)?).await {
             // A new backup has just taken its place.
             Err(BlobError::NoSuchObject) => Ok(None),
-            info => info.map(|info| Some(StoredBackup { name, bytes: info.size })).map_err(failed),
+            info => info
+                .map(|info| {
+                    Some(StoredBackup {
+                        name,
+                        bytes: info.size,
+                    })
+                })
+                .map_err(failed),
         }
     });
     let backups: Vec<_> = backups.buffered(AT_ONCE).try_collect().await?;
@@ -82,7 +99,9 @@ pub(super) async fn download(
     backup: &str,
     parts: mpsc::Sender<Bytes>,
 ) -> io::Result<()> {
-    let read = store.read(&object(&container(provider)?, backup)?, 0..u64::MAX).await;
+    let read = store
+        .read(&object(&container(provider)?, backup)?, 0..u64::MAX)
+        .await;
     let mut read = read.map_err(|error| match error {
         BlobError::NoSuchObject | BlobError::NoSuchContainer => refused(format!(
             "{provider} has no backup `{backup}`: `weft provider backups {provider}` lists its backups"
@@ -103,7 +122,11 @@ pub(super) struct Upload {
 }
 
 impl Upload {
-    pub(super) async fn begin(store: &dyn BlobStore, provider: &ProviderName, at: Timestamp) -> io::Result<Self> {
+    pub(super) async fn begin(
+        store: &dyn BlobStore,
+        provider: &ProviderName,
+        at: Timestamp,
+    ) -> io::Result<Self> {
         let (container, name) = (container(provider)?, at.strftime("%Y%m%dT%H%M%SZ").to_string());
         match store.create_container(&container).await {
             Ok(()) | Err(BlobError::ContainerExists) => {}
@@ -135,7 +158,10 @@ impl Upload {
         others.truncate((others.len() + 1).saturating_sub(keep as usize));
         for names in others.chunks(PAGE_LEN_MAX) {
             let objects = names.iter().map(|name| object(container, name));
-            store.delete_objects(&objects.collect::<io::Result<Vec<_>>>()?).await.map_err(failed)?;
+            store
+                .delete_objects(&objects.collect::<io::Result<Vec<_>>>()?)
+                .await
+                .map_err(failed)?;
         }
         Ok(())
     }

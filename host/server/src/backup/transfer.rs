@@ -149,7 +149,11 @@ impl Job {
             if let Some(error) = &error {
                 tracing::warn!(provider = status.provider, step = ?status.step, error, "a transfer of a provider's files failed");
             }
-            status.step = if has_failed { TransferStep::Failed } else { TransferStep::Done };
+            status.step = if has_failed {
+                TransferStep::Failed
+            } else {
+                TransferStep::Done
+            };
             status.error = error;
         }
         // Closing the pipes ends the threads that are blocked on them.
@@ -189,7 +193,11 @@ impl Job {
     /// If the transfer was cancelled.
     pub(super) fn report(&self, bytes: u64) -> io::Result<()> {
         lock(&self.status).bytes = bytes;
-        if self.cancel.is_cancelled() { Err(cancelled()) } else { Ok(()) }
+        if self.cancel.is_cancelled() {
+            Err(cancelled())
+        } else {
+            Ok(())
+        }
     }
 
     /// Creates a pipe from a thread to a task.
@@ -249,7 +257,9 @@ impl Job {
             };
             (download.offset, download.last) = (offset, part);
         }
-        (offset == download.offset).then(|| download.last.clone()).ok_or_else(|| out_of_order(offset))
+        (offset == download.offset)
+            .then(|| download.last.clone())
+            .ok_or_else(|| out_of_order(offset))
     }
 
     /// Takes a client's part at `offset`. A part that was taken before is ignored, and so is one after the transfer's end.
@@ -276,7 +286,9 @@ impl Job {
 }
 
 fn out_of_order(offset: u64) -> io::Error {
-    refused(format!("the part at offset {offset} is not the next one: start the transfer again"))
+    refused(format!(
+        "the part at offset {offset} is not the next one: start the transfer again"
+    ))
 }
 
 /// The end of a pipe that a thread writes to. It blocks while the pipe is full.

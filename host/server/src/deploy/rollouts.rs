@@ -63,7 +63,11 @@ impl Deployer {
                 mesh.check_level_from(KNOWS_WASI_0_3, feature)
                     .map_err(DeployError::refused)?;
             }
-            if manifest.providers.values().any(|provider| provider.backup.is_some()) {
+            if manifest
+                .providers
+                .values()
+                .any(|provider| provider.backup.is_some())
+            {
                 mesh.check_level_from(KNOWS_BACKUPS, "`backup` of providers")
                     .map_err(DeployError::refused)?;
             }
@@ -191,7 +195,8 @@ impl Deployer {
                 let manifest = &canary.manifest;
                 // Other apps may have changed since the start.
                 let components = self.load(manifest, BTreeMap::new(), &BTreeMap::new()).await?;
-                self.check(manifest, &components, &desired).await?;
+                self.check(manifest, &components, &desired, &DeployOptions::default())
+                    .await?;
                 let homes = self.new_homes(manifest, &desired).await?;
                 let plan = |current: &CurrentApp, foreign: &Claims| {
                     check(current)?;

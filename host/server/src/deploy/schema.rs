@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use weft_api::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles};
-use weft_capabilities::{Sql, error_chain};
 use weft_capabilities::sql::schema::{History, Migration, MigrationError, has_tables};
+use weft_capabilities::{Sql, error_chain};
 use weft_compose::migration::Step;
 use weft_compose::record::VERSION;
 use weft_compose::{Capability, HostName, Manifest, ProviderName, ProviderRecord};
@@ -91,9 +91,13 @@ impl Deployer {
                 warnings,
                 ..
             } = done.map_err(|why| refused(&why))?;
-            let warnings = warnings.iter().map(|warning| format!("the migrations of {name}: {warning}"));
+            let warnings = warnings
+                .iter()
+                .map(|warning| format!("the migrations of {name}: {warning}"));
             migrated.warnings.extend(warnings);
-            let recorded = recorded.iter().map(|file| format!("+ migration {file} of {short} (recorded, not run)"));
+            let recorded = recorded
+                .iter()
+                .map(|file| format!("+ migration {file} of {short} (recorded, not run)"));
             migrated.summary.extend(recorded);
             if !options.dry_run && (!ran.is_empty() || error.is_some()) {
                 // Readers see events, and an error may have values of rows.
@@ -115,7 +119,9 @@ impl Deployer {
             match error {
                 Some(error) if ran.is_empty() => return Err(refused(&error)),
                 Some(error) => return Err(refused(&format!("after {} had run, {error}", ran.join(", ")))),
-                None => migrated.summary.extend(ran.iter().map(|file| format!("+ migration {file} of {short}"))),
+                None => migrated
+                    .summary
+                    .extend(ran.iter().map(|file| format!("+ migration {file} of {short}"))),
             }
         }
         Ok(migrated)
@@ -188,7 +194,9 @@ impl Deployer {
                 ..MigratedSchema::default()
             });
         }
-        let provider = self.open_in(record, desired, &self.databases.provider_folder).await?;
+        let provider = self
+            .open_in(record, desired, &self.databases.provider_folder)
+            .await?;
         let mut migrated = migrate(&provider.backend, request).await;
         provider.close().await;
         migrated.error = migrated.error.map(|error| redacted(error, &provider.secrets));
@@ -196,7 +204,12 @@ impl Deployer {
     }
 
     /// Opens the store of `record` beside the providers that actors use, with its files in `folder`. The caller closes it.
-    pub(crate) async fn open_in(&self, record: &ProviderRecord, desired: &Desired, folder: &Path) -> Result<Provider, String> {
+    pub(crate) async fn open_in(
+        &self,
+        record: &ProviderRecord,
+        desired: &Desired,
+        folder: &Path,
+    ) -> Result<Provider, String> {
         let (vault, provider_folder) = (self.databases.vault.clone(), folder.to_owned());
         let alone = Desired {
             providers: [(record.name.clone(), Arc::new(record.clone()))].into(),
@@ -218,7 +231,10 @@ impl Deployer {
 }
 
 fn is_being_copied(desired: &Desired, name: &ProviderName) -> bool {
-    desired.migrations.get(name).is_some_and(|moving| moving.step < Step::Switched)
+    desired
+        .migrations
+        .get(name)
+        .is_some_and(|moving| moving.step < Step::Switched)
 }
 
 fn record(name: ProviderName, backend: &str, config: BTreeMap<String, String>) -> ProviderRecord {
@@ -240,13 +256,20 @@ fn record(name: ProviderName, backend: &str, config: BTreeMap<String, String>) -
 async fn migrate(backend: &Backend, request: &MigrateSchema) -> MigratedSchema {
     let mut done = MigratedSchema::default();
     done.error = match backend {
-        Backend::Sql(database) => run_files(&**database, request, &mut done).await.err().map(|error| error_chain(&error)),
+        Backend::Sql(database) => run_files(&**database, request, &mut done)
+            .await
+            .err()
+            .map(|error| error_chain(&error)),
         _ => Some("it is no database".to_owned()),
     };
     done
 }
 
-async fn run_files(database: &dyn Sql, request: &MigrateSchema, done: &mut MigratedSchema) -> Result<(), MigrationError> {
+async fn run_files(
+    database: &dyn Sql,
+    request: &MigrateSchema,
+    done: &mut MigratedSchema,
+) -> Result<(), MigrationError> {
     let migrations: Vec<_> = request.files.iter().map(migration).collect();
     let deadline = Instant::now() + TIME_MAX;
     let history = if request.is_new {

@@ -33,16 +33,25 @@ const REASON_LEN_MAX: usize = 500;
 
 /// The providers whose record has to be created or deleted, or whose backup is due. The longest wait comes first.
 fn with_work(desired: &Desired, now: u64) -> Vec<ProviderName> {
-    let scheduled = desired.providers.iter().filter(|(_, provider)| provider.backup.is_some());
+    let scheduled = desired
+        .providers
+        .iter()
+        .filter(|(_, provider)| provider.backup.is_some());
     let scheduled: BTreeSet<_> = scheduled.map(|(name, _)| name).collect();
     let recorded: BTreeSet<_> = desired.backups.keys().collect();
-    let mut due: Vec<_> = desired.scheduled_backups().filter(|(policy, record)| policy.is_due(record, now)).collect();
+    let mut due: Vec<_> = desired
+        .scheduled_backups()
+        .filter(|(policy, record)| policy.is_due(record, now))
+        .collect();
     due.sort_by_key(|(_, record)| {
         let failed = record.failure.as_ref().map(|failure| failure.at);
         failed.or(record.last.as_ref().map(|last| last.at))
     });
     let changed = scheduled.symmetric_difference(&recorded).copied();
-    changed.chain(due.into_iter().map(|(_, record)| &record.provider)).cloned().collect()
+    changed
+        .chain(due.into_iter().map(|(_, record)| &record.provider))
+        .cloned()
+        .collect()
 }
 
 impl Leader {
@@ -52,13 +61,22 @@ impl Leader {
         loop {
             if running.is_empty() {
                 let has_work = |desired: &Desired| {
-                    !desired.backups.is_empty() || desired.providers.values().any(|provider| provider.backup.is_some())
+                    !desired.backups.is_empty()
+                        || desired
+                            .providers
+                            .values()
+                            .any(|provider| provider.backup.is_some())
                 };
                 self.wait_for(has_work).await;
             }
             let desired = self.progress.borrow().desired.clone();
             // A new leader may not know the other hosts yet, and would take the homes for unreachable.
-            if self.leads() && self.mesh.as_ref().is_none_or(|mesh| mesh.serving_hosts().is_some()) {
+            if self.leads()
+                && self
+                    .mesh
+                    .as_ref()
+                    .is_none_or(|mesh| mesh.serving_hosts().is_some())
+            {
                 for name in with_work(&desired, seconds_now()) {
                     if running.len() < RUNNING_MAX && names.insert(name.clone()) {
                         let provider = desired.providers.get(&name).cloned();
@@ -79,12 +97,20 @@ impl Leader {
     }
 
     /// Creates or deletes the record of a provider's backups, or makes the backup that is due.
-    async fn back_up(&self, name: &ProviderName, provider: Option<&ProviderRecord>) -> Result<(), DeployError> {
+    async fn back_up(
+        &self,
+        name: &ProviderName,
+        provider: Option<&ProviderRecord>,
+    ) -> Result<(), DeployError> {
         let (control, key, began) = (self.deployer.control(), key::backup(name), seconds_now());
         let entry = control.get(&key).await?;
-        let expected = entry.as_ref().map_or(Expected::Absent, |entry| Expected::Modified(entry.modified));
+        let expected = entry
+            .as_ref()
+            .map_or(Expected::Absent, |entry| Expected::Modified(entry.modified));
         let mut write = Transaction::by(BY_LATTICE).expect(&key, expected);
-        let Some((provider, policy)) = provider.and_then(|provider| Some((provider, provider.backup.as_ref()?))) else {
+        let Some((provider, policy)) =
+            provider.and_then(|provider| Some((provider, provider.backup.as_ref()?)))
+        else {
             control.commit(write.delete(&key)).await?;
             return Ok(());
         };
@@ -114,7 +140,11 @@ impl Leader {
             }
             // Only a change between success and failure is an event, so that backups do not push out other events.
             if before.is_some() != record.failure.is_some() {
-                let outcome = if before.is_some() { "succeeds again" } else { "fails" };
+                let outcome = if before.is_some() {
+                    "succeeds again"
+                } else {
+                    "fails"
+                };
                 let message = format!("the scheduled backup of {} {outcome}", name.name());
                 write = with_event(write, "backup", Some(&name.app_name()), &message);
             }
@@ -126,7 +156,11 @@ impl Leader {
     /// Has the home of a provider make a backup, and returns its size.
     async fn run_backup(&self, provider: &ProviderRecord) -> Result<u64, String> {
         let (name, home) = (&provider.name, self.backups.other_home(provider));
-        let done = timeout(TIME_MAX, self.backups.run_on(home.as_ref(), name, PeerJob::Backup, drop)).await;
+        let done = timeout(
+            TIME_MAX,
+            self.backups.run_on(home.as_ref(), name, PeerJob::Backup, drop),
+        )
+        .await;
         let done = done.map_err(|_| "it did not end within an hour".to_owned());
         let bytes = done.and_then(|done| done.map(|done| done.bytes).map_err(|error| error_chain(&error)));
         match &bytes {

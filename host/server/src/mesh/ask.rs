@@ -12,9 +12,9 @@ use weft_api::{Actors, Problem};
 use weft_compose::{ActorName, HostName};
 use weft_runtime::group::{GroupClient, HOST_NAMESPACE};
 
-use super::{Member, Mesh};
 use super::http::{send, whole};
 use super::service::HOST_TARGET;
+use super::{Member, Mesh};
 use crate::admin::lattice::{call, reach_soon};
 
 /// Longest wait for one host's response: callers retry.
@@ -29,7 +29,10 @@ impl Mesh {
     /// Like [`Self::ask`], for one particular process of a host.
     pub(super) async fn ask_run<T: DeserializeOwned>(&self, run: &Member, path: &str) -> Option<T> {
         let joined = self.joined.load_full()?;
-        let subject = self.settings.subjects.call(run.host.address.as_str(), HOST_NAMESPACE);
+        let subject = self
+            .settings
+            .subjects
+            .call(run.host.address.as_str(), HOST_NAMESPACE);
         let reach = GroupClient {
             client: joined.client().clone(),
             streams: joined.streams.clone(),
@@ -56,14 +59,25 @@ impl Mesh {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, String> {
-        let answer = self.request(name, Method::POST, path, json!(body).to_string().into()).await?;
+        let answer = self
+            .request(name, Method::POST, path, json!(body).to_string().into())
+            .await?;
         serde_json::from_slice(&answer).map_err(|error| error.to_string())
     }
 
     /// The body of a successful response of the host `name`, or why there is none.
-    pub(crate) async fn request(&self, name: &HostName, method: Method, path: &str, body: Bytes) -> Result<Bytes, String> {
+    pub(crate) async fn request(
+        &self,
+        name: &HostName,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Bytes, String> {
         let reach = reach_soon(&self.host(name)).await.ok_or("it can't be reached")?;
-        let request = Request::builder().method(method).uri(path).header("host", "localhost");
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header("host", "localhost");
         let request = request.body(whole(body)).map_err(|error| error.to_string())?;
         let answered = send(&reach, call(HOST_TARGET, self.name.as_str()), false, request).await;
         let (head, body) = answered.map_err(|failure| failure.to_string())?.0.into_parts();

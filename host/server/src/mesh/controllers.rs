@@ -474,7 +474,8 @@ impl Mesh {
                 };
                 let (len, len_max) = (message.len(), transport.payload_len_max());
                 if len > len_max {
-                    self.oversized.store(Some(Arc::new((Instant::now(), len, len_max))));
+                    self.oversized
+                        .store(Some(Arc::new((Instant::now(), len, len_max))));
                 }
                 match transport.publish(&subject, message).await {
                     // It is sent again once the connection is back.

@@ -41,9 +41,14 @@ pub struct DuplicateHost {
 
 impl Mesh {
     /// Returns the other process that answers on the subject of this host's name, if there is one.
-    pub(super) async fn find_duplicate(&self, client: &Client) -> Result<Option<DuplicateHost>, SubjectError> {
+    pub(super) async fn find_duplicate(
+        &self,
+        client: &Client,
+    ) -> Result<Option<DuplicateHost>, SubjectError> {
         let subject = self.settings.subjects.identity(self.name.as_str())?;
-        let answered = client.call(&client.subject_targets(subject), self.find(HOST_TARGET)).await;
+        let answered = client
+            .call(&client.subject_targets(subject), self.find(HOST_TARGET))
+            .await;
         Ok(answered.ok().map(|answer| DuplicateHost {
             name: self.name.to_string(),
             address: String::from_utf8_lossy(&answer.body).into_owned(),

@@ -22,10 +22,14 @@ const PROVIDER_PACKAGE: &str = "weft:provider/";
 pub(super) fn check(origin: CallOrigin, caller: &str, interface: &str) -> Result<(), Failure> {
     let is_of_host = interface.starts_with(HOST_PACKAGE);
     let (kind, reason) = match origin {
-        CallOrigin::Front | CallOrigin::Forwarded if is_of_host || interface.starts_with(PROVIDER_PACKAGE) => (
-            FailureKind::Denied,
-            "a client may call only the interfaces that an actor exports".to_owned(),
-        ),
+        CallOrigin::Front | CallOrigin::Forwarded
+            if is_of_host || interface.starts_with(PROVIDER_PACKAGE) =>
+        {
+            (
+                FailureKind::Denied,
+                "a client may call only the interfaces that an actor exports".to_owned(),
+            )
+        }
         CallOrigin::ApiRead | CallOrigin::ApiWrite if ![API, ADDRESS].contains(&interface) => {
             (FailureKind::NotFound, format!("this subject serves only {API}"))
         }
@@ -75,7 +79,8 @@ mod tests {
             (PARTS, "yy----"),
             ("shop:api/pricing@0.1.0", "yyyy--"),
         ] {
-            let found = senders.map(|(origin, caller)| check(origin, caller, interface).map_or('-', |()| 'y'));
+            let found =
+                senders.map(|(origin, caller)| check(origin, caller, interface).map_or('-', |()| 'y'));
             assert_eq!(String::from_iter(found), expected, "{interface}");
         }
     }

@@ -26,10 +26,10 @@ use weft_runtime::call::remote::{failure_of, parent_of};
 use weft_runtime::invocation::{Call, CallError, RemoteCall};
 use weft_runtime::state::{ActorIndex, ActorState, State};
 
-use super::{Mesh, permissions};
 use super::continuation::CONTINUATION_FUNCTION;
 use super::control_store::COPY;
 use super::http::{HTTP, HostBody, IncomingRequest, PartialBody, request_of, response_of, send_body};
+use super::{Mesh, permissions};
 use crate::deploy::not_allowed;
 use crate::ingress::IngressLimits;
 use crate::ingress::body::RequestBody;
@@ -113,7 +113,8 @@ impl Service for HostServiceHandle {
 impl HostService {
     /// Each kind of call has a future of its own: one for all would be as large as the largest.
     fn answer(self: Arc<Self>, invocation: Invocation) -> BoxFuture<'static, Result<Bytes, Failure>> {
-        if let Err(denied) = permissions::check(invocation.origin, &invocation.caller, &invocation.interface) {
+        if let Err(denied) = permissions::check(invocation.origin, &invocation.caller, &invocation.interface)
+        {
             return std::future::ready(Err(denied)).boxed();
         }
         match invocation.origin {

@@ -41,7 +41,9 @@ pub(crate) enum BeginError {
     #[error("{0} was not migrated: {1}")]
     Refused(ProviderName, String),
     /// The end of a rollout writes the providers of its manifest, which would undo a migration.
-    #[error("revision {1} of {0} is being rolled out: wait for its end, or undo it with `weft rollout abort {0}`")]
+    #[error(
+        "revision {1} of {0} is being rolled out: wait for its end, or undo it with `weft rollout abort {0}`"
+    )]
     Rollout(AppName, u64),
     /// The manifest could not be deployed.
     #[error(transparent)]
@@ -159,7 +161,9 @@ impl Migrator {
                     copied: changed.iter().map(|wanted| wanted.record.name.clone()).collect(),
                     ..deploy.clone()
                 };
-                self.deployer.deploy_stored(manifest, digests, by, planned).await?;
+                self.deployer
+                    .deploy_stored(manifest, digests, by, planned)
+                    .await?;
             }
             let deploy = deploy.as_ref().map(|(_, deploy)| deploy);
             self.begin_all(&changed, &desired, deploy, options, by).await
@@ -168,11 +172,18 @@ impl Migrator {
         for wanted in changed {
             wanted.close().await;
         }
-        Ok(Moves { moves: begun?, unchanged })
+        Ok(Moves {
+            moves: begun?,
+            unchanged,
+        })
     }
 
     /// The new backend of a provider, if the manifest gives it other settings than it is deployed with.
-    async fn difference(&self, provider: &manifest::Provider, desired: &Desired) -> Result<Option<Wanted>, BeginError> {
+    async fn difference(
+        &self,
+        provider: &manifest::Provider,
+        desired: &Desired,
+    ) -> Result<Option<Wanted>, BeginError> {
         let provider_key = key::provider(&provider.name.value);
         let Some(stored) = self.control.get(&provider_key).await? else {
             return Ok(None);
@@ -199,18 +210,29 @@ impl Migrator {
         by: &str,
     ) -> Result<Vec<BegunMove>, BeginError> {
         for (at, wanted) in changed.iter().enumerate() {
-            self.check_not_shared(wanted, &changed[..at], desired, options.replace).await?;
+            self.check_not_shared(wanted, &changed[..at], desired, options.replace)
+                .await?;
         }
         let mut beginning = Beginning::by(by);
         for wanted in changed {
             let (name, mut options, mut keeps_history) = (&wanted.record.name, options, false);
-            if !desired.migrations.get(name).is_some_and(|running| running.is_active()) {
-                let prepared = self.prepare_database(wanted, desired, deploy, options.leave_behind).await?;
-                (options.replace, keeps_history) = (options.replace || prepared.was_empty, prepared.keeps_history);
-                self.migrations.update(name, |report| report.pending = prepared.pending.into());
+            if !desired
+                .migrations
+                .get(name)
+                .is_some_and(|running| running.is_active())
+            {
+                let prepared = self
+                    .prepare_database(wanted, desired, deploy, options.leave_behind)
+                    .await?;
+                (options.replace, keeps_history) =
+                    (options.replace || prepared.was_empty, prepared.keeps_history);
+                self.migrations
+                    .update(name, |report| report.pending = prepared.pending.into());
             }
             let provider = (&wanted.record, &wanted.stored);
-            beginning = self.begin_one(provider, wanted.to.clone(), options, keeps_history, beginning).await?;
+            beginning = self
+                .begin_one(provider, wanted.to.clone(), options, keeps_history, beginning)
+                .await?;
         }
         self.commit(beginning).await
     }
@@ -246,7 +268,9 @@ impl Migrator {
             host: Some(host.clone()),
             ..from
         };
-        let beginning = self.begin_one((&record, &stored), to, options, false, Beginning::by(by)).await?;
+        let beginning = self
+            .begin_one((&record, &stored), to, options, false, Beginning::by(by))
+            .await?;
         self.commit(beginning).await
     }
 
@@ -368,7 +392,11 @@ impl Migrator {
         to: BackendConfig,
         options: MigrationOptions,
         keeps_history: bool,
-        Beginning { mut write, mut moves, at }: Beginning,
+        Beginning {
+            mut write,
+            mut moves,
+            at,
+        }: Beginning,
     ) -> Result<Beginning, BeginError> {
         let (name, from) = (&record.name, BackendConfig::of(record));
         check_has_data(record)?;
@@ -490,10 +518,15 @@ fn check_not_in_manifest(wanted: &Wanted, manifest: &Manifest) -> Result<(), Beg
             config: other.config.clone(),
             host: None,
         };
-        other.name.value != *name && other.capability == wanted.record.capability && place.has_same_data(&wanted.to)
+        other.name.value != *name
+            && other.capability == wanted.record.capability
+            && place.has_same_data(&wanted.to)
     });
     match twin.filter(|_| !is_single_host(&wanted.to.backend)) {
-        Some(other) => Err(BeginError::SharedDatabase(name.clone(), other.name.value.to_string())),
+        Some(other) => Err(BeginError::SharedDatabase(
+            name.clone(),
+            other.name.value.to_string(),
+        )),
         None => Ok(()),
     }
 }

@@ -38,9 +38,19 @@ impl Migrator {
         Ok(match (from, to) {
             (Some(Gate::KeyValue(from)), Some(Gate::KeyValue(to))) => Stores::Keys(from.clone(), to.store()),
             (Some(Gate::Sql(from)), Some(Gate::Sql(to))) => Stores::Tables(from.store(), to.store()),
-            (Some(Gate::BlobStore(from)), Some(Gate::BlobStore(to))) => Stores::Objects(from.clone(), to.store()),
-            (None, _) => return Err(DriveError::NotYet("the old backend is not open: `weft get conditions` says why")),
-            _ => return Err(DriveError::NotYet("the new backend could not be opened: `weft get conditions` says why")),
+            (Some(Gate::BlobStore(from)), Some(Gate::BlobStore(to))) => {
+                Stores::Objects(from.clone(), to.store())
+            }
+            (None, _) => {
+                return Err(DriveError::NotYet(
+                    "the old backend is not open: `weft get conditions` says why",
+                ));
+            }
+            _ => {
+                return Err(DriveError::NotYet(
+                    "the new backend could not be opened: `weft get conditions` says why",
+                ));
+            }
         })
     }
 
@@ -66,8 +76,13 @@ impl Migrator {
             _ => None,
         });
         let own = Some((name.namespace().to_owned(), name.app().to_owned()));
-        let mut backups = desired.providers.values().filter_map(|provider| provider.backup.as_ref());
-        let backups = backups.any(|backup| backup.to == *name).then(|| Some(crate::backup::scope(name)));
+        let mut backups = desired
+            .providers
+            .values()
+            .filter_map(|provider| provider.backup.as_ref());
+        let backups = backups
+            .any(|backup| backup.to == *name)
+            .then(|| Some(crate::backup::scope(name)));
         let scopes: BTreeSet<Scope> = linked.chain([own]).chain(backups).collect();
         scopes.into_iter().collect()
     }
@@ -85,7 +100,8 @@ impl Migrator {
                 Err(reason) => reason,
                 Ok(()) => match checked.await {
                     Ok(()) => {
-                        self.migrations.update(&record.provider, |report| report.scopes = Some(scopes));
+                        self.migrations
+                            .update(&record.provider, |report| report.scopes = Some(scopes));
                         return Ok(());
                     }
                     Err(error @ DriveError::NotYet(_)) => error.to_string(),
@@ -113,7 +129,10 @@ impl Migrator {
             Stores::Objects(from, to) => (Backend::BlobStore(from.store()), Backend::BlobStore(to)),
             Stores::Tables(from, to) => (Backend::Sql(from), Backend::Sql(to)),
         };
-        if is_same_store(&from, &to, &record.provider).await.map_err(DriveError::Marker)? {
+        if is_same_store(&from, &to, &record.provider)
+            .await
+            .map_err(DriveError::Marker)?
+        {
             let why = "the new settings name the store that it already uses, so there is nothing to copy: deploy without --copy";
             return Err(DriveError::Refused(why.to_owned()));
         }
@@ -128,7 +147,7 @@ impl Migrator {
                 used.map(|bucket| format!("keys in the bucket {bucket}"))
             }
             Stores::Objects(from, to) => {
-                let used = objects::first_in_use(&*from.store(), &*to, scopes).await.map_err(DriveError::Blobs)?;
+                let used = objects::first_in_use(&*from.store(), &*to, scopes).await?;
                 used.map(|container| format!("objects in the container {container}"))
             }
             Stores::Tables(from, to) => {
@@ -153,10 +172,15 @@ impl Migrator {
     async fn checked_scopes(&self, record: &MigrationRecord) -> Result<Vec<Scope>, DriveError> {
         let (name, scopes) = (&record.provider, self.scopes(&record.provider));
         if let Some(checked) = self.migrations.report(name).and_then(|report| report.scopes) {
-            let new: Vec<_> = scopes.iter().filter(|scope| !checked.contains(scope)).cloned().collect();
+            let new: Vec<_> = scopes
+                .iter()
+                .filter(|scope| !checked.contains(scope))
+                .cloned()
+                .collect();
             if !new.is_empty() && self.tracks_writes(name) {
                 self.check_is_unused(record, &new).await?;
-                self.migrations.update(name, |report| report.scopes = Some([checked, new].concat()));
+                self.migrations
+                    .update(name, |report| report.scopes = Some([checked, new].concat()));
             }
         }
         Ok(scopes)
@@ -184,14 +208,18 @@ impl Migrator {
         let (from, to) = match self.stores(name)? {
             Stores::Keys(from, to) => (from, to),
             Stores::Objects(from, to) => {
-                return Ok(objects::copy_while_used(&from, &*to, &scopes, pass.is_alone(), &report.copied).await?);
+                return Ok(
+                    objects::copy_while_used(&from, &*to, &scopes, pass.is_alone(), &report.copied).await?,
+                );
             }
             Stores::Tables(from, to) => {
                 let (from, to) = both_tables(&from, &to)?;
                 tables::copy_while_used(from, to, record.keeps_history, &report.copied).await?;
                 if !is_single_host(&record.to.backend) {
                     // A file that passed on empty tables may still fail on the rows.
-                    schema::rehearse(to, &[], &report.pending).await.map_err(DriveError::Refused)?;
+                    schema::rehearse(to, &[], &report.pending)
+                        .await
+                        .map_err(DriveError::Refused)?;
                 }
                 return Ok(());
             }
@@ -244,7 +272,10 @@ pub(super) fn tables_of(database: &Arc<dyn Sql>) -> Result<&dyn SqlTables, Strin
     tables.ok_or_else(|| "data can't be migrated to or from a database that can't list its tables".to_owned())
 }
 
-fn both_tables<'d>(from: &'d Arc<dyn Sql>, to: &'d Arc<dyn Sql>) -> Result<(&'d dyn SqlTables, &'d dyn SqlTables), TablesError> {
+fn both_tables<'d>(
+    from: &'d Arc<dyn Sql>,
+    to: &'d Arc<dyn Sql>,
+) -> Result<(&'d dyn SqlTables, &'d dyn SqlTables), TablesError> {
     let both = tables_of(from).and_then(|from| Ok((from, tables_of(to)?)));
     both.map_err(TablesError::Refused)
 }

@@ -13,20 +13,30 @@ impl Migrator {
     /// Returns whether the file is copied. Otherwise its rows or keys are, which older hosts understand and which needs no
     /// free space on the old host.
     pub(super) async fn copies_file(&self, record: &MigrationRecord) -> Result<bool, DriveError> {
-        let is_one_file = record.from.backend == record.to.backend && matches!(record.to.backend.as_str(), "sqlite" | "redb");
+        let is_one_file = record.from.backend == record.to.backend
+            && matches!(record.to.backend.as_str(), "sqlite" | "redb");
         let Some(mesh) = self.mesh.as_ref().filter(|_| is_one_file) else {
             return Ok(false);
         };
         let (from, to) = (self.other_home(&record.from), self.other_home(&record.to));
-        if from.iter().chain(&to).any(|host| mesh.is_older(host, KNOWS_BACKUPS)) {
+        if from
+            .iter()
+            .chain(&to)
+            .any(|host| mesh.is_older(host, KNOWS_BACKUPS))
+        {
             return Ok(false);
         }
         let files = match &from {
             Some(home) => mesh.ask::<StoreFiles>(home, "/v1/files").await,
             None => Some(self.backups.files().await),
         };
-        let mut files = files.ok_or(DriveError::NotYet("the host with the data does not answer"))?.files.into_iter();
-        Ok(files.any(|file| file.is_current && file.has_room_for_copy && file.provider == record.provider.as_str()))
+        let mut files = files
+            .ok_or(DriveError::NotYet("the host with the data does not answer"))?
+            .files
+            .into_iter();
+        Ok(files.any(|file| {
+            file.is_current && file.has_room_for_copy && file.provider == record.provider.as_str()
+        }))
     }
 
     /// Has the new host fetch what it lacks of the file. If `install`, the file becomes the new store.
@@ -37,11 +47,17 @@ impl Migrator {
             pass: record.pass,
             install,
         };
-        let copied = self.migrations.report(&record.provider).unwrap_or_default().copied;
+        let copied = self
+            .migrations
+            .report(&record.provider)
+            .unwrap_or_default()
+            .copied;
         let before = copied.bytes.load(Relaxed);
         let progress = |bytes| _ = copied.bytes.fetch_max(before + bytes, Relaxed);
         let host = self.other_home(&record.to);
-        let fetched = self.backups.run_on(host.as_ref(), &record.provider, PeerJob::Fetch(request), progress);
+        let fetched = self
+            .backups
+            .run_on(host.as_ref(), &record.provider, PeerJob::Fetch(request), progress);
         fetched.await.map(drop).map_err(DriveError::File)
     }
 }

@@ -61,7 +61,13 @@ impl Wanted {
 
 impl Migrator {
     /// Opens the new store of a provider.
-    pub(super) async fn wanted(&self, record: ProviderRecord, stored: Entry, to: BackendConfig, desired: &Desired) -> Wanted {
+    pub(super) async fn wanted(
+        &self,
+        record: ProviderRecord,
+        stored: Entry,
+        to: BackendConfig,
+        desired: &Desired,
+    ) -> Wanted {
         let mut wanted = Wanted {
             record,
             stored,
@@ -69,11 +75,18 @@ impl Migrator {
             opened: Err("only the hosts can open it".to_owned()),
         };
         let has_no_data = wanted.record.capability == Capability::Messaging;
-        let needs_no_check = is_single_host(&wanted.to.backend) && wanted.record.capability != Capability::Sql;
+        let needs_no_check =
+            is_single_host(&wanted.to.backend) && wanted.record.capability != Capability::Sql;
         if !(has_no_data || needs_no_check || wanted.to.backend == OUTSIDE) {
             let open = async {
-                let folder = tempfile::tempdir().map_err(|error| format!("failed to create a temporary folder: {error}"))?;
-                Ok((self.deployer.open_in(&wanted.after(), desired, folder.path()).await?, folder))
+                let folder = tempfile::tempdir()
+                    .map_err(|error| format!("failed to create a temporary folder: {error}"))?;
+                Ok((
+                    self.deployer
+                        .open_in(&wanted.after(), desired, folder.path())
+                        .await?,
+                    folder,
+                ))
             };
             wanted.opened = open.await;
         }
@@ -114,12 +127,17 @@ impl Migrator {
             return Ok(());
         };
         let is_at_risk = |other: &&Arc<ProviderRecord>| {
-            (other.name != *name && other.capability == wanted.record.capability && !is_single_host(&other.backend))
-                && (other.name.app_name() == name.app_name() || replace && other.capability == Capability::Sql)
+            (other.name != *name
+                && other.capability == wanted.record.capability
+                && !is_single_host(&other.backend))
+                && (other.name.app_name() == name.app_name()
+                    || replace && other.capability == Capability::Sql)
         };
         let deployed = desired.providers.values().filter(is_at_risk);
         let deployed = deployed.filter_map(|other| Some((other.name.clone(), self.store(&other.name)?)));
-        let planned = others.iter().filter_map(|other| Some((other.record.name.clone(), other.shared_store()?.clone())));
+        let planned = others
+            .iter()
+            .filter_map(|other| Some((other.record.name.clone(), other.shared_store()?.clone())));
         let stores: Vec<_> = deployed.chain(planned).collect();
         let asked = stores.iter().map(|(_, store)| is_same_store(store, new, name));
         let answers = futures::future::join_all(asked).await;
@@ -127,7 +145,10 @@ impl Migrator {
             Some(((other, _), _)) if other.namespace() == name.namespace() => {
                 Err(BeginError::SharedDatabase(name.clone(), other.to_string()))
             }
-            Some(_) => Err(BeginError::SharedDatabase(name.clone(), "a provider of another namespace".to_owned())),
+            Some(_) => Err(BeginError::SharedDatabase(
+                name.clone(),
+                "a provider of another namespace".to_owned(),
+            )),
             None => Ok(()),
         }
     }
@@ -146,16 +167,24 @@ impl Migrator {
         }
         let refused = |why: String| BeginError::Refused(name.clone(), why);
         let opened = wanted.opened.as_ref();
-        let (new, _) = opened.map_err(|why| refused(format!("the new backend could not be opened: {why}")))?;
+        let (new, _) =
+            opened.map_err(|why| refused(format!("the new backend could not be opened: {why}")))?;
         let (Some(Backend::Sql(from)), Backend::Sql(to)) = (self.store(name), &new.backend) else {
-            return Err(refused("its database is not open: see `weft get conditions`".to_owned()));
+            return Err(refused(
+                "its database is not open: see `weft get conditions`".to_owned(),
+            ));
         };
         let prepared = async {
             let (from, to) = (tables_of(&from)?, tables_of(to)?);
             if !leave_behind {
                 check_nothing_stays_behind(from, to).await?;
             }
-            match deploy.and_then(|deploy| Some((deploy.migrations.get(name.name())?.as_slice(), deploy.skipped_migrations))) {
+            match deploy.and_then(|deploy| {
+                Some((
+                    deploy.migrations.get(name.name())?.as_slice(),
+                    deploy.skipped_migrations,
+                ))
+            }) {
                 Some(files) => self.prepare_schema(wanted, desired, (from, to), files).await,
                 None => Ok(Prepared::default()),
             }
@@ -165,8 +194,12 @@ impl Migrator {
 }
 
 async fn check_nothing_stays_behind(from: &dyn SqlTables, to: &dyn SqlTables) -> Result<(), String> {
-    let unreadable = |which: &str, error| format!("the {which} database can't be checked: {}", error_chain(&error));
-    let mut behind = from.not_copied().await.map_err(|error| unreadable("old", error))?;
+    let unreadable =
+        |which: &str, error| format!("the {which} database can't be checked: {}", error_chain(&error));
+    let mut behind = from
+        .not_copied()
+        .await
+        .map_err(|error| unreadable("old", error))?;
     if !behind.is_empty() {
         let there = to.not_copied().await.map_err(|error| unreadable("new", error))?;
         behind.retain(|part| part.is_data || !there.contains(part));
@@ -174,7 +207,11 @@ async fn check_nothing_stays_behind(from: &dyn SqlTables, to: &dyn SqlTables) ->
     if behind.is_empty() {
         return Ok(());
     }
-    let mut names: Vec<_> = behind.iter().take(LISTED_MAX).map(|part| part.description.clone()).collect();
+    let mut names: Vec<_> = behind
+        .iter()
+        .take(LISTED_MAX)
+        .map(|part| part.description.clone())
+        .collect();
     if behind.len() > LISTED_MAX {
         names.push(format!("{} more", behind.len() - LISTED_MAX));
     }

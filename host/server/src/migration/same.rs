@@ -15,7 +15,11 @@ use weft_runtime::provider::Backend;
 /// How long both stores may take to answer.
 const TIME_MAX: Duration = Duration::from_secs(10);
 /// The pauses before each look for the marker. A store may answer reads from a replica that lags behind.
-const PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(50), Duration::from_millis(200)];
+const PAUSES: [Duration; 3] = [
+    Duration::ZERO,
+    Duration::from_millis(50),
+    Duration::from_millis(200),
+];
 /// The name of the bucket or container that holds a marker, or the start of that name.
 const MARKER: &str = "weft-marker";
 
@@ -24,20 +28,28 @@ const MARKER: &str = "weft-marker";
 ///
 /// # Errors
 /// Why one of the stores did not answer.
-pub(super) async fn is_same_store(known: &Backend, new: &Backend, provider: &ProviderName) -> Result<bool, String> {
+pub(super) async fn is_same_store(
+    known: &Backend,
+    new: &Backend,
+    provider: &ProviderName,
+) -> Result<bool, String> {
     let (namespace, app, id) = (provider.namespace(), provider.app(), rand::random::<u64>() >> 1);
     let asked = async {
         match (known, new) {
             (Backend::KeyValue(known), Backend::KeyValue(new)) => {
                 let bucket = Bucket::scoped(namespace, app, MARKER);
-                has_same_keys(&**known, &**new, &bucket, &id.to_string()).await.map_err(|error| error_chain(&error))
+                has_same_keys(&**known, &**new, &bucket, &id.to_string())
+                    .await
+                    .map_err(|error| error_chain(&error))
             }
             (Backend::BlobStore(known), Backend::BlobStore(new)) => {
                 let name = format!("{MARKER}-{id}");
                 let ask = async |container| has_same_objects(&**known, &**new, &container?).await;
                 // A store may permit only the containers of apps, or only shared ones.
                 match ask(Container::scoped(namespace, app, &name)).await {
-                    Err(error) => ask(Container::shared(&name)).await.map_err(|_| error_chain(&error)),
+                    Err(error) => ask(Container::shared(&name))
+                        .await
+                        .map_err(|_| error_chain(&error)),
                     Ok(is_same) => Ok(is_same),
                 }
             }
@@ -68,14 +80,23 @@ async fn appears<E, F: Future<Output = Result<bool, E>>>(look: impl Fn() -> F) -
     Ok(false)
 }
 
-async fn has_same_keys(known: &dyn KeyValue, new: &dyn KeyValue, bucket: &Bucket, key: &str) -> Result<bool, KeyValueError> {
+async fn has_same_keys(
+    known: &dyn KeyValue,
+    new: &dyn KeyValue,
+    bucket: &Bucket,
+    key: &str,
+) -> Result<bool, KeyValueError> {
     new.set(bucket, key, Bytes::from_static(b"1")).await?;
     let found = appears(|| known.exists(bucket, key)).await;
     new.delete(bucket, key).await?;
     found
 }
 
-async fn has_same_objects(known: &dyn BlobStore, new: &dyn BlobStore, container: &Container) -> Result<bool, BlobError> {
+async fn has_same_objects(
+    known: &dyn BlobStore,
+    new: &dyn BlobStore,
+    container: &Container,
+) -> Result<bool, BlobError> {
     new.create_container(container).await?;
     let found = appears(|| async {
         match known.container_info(container).await {
@@ -90,15 +111,18 @@ async fn has_same_objects(known: &dyn BlobStore, new: &dyn BlobStore, container:
 
 /// Postgres is the only database that several configurations can name.
 async fn has_same_tables(known: &dyn Sql, new: &dyn Sql, id: u64) -> Result<bool, SqlError> {
-    const FIND: &str = "SELECT 1 FROM pg_catalog.pg_tables WHERE schemaname = current_schema() AND tablename = $1";
+    const FIND: &str =
+        "SELECT 1 FROM pg_catalog.pg_tables WHERE schemaname = current_schema() AND tablename = $1";
     let table = format!("weft_marker_{id}");
-    new.execute(&format!("CREATE TABLE {table} ()"), Vec::new(), None).await?;
+    new.execute(&format!("CREATE TABLE {table} ()"), Vec::new(), None)
+        .await?;
     let found = appears(|| async {
         let found = known.query(FIND, vec![SqlValue::Text(table.clone())], None).await;
         found.map(|found| !found.rows.is_empty())
     });
     let found = found.await;
-    new.execute(&format!("DROP TABLE {table}"), Vec::new(), None).await?;
+    new.execute(&format!("DROP TABLE {table}"), Vec::new(), None)
+        .await?;
     found
 }
 

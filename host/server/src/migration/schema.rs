@@ -42,12 +42,21 @@ impl Migrator {
         (from, to): (&dyn SqlTables, &dyn SqlTables),
         (files, skipped): (&[SchemaFile], Option<SkippedFiles>),
     ) -> Result<Prepared, String> {
-        let history = History::read_deployed(from).await.map_err(|error| error_chain(&error))?;
+        let history = History::read_deployed(from)
+            .await
+            .map_err(|error| error_chain(&error))?;
         let all: Vec<_> = files.iter().map(migration).collect();
         let with_copied_history = async {
             let plan = history.plan(&all, skipped == Some(SkippedFiles::Run));
-            let pending: Vec<_> = plan.map_err(|error| error_chain(&error))?.pending.into_iter().cloned().collect();
-            let tables = planned(from, to, false).await.map_err(|error| error_chain(&error))?;
+            let pending: Vec<_> = plan
+                .map_err(|error| error_chain(&error))?
+                .pending
+                .into_iter()
+                .cloned()
+                .collect();
+            let tables = planned(from, to, false)
+                .await
+                .map_err(|error| error_chain(&error))?;
             rehearse(to, &tables, &pending).await?;
             Ok(pending)
         };
@@ -66,12 +75,19 @@ impl Migrator {
         }
         // A file that has not run in the old database may change rows, so it has to wait for them. Files with other names
         // than those in the history can only be taken as a description of the same schema.
-        let has_same_names = history.names().next().is_some() && history.names().all(|name| files.iter().any(|file| file.name == name));
+        let has_same_names = history.names().next().is_some()
+            && history
+                .names()
+                .all(|name| files.iter().any(|file| file.name == name));
         let is_first = |name: &str| !has_same_names || history.contains(name);
         let request = MigrateSchema {
             provider: wanted.record.name.to_string(),
             is_new: true,
-            files: files.iter().filter(|file| is_first(&file.name)).cloned().collect(),
+            files: files
+                .iter()
+                .filter(|file| is_first(&file.name))
+                .cloned()
+                .collect(),
             dry_run: false,
             skipped: None,
         };
@@ -81,10 +97,17 @@ impl Migrator {
         }
         let in_new = |why: String| format!("in the new database, {why}");
         let there = History::read(to).await.map_err(|error| error_chain(&error))?;
-        let mut unknown: Vec<_> = all.iter().filter(|file| !there.contains(&file.name)).cloned().collect();
+        let mut unknown: Vec<_> = all
+            .iter()
+            .filter(|file| !there.contains(&file.name))
+            .cloned()
+            .collect();
         unknown.sort_by_key(|file| !is_first(&file.name));
         rehearse(to, &[], &unknown).await.map_err(in_new)?;
-        let migrated = self.deployer.migrate(&wanted.after(), desired, wanted.to.host.as_ref(), &request).await?;
+        let migrated = self
+            .deployer
+            .migrate(&wanted.after(), desired, wanted.to.host.as_ref(), &request)
+            .await?;
         match migrated.error {
             Some(why) => Err(in_new(why)),
             None => Ok(Prepared {
@@ -101,7 +124,11 @@ impl Migrator {
 ///
 /// # Errors
 /// The name of the file that fails, with its line and the reason.
-pub(super) async fn rehearse(database: &dyn SqlTables, tables: &[TablePlan], files: &[Migration]) -> Result<(), String> {
+pub(super) async fn rehearse(
+    database: &dyn SqlTables,
+    tables: &[TablePlan],
+    files: &[Migration],
+) -> Result<(), String> {
     // SQLite commits every script that succeeds, so the rehearsal ends with a statement that fails.
     const END: &str = "weft_end_of_rehearsal";
     let (dialect, deadline) = (database.dialect(), Instant::now() + TIME_MAX);
@@ -109,7 +136,10 @@ pub(super) async fn rehearse(database: &dyn SqlTables, tables: &[TablePlan], fil
     let created = created.flat_map(|planned| statements(&planned.table, planned.from, dialect));
     let created: String = created.map(|statement| statement + ";\n").collect();
     let files: Vec<_> = files.iter().take_while(|file| file.is_atomic()).collect();
-    let texts: Vec<_> = files.iter().map(|file| without_transactions(&file.sql, dialect) + "\n;\n").collect();
+    let texts: Vec<_> = files
+        .iter()
+        .map(|file| without_transactions(&file.sql, dialect) + "\n;\n")
+        .collect();
     let run_until = async |last: usize| {
         let script = Script {
             before: format!("{created}{}SELECT 1", texts[..last].concat()),
@@ -119,7 +149,12 @@ pub(super) async fn rehearse(database: &dyn SqlTables, tables: &[TablePlan], fil
         };
         let error = database.run_script(script, deadline).await.err();
         let error = error.filter(|error| !error_chain(error).contains(END));
-        error.map_or(Ok(()), |error| Err(error_chain(&MigrationError::Failed(files[last].name.clone(), error))))
+        error.map_or(Ok(()), |error| {
+            Err(error_chain(&MigrationError::Failed(
+                files[last].name.clone(),
+                error,
+            )))
+        })
     };
     if files.is_empty() || run_until(files.len() - 1).await.is_ok() {
         return Ok(());
@@ -135,7 +170,8 @@ fn without_transactions(sql: &str, dialect: Dialect) -> String {
     let mut text = sql.to_owned();
     for range in lexer::statements(sql, dialect).into_iter().rev() {
         let statement = &sql[range.clone()];
-        if ["BEGIN", "START", "COMMIT", "END"].contains(&first_word(statement).to_ascii_uppercase().as_str()) {
+        if ["BEGIN", "START", "COMMIT", "END"].contains(&first_word(statement).to_ascii_uppercase().as_str())
+        {
             text.replace_range(range, &"\n".repeat(statement.matches('\n').count()));
         }
     }

@@ -21,9 +21,15 @@ const PAGE_LEN: usize = 250;
 ///
 /// # Errors
 /// [`TablesError::Refused`] names what can't be created in the new database.
-pub(super) async fn planned(from: &dyn SqlTables, to: &dyn SqlTables, keeps_history: bool) -> Result<Vec<TablePlan>, TablesError> {
+pub(super) async fn planned(
+    from: &dyn SqlTables,
+    to: &dyn SqlTables,
+    keeps_history: bool,
+) -> Result<Vec<TablePlan>, TablesError> {
     let mut schema = from.schema().await?;
-    schema.tables.retain(|table| !(keeps_history && table.name == HISTORY_TABLE));
+    schema
+        .tables
+        .retain(|table| !(keeps_history && table.name == HISTORY_TABLE));
     plan(&schema, &to.schema().await?).map_err(TablesError::Refused)
 }
 

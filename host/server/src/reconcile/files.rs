@@ -65,24 +65,42 @@ impl Reconciler {
         let (name, is_target) = (&replacement.provider, replacement.migration.is_some());
         let desired = self.desired().await.map_err(|error| error_chain(&error))?;
         let changed = || format!("{name} was changed meanwhile, and nothing was replaced");
-        let record = desired.providers.get(name).filter(|record| record.backend == replacement.backend);
+        let record = desired
+            .providers
+            .get(name)
+            .filter(|record| record.backend == replacement.backend);
         let record = record.ok_or_else(changed)?;
         let path = data_path(record, &self.provider_folder).ok_or_else(changed)?;
         match &replacement.migration {
             None => refuse_during_migration(&desired, name)?,
             Some((at, pass)) => {
-                let migration = desired.migrations.get(name).filter(|now| (&now.at, now.pass) == (at, *pass));
-                migration.filter(|now| now.step < Step::Switched).ok_or_else(changed)?;
+                let migration = desired
+                    .migrations
+                    .get(name)
+                    .filter(|now| (&now.at, now.pass) == (at, *pass));
+                migration
+                    .filter(|now| now.step < Step::Switched)
+                    .ok_or_else(changed)?;
             }
         }
-        let has_file = |(open, provider): &&(ProviderRecord, std::sync::Arc<weft_runtime::provider::Provider>)| {
-            !provider.is_remote() && data_path(open, &self.provider_folder).as_ref() == Some(&path)
+        let has_file =
+            |(open, provider): &&(ProviderRecord, std::sync::Arc<weft_runtime::provider::Provider>)| {
+                !provider.is_remote() && data_path(open, &self.provider_folder).as_ref() == Some(&path)
+            };
+        let open = if is_target {
+            self.targets.get(name)
+        } else {
+            self.providers.get(name)
         };
-        let open = if is_target { self.targets.get(name) } else { self.providers.get(name) };
         let open = open.filter(has_file).cloned();
-        let mut others = self.retiring.iter().chain(self.targets.values().filter(|_| !is_target));
+        let mut others = self
+            .retiring
+            .iter()
+            .chain(self.targets.values().filter(|_| !is_target));
         if others.any(|other| has_file(&other)) || is_target && open.is_none() {
-            return Err(format!("the store of {name} is being opened or closed: try again"));
+            return Err(format!(
+                "the store of {name} is being opened or closed: try again"
+            ));
         }
         if replacement.done.is_closed() {
             return Err("the transfer was cancelled".to_owned());
@@ -105,7 +123,11 @@ impl Reconciler {
         };
         if let Err(ReplaceError::Closed(_)) = &had_previous {
             // The next round opens it again, or reports a condition.
-            drop(if is_target { self.targets.remove(name) } else { self.providers.remove(name) });
+            drop(if is_target {
+                self.targets.remove(name)
+            } else {
+                self.providers.remove(name)
+            });
         }
         let had_previous = had_previous.map_err(|error| error_chain(&error))?;
         if is_target {
@@ -135,8 +157,12 @@ impl Reconciler {
             return;
         }
         match set_aside(&path) {
-            Ok(kept) => tracing::info!(provider, path = %kept.display(), "renamed a file whose data is on another host"),
-            Err(error) => tracing::warn!(path = %shown, %error, "failed to rename the files of a provider that has moved"),
+            Ok(kept) => {
+                tracing::info!(provider, path = %kept.display(), "renamed a file whose data is on another host")
+            }
+            Err(error) => {
+                tracing::warn!(path = %shown, %error, "failed to rename the files of a provider that has moved")
+            }
         }
     }
 }

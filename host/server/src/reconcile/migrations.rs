@@ -294,7 +294,8 @@ impl Reconciler {
         if let Some(path) = data_path(wanted, &self.provider_folder) {
             self.copied_files.remove(&path);
         }
-        self.copied_files.extend(data_path(&old_record, &self.provider_folder));
+        self.copied_files
+            .extend(data_path(&old_record, &self.provider_folder));
         self.retiring.push((old_record, Arc::new(old)));
         self.targets.remove(&open.name);
         tracing::info!(

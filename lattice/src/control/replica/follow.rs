@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use super::Replica;
 use crate::backoff::Backoff;
 use crate::control::{
-    ControlStore, Entry, Event, Index, Origin, Position, RANGE_LEN_MAX, ReadError, Relation, WatchError,
-    ROW_OVERHEAD, is_journal, room_in_message,
+    ControlStore, Entry, Event, Index, Origin, Position, RANGE_LEN_MAX, ROW_OVERHEAD, ReadError, Relation,
+    WatchError, is_journal, room_in_message,
 };
 use crate::envelope::{EVENTS_MAX, EnvelopeError, Failure, Records, RecordsReply, RecordsRequest};
 
@@ -95,7 +95,10 @@ pub async fn answer(
         (Some(key), _) => {
             let key = Some(key.as_str()).filter(|key| !key.is_empty());
             let (entries, at) = control.range("", key, RANGE_LEN_MAX).await?;
-            (page_of(entries, at.of_store(), &control.origin(), len_max), at.of_store())
+            (
+                page_of(entries, at.of_store(), &control.origin(), len_max),
+                at.of_store(),
+            )
         }
         (None, Relation::Earlier) => {
             let deadline = if at_once { Instant::now() } else { deadline };

@@ -25,7 +25,9 @@ pub(super) type Files = BTreeMap<HostName, Vec<StoreFile>>;
 /// Asks all hosts for their files.
 pub(super) async fn ask_hosts(mesh: &Mesh, backups: &Backups) -> Files {
     let members = mesh.members();
-    let names = members.iter().filter_map(|member| member.host.name.parse::<HostName>().ok());
+    let names = members
+        .iter()
+        .filter_map(|member| member.host.name.parse::<HostName>().ok());
     let names: BTreeSet<_> = names.filter(|name| *name != mesh.name).collect();
     let asked = names.into_iter().map(async |name| {
         let answer: StoreFiles = mesh.ask(&name, "/v1/files").await?;
@@ -41,7 +43,13 @@ pub(super) async fn ask_hosts(mesh: &Mesh, backups: &Backups) -> Files {
 ///
 /// # Errors
 /// If the home of a provider cannot be decided.
-pub(super) fn adapt(entries: Vec<Entry>, index: Index, own: &HostName, now: &Desired, files: &Files) -> Result<(Vec<Entry>, Vec<String>), String> {
+pub(super) fn adapt(
+    entries: Vec<Entry>,
+    index: Index,
+    own: &HostName,
+    now: &Desired,
+    files: &Files,
+) -> Result<(Vec<Entry>, Vec<String>), String> {
     if let Some((name, _)) = now.migrations.iter().find(|(_, migration)| migration.is_active()) {
         return Err(format!(
             "the data of {name} is being migrated, and nothing was changed: wait for the end, or stop the migration with `weft provider cancel {name}`"
@@ -75,8 +83,14 @@ pub(super) fn adapt(entries: Vec<Entry>, index: Index, own: &HostName, now: &Des
         let current = files.iter().filter(|file| file.is_current);
         current.filter_map(move |file| Some((file.provider.parse::<ProviderName>().ok()?, host.clone())))
     });
-    let recorded = now.homes.iter().map(|(name, home)| (name.clone(), home.host.clone()));
-    for (name, host) in recorded.chain(current).filter(|(name, _)| !archived.contains(name)) {
+    let recorded = now
+        .homes
+        .iter()
+        .map(|(name, home)| (name.clone(), home.host.clone()));
+    for (name, host) in recorded
+        .chain(current)
+        .filter(|(name, _)| !archived.contains(name))
+    {
         put(key::home(&name), encode(&home_record(&name, &host)));
     }
     for record in providers {
@@ -102,7 +116,9 @@ pub(super) fn adapt(entries: Vec<Entry>, index: Index, own: &HostName, now: &Des
         let recorded = recorded.map(|deployed| deployed.host.as_ref().unwrap_or(own));
         let home = home_of(&record, &was, recorded, files)?;
         if home != was {
-            notes.push(format!("{name} stays on {home}, which has its data; the archive says {was}"));
+            notes.push(format!(
+                "{name} stays on {home}, which has its data; the archive says {was}"
+            ));
             put(key::home(&name), encode(&home_record(&name, &home)));
             let moved = ProviderRecord {
                 host: Some(home),
@@ -117,10 +133,21 @@ pub(super) fn adapt(entries: Vec<Entry>, index: Index, own: &HostName, now: &Des
 }
 
 /// The host with the newest data of a provider. `was` is its home in the archive, and `recorded` in the controller's records.
-fn home_of(record: &ProviderRecord, was: &HostName, recorded: Option<&HostName>, files: &Files) -> Result<HostName, String> {
+fn home_of(
+    record: &ProviderRecord,
+    was: &HostName,
+    recorded: Option<&HostName>,
+    files: &Files,
+) -> Result<HostName, String> {
     let holders = |is_wanted: &dyn Fn(&StoreFile) -> bool| -> Vec<&HostName> {
-        let is_it = |file: &StoreFile| file.provider == record.name.as_str() && file.backend == record.backend && is_wanted(file);
-        files.iter().filter(|(_, files)| files.iter().any(is_it)).map(|(host, _)| host).collect()
+        let is_it = |file: &StoreFile| {
+            file.provider == record.name.as_str() && file.backend == record.backend && is_wanted(file)
+        };
+        files
+            .iter()
+            .filter(|(_, files)| files.iter().any(is_it))
+            .map(|(host, _)| host)
+            .collect()
     };
     let (current, all) = (holders(&|file| file.is_current), holders(&|_| true));
     let candidates = match recorded {
