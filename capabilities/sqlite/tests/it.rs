@@ -96,7 +96,8 @@ async fn other_files_pragmas_and_lasting_session_state_are_denied() {
         "PRAGMA foreign_keys = OFF".to_owned(),
         "SELECT load_extension('x')".to_owned(),
         "CREATE TEMP TABLE x (i INTEGER)".to_owned(),
-        "CREATE VIRTUAL TABLE x USING fts5(t)".to_owned(),
+        "CREATE VIRTUAL TABLE x USING rtree(id, a, b)".to_owned(),
+        "CREATE VIRTUAL TABLE temp.x USING fts5(t)".to_owned(),
         "BEGIN".to_owned(),
     ] {
         for error in [

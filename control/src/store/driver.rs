@@ -250,7 +250,14 @@ impl Driver {
     fn back_up(&mut self) -> std::io::Result<()> {
         self.with_node(Node::flush);
         match &self.backup {
-            Some((path, copy)) if *self.committed.borrow() > Index(0) => copy_whole(path, copy),
+            Some((path, copy)) if *self.committed.borrow() > Index(0) => {
+                // An earlier copy may be the only one of its records.
+                let mut numbered = (1_u32..).map(|number| copy.with_added_extension(number.to_string()));
+                if let Some(free) = numbered.find(|name| !name.exists()).filter(|_| copy.exists()) {
+                    std::fs::rename(copy, free)?;
+                }
+                copy_whole(path, copy)
+            }
             _ => Ok(()),
         }
     }

@@ -243,7 +243,13 @@ impl Backups {
                 // The pipe also ends when the archive fails, so the upload is committed only after both have succeeded.
                 let (upload, ()) =
                     tokio::try_join!(upload.write_all(parts), this.write_archive(&job, at, pipe))?;
-                upload.commit(&*store, keep).await
+                let since = this
+                    .desired()
+                    .backups
+                    .get(&job.provider)
+                    .map(|record| record.since);
+                let since = since.and_then(|since| Timestamp::from_second(since.try_into().ok()?).ok());
+                upload.commit(&*store, keep, since.unwrap_or(at)).await
             })
     }
 

@@ -573,7 +573,9 @@ impl Reconciler {
             ),
             (None, Some(host)) => format!("its data is on the host {host}, and this one is in no lattice"),
             (None, None) => {
-                format!("its data is missing ({path}): restore a backup with `weft provider restore {name}`")
+                format!(
+                    "its data is missing ({path}): restore a backup with `weft provider restore {name} --from FILE`"
+                )
             }
         })
     }

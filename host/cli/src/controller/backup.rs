@@ -458,7 +458,7 @@ mod tests {
         let lines = missing.lines();
         assert!(lines[0].contains("weft push"));
         assert_eq!(lines[1], "  sha256:1f of a/b/c, a/b/d (too large)");
-        assert!(lines[2].contains("weft provider move"));
+        assert!(lines[2].contains("weft provider restore"));
         assert_eq!(lines[3], "  a/b/files (redb, was on the first controller)");
         assert!(lines[4].contains("root.key"));
         assert_eq!(lines[5..], ["  3f of a/b/password"]);

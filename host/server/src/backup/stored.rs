@@ -19,6 +19,8 @@ use super::refused;
 const EXTENSION: &str = ".tar";
 /// Backups whose sizes are looked up at once.
 const AT_ONCE: usize = 16;
+/// How long the backups of an earlier store are safe from those of a new one: long enough to notice that data is missing.
+const INHERITED_FOR: jiff::SignedDuration = jiff::SignedDuration::from_hours(14 * 24);
 
 /// The namespace and the app name under which the backups of `provider`'s app are stored. No app's name contains a dot.
 pub(crate) fn scope(provider: &ProviderName) -> (String, String) {
@@ -26,6 +28,11 @@ pub(crate) fn scope(provider: &ProviderName) -> (String, String) {
         provider.namespace().to_owned(),
         format!("{}.backups", provider.app()),
     )
+}
+
+/// The name of the backup that begins at a time. Names sort like their times.
+fn name_at(time: Timestamp) -> String {
+    time.strftime("%Y%m%dT%H%M%SZ").to_string()
 }
 
 fn failed(error: BlobError) -> io::Error {
@@ -127,7 +134,7 @@ impl Upload {
         provider: &ProviderName,
         at: Timestamp,
     ) -> io::Result<Self> {
-        let (container, name) = (container(provider)?, at.strftime("%Y%m%dT%H%M%SZ").to_string());
+        let (container, name) = (container(provider)?, name_at(at));
         match store.create_container(&container).await {
             Ok(()) | Err(BlobError::ContainerExists) => {}
             Err(error) => return Err(failed(error)),
@@ -148,13 +155,18 @@ impl Upload {
         Ok(self)
     }
 
-    /// Completes the backup, and then deletes the oldest ones until `keep` are left.
-    pub(super) async fn commit(self, store: &dyn BlobStore, keep: u32) -> io::Result<()> {
+    /// Completes the backup, and then deletes the oldest ones until `keep` are left. `since` is when the schedule began for
+    /// this store. Backups from before then stay for [`INHERITED_FOR`], because the store may have started empty.
+    pub(super) async fn commit(self, store: &dyn BlobStore, keep: u32, since: Timestamp) -> io::Result<()> {
         self.writer.commit(&self.object).await.map_err(failed)?;
         let container = self.object.container();
         // The new backup stays even if a clock that was ahead has given later names to others.
         let mut others = names(store, container).await?;
-        others.retain(|name| *name != self.name);
+        let (is_young, first) = (
+            Timestamp::now().duration_since(since) < INHERITED_FOR,
+            name_at(since),
+        );
+        others.retain(|name| *name != self.name && !(is_young && *name < first));
         others.truncate((others.len() + 1).saturating_sub(keep as usize));
         for names in others.chunks(PAGE_LEN_MAX) {
             let objects = names.iter().map(|name| object(container, name));
@@ -164,5 +176,29 @@ impl Upload {
                 .map_err(failed)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::SignedDuration;
+    use weft_capabilities::MemoryBlobStore;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn backups_of_a_new_store_do_not_push_out_those_of_the_lost_one() {
+        let (store, provider) = (MemoryBlobStore::default(), "default/shop/db".parse().unwrap());
+        let days_ago = |days: i64| Timestamp::now() - SignedDuration::from_hours(days * 24);
+        let back_up = async |at, since| {
+            let upload = Upload::begin(&store, &provider, at).await.unwrap();
+            upload.commit(&store, 1, since).await.unwrap();
+            names(&store, &container(&provider).unwrap()).await.unwrap()
+        };
+        let (good, empty, newest) = (days_ago(20), days_ago(2), days_ago(1));
+        back_up(good, days_ago(30)).await;
+        back_up(empty, days_ago(3)).await;
+        assert_eq!(back_up(newest, days_ago(3)).await, [good, newest].map(name_at));
+        assert_eq!(back_up(newest, days_ago(15)).await, [name_at(newest)]);
     }
 }

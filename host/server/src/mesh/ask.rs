@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use weft_api::{Actors, Problem};
 use weft_compose::{ActorName, HostName};
+use weft_lattice::rpc::{Candidate, Locality};
 use weft_runtime::group::{GroupClient, HOST_NAMESPACE};
 
 use super::http::{send, whole};
@@ -29,14 +30,18 @@ impl Mesh {
     /// Like [`Self::ask`], for one particular process of a host.
     pub(super) async fn ask_run<T: DeserializeOwned>(&self, run: &Member, path: &str) -> Option<T> {
         let joined = self.joined.load_full()?;
-        let subject = self
-            .settings
-            .subjects
-            .call(run.host.address.as_str(), HOST_NAMESPACE);
+        let candidate = Candidate {
+            address: run.host.address.clone(),
+            place: Locality::default(),
+            revision: 0,
+        };
         let reach = GroupClient {
             client: joined.client().clone(),
             streams: joined.streams.clone(),
-            targets: joined.client().subject_targets(subject.ok()?),
+            targets: joined
+                .client()
+                .targets(HOST_NAMESPACE, &[candidate], Vec::new())
+                .ok()?,
         };
         self.get(&reach, path).await
     }

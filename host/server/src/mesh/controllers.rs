@@ -186,8 +186,8 @@ impl Mesh {
             .find(|member| member.details.is_member && member.details.store.as_ref() != Some(own))
         {
             return Some(format!(
-                "{} has another control store ({}) than this host ({own}), and both have records: start the \
-                 wrong one without --controller, then `weft controller reset` gives it the records of the other",
+                "{} has another control store ({}) than this host ({own}), and both have records: a controller \
+                 that has just stopped is forgotten within a minute; if both are running, start the wrong one without --controller, then `weft controller reset` gives it the records of the other",
                 other.host.name,
                 other.details.store_text()
             ));

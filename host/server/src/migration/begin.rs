@@ -315,8 +315,10 @@ impl Migrator {
             .expect(&app_key, Expected::Modified(app.modified))
             .put(&app_key, app.value)
             .put(&provider_key, encode(&moved))
+            // Its schedule begins again, which protects the backups of the previous store for a while.
+            .delete(key::backup(name))
             .put(key::home(name), encode(&home_record(name, host)));
-        let message = format!("{} is on {host}, without its data", name.name());
+        let message = format!("{} is on {host}, with the data that this host has", name.name());
         let write = with_event(write, "provider", Some(&name.app_name()), &message);
         self.control.commit(write).await?;
         Ok(())

@@ -45,10 +45,15 @@ impl Wanted {
         }
     }
 
-    /// The new store, if it is open and all hosts reach it.
-    fn shared_store(&self) -> Option<&Backend> {
+    /// The new store, if it is open.
+    fn store(&self) -> Option<Backend> {
         let (provider, _) = self.opened.as_ref().ok()?;
-        (!is_single_host(&self.to.backend)).then_some(&provider.backend)
+        Some(provider.guard.gate.as_ref()?.store())
+    }
+
+    /// The new store, if it is open and all hosts reach it.
+    fn shared_store(&self) -> Option<Backend> {
+        self.store().filter(|_| !is_single_host(&self.to.backend))
     }
 
     /// Closes the new store.
@@ -106,7 +111,7 @@ impl Migrator {
             return (&from.backend, &from.host) == (&wanted.to.backend, &wanted.to.host);
         }
         if let (Some(old), Some(new)) = (self.store(name), wanted.shared_store())
-            && let Ok(is_same) = is_same_store(&old, new, name).await
+            && let Ok(is_same) = is_same_store(&old, &new, name).await
         {
             return is_same;
         }
@@ -137,9 +142,9 @@ impl Migrator {
         let deployed = deployed.filter_map(|other| Some((other.name.clone(), self.store(&other.name)?)));
         let planned = others
             .iter()
-            .filter_map(|other| Some((other.record.name.clone(), other.shared_store()?.clone())));
+            .filter_map(|other| Some((other.record.name.clone(), other.shared_store()?)));
         let stores: Vec<_> = deployed.chain(planned).collect();
-        let asked = stores.iter().map(|(_, store)| is_same_store(store, new, name));
+        let asked = stores.iter().map(|(_, store)| is_same_store(store, &new, name));
         let answers = futures::future::join_all(asked).await;
         match stores.iter().zip(answers).find(|(_, answer)| *answer == Ok(true)) {
             Some(((other, _), _)) if other.namespace() == name.namespace() => {
@@ -169,13 +174,13 @@ impl Migrator {
         let opened = wanted.opened.as_ref();
         let (new, _) =
             opened.map_err(|why| refused(format!("the new backend could not be opened: {why}")))?;
-        let (Some(Backend::Sql(from)), Backend::Sql(to)) = (self.store(name), &new.backend) else {
+        let (Some(Backend::Sql(from)), Some(Backend::Sql(to))) = (self.store(name), wanted.store()) else {
             return Err(refused(
                 "its database is not open: see `weft get conditions`".to_owned(),
             ));
         };
         let prepared = async {
-            let (from, to) = (tables_of(&from)?, tables_of(to)?);
+            let (from, to) = (tables_of(&from)?, tables_of(&to)?);
             if !leave_behind {
                 check_nothing_stays_behind(from, to).await?;
             }

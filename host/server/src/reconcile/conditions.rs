@@ -81,7 +81,7 @@ impl Progress {
             subject: format!("provider {name}"),
             reason: format!(
                 "the host that has its data, {home}, can't be reached: start it again; only if it is lost permanently, restore a \
-                 backup on another host with `weft provider restore {name} --to HOST`, or begin with an empty store by `weft \
+                 backup on another host with `weft provider restore {name} --from FILE --to HOST`, or begin with an empty store by `weft \
                  provider move {name} --to HOST --no-copy`"
             ),
             since: *since,

@@ -100,7 +100,9 @@ async fn keys_and_objects_under_another_url_are_not_copied_into_themselves() {
             .status,
         200
     );
-    assert_is_not_copied(&host, &objects(&s3.url().replace("127.0.0.1", "localhost"))).await;
+    let port = weft_servers::free_port();
+    let _same_bucket = s3.also_at(port);
+    assert_is_not_copied(&host, &objects(&format!("http://127.0.0.1:{port}"))).await;
     assert_eq!(host.get("/object?container=c&name=o").await.text(), "kept");
 }
 

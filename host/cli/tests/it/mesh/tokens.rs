@@ -123,8 +123,9 @@ async fn a_reader_changes_nothing_and_reads_no_stored_records() {
             .header("host", "localhost")
             .header("authorization", format!("Bearer {}", token.trim()));
         let status = send(address, request.body(empty()).unwrap()).await.status;
-        let is_private =
-            ["/v1/controller/records", "/v1/tokens", "/v1/artifacts/{digest}"].contains(&route.path);
+        let of_backups = ["/v1/backups", "/v1/transfer", "/v1/transfer/data", "/v1/files"];
+        let is_private = of_backups.contains(&route.path)
+            || ["/v1/controller/records", "/v1/tokens", "/v1/artifacts/{digest}"].contains(&route.path);
         assert_eq!(
             status == 403,
             route.method != "GET" || is_private,
