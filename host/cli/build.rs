@@ -13,8 +13,6 @@ fn main() {
 }
 
 fn checked_out() -> Option<String> {
-    // A source archive may have been unpacked inside another project's repository.
-    git(&["ls-files", "--error-unmatch", "build.rs"])?;
     // Each commit and each checkout writes one of these.
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
     for name in ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref()) {
@@ -22,6 +20,8 @@ fn checked_out() -> Option<String> {
             println!("cargo::rerun-if-changed={path}");
         }
     }
+    // A source archive may have been unpacked inside another project's repository.
+    git(&["ls-files", "--error-unmatch", "build.rs"])?;
     git(&["rev-parse", "--short=8", "HEAD"])
 }
 

@@ -216,13 +216,12 @@ async fn deploy_that_would_be_refused_switches_no_provider() {
     let (host, app) = before_copy(&server).await;
     app.beside("db/postgres/1_first.sql", FOR_POSTGRES);
     let copy = ["deploy", &app.arg(), "--copy", "--replace"];
-    let unknown_link = [
-        &copy[..],
-        &["--set", "actors.web.links.weft:sql.provider=default/none/db"],
-    ]
-    .concat();
-    host.cli_fails(3, &[&copy[..], &["--paused"]].concat()).await;
-    host.cli_fails(3, &unknown_link).await;
+    let manifest = std::fs::read_to_string(app.path()).unwrap();
+    host.cli(&["deploy", &store("memory").arg()]).await;
+    app.write(&format!("{manifest}routes: [{{ actor: web }}]"));
+    assert_has(&host.cli_fails(3, &copy).await, "default/store");
+    assert_eq!(backend(&host), "sqlite");
+    app.write(&manifest);
     // The first file fails on any database, and the second only on these rows.
     for (text, reason) in [
         ("\nSELEC 1", "line 2"),

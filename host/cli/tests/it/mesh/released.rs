@@ -36,6 +36,15 @@ async fn data_folders_of_a_released_lattice_are_opened_and_its_hosts_agree() {
     }
 }
 
+#[tokio::test]
+async fn version_and_the_list_of_hosts_name_the_commit() {
+    let version = String::from_utf8(crate::support::weft(&["--version"]).stdout).unwrap();
+    let commit = env!("WEFT_COMMIT");
+    assert!(version.trim().ends_with(&format!("({commit})")), "{version}");
+    let hosts = Lattice::of(2).await.cli(&["get", "hosts"]);
+    assert_eq!(hosts.matches(&format!("+{commit}")).count(), 2, "{hosts}");
+}
+
 async fn wait_for_three_voters(host: &Weft) {
     let mut told = String::new();
     for _ in 0..300 {
