@@ -36,7 +36,7 @@ const CONSTRAINTS: &str =
 /// Indexes of a relation that belong to no constraint, with a row for each of their columns.
 const INDEXES: &str = "SELECT ic.relname, a.attname, i.indisunique,
         am.amname = 'btree' AND i.indpred IS NULL AND i.indexprs IS NULL AND i.indnkeyatts = i.indnatts
-            AND NOT (0 <> ANY (i.indoption::int2[]))
+            AND NOT (0 <> ANY (i.indoption::int2[])) AND pg_get_indexdef(i.indexrelid) NOT LIKE '% NULLS NOT DISTINCT%'
     FROM pg_catalog.pg_index i
     JOIN pg_catalog.pg_class ic ON ic.oid = i.indexrelid
     JOIN pg_catalog.pg_am am ON am.oid = ic.relam
@@ -176,7 +176,7 @@ impl PostgresSql {
             }
             match what.as_str() {
                 "p" => table.key.push(column),
-                "u" => {
+                "u" if !written.contains("NULLS NOT DISTINCT") => {
                     if is_new {
                         table.uniques.push(Vec::new());
                     }

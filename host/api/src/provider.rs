@@ -171,13 +171,16 @@ pub struct MoveToHost {
 }
 
 /// Active migrations.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Moves {
     /// The active migrations of the manifest's providers.
     pub moves: Vec<BegunMove>,
     /// Full names of the providers whose new settings name the store that they already use. Nothing is copied for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unchanged: Vec<String>,
+    /// What was done to the new stores before the migrations began.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// An active migration.

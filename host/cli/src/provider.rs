@@ -90,9 +90,9 @@ struct Cancel {
 
 pub(super) fn run(provider: &Provider, output: Output) -> Result<(), Failure> {
     let cancel = match &provider.command {
-        Command::Backup(wanted) => return backup::back_up(wanted, output),
-        Command::Backups(wanted) => return backup::list(wanted, output),
-        Command::Restore(wanted) => return backup::restore(wanted, output),
+        Command::Backup(wanted) => return backup::back_up(wanted, output).map_err(if_host_is_older),
+        Command::Backups(wanted) => return backup::list(wanted, output).map_err(if_host_is_older),
+        Command::Restore(wanted) => return backup::restore(wanted, output).map_err(if_host_is_older),
         Command::Cancel(cancel) => cancel,
         Command::Move(wanted) => return move_to_host(wanted, output),
     };
@@ -106,6 +106,15 @@ pub(super) fn run(provider: &Provider, output: Output) -> Result<(), Failure> {
         Output::Json => print_json(&cancelled.json),
         Output::Text => print(&format!("{} keeps its old backend", cancelled.read()?.provider)),
     }
+}
+
+/// Explains the answer of a host that lacks the routes for backups.
+fn if_host_is_older(failure: Failure) -> Failure {
+    if !failure.message.contains("there is nothing here") {
+        return failure;
+    }
+    let text = "the host that answered runs a version that knows no backups: update it, or reach a newer host with --data or --server";
+    Failure::text(failure.exit, text)
 }
 
 /// Moves the data of a provider to another host, and waits until that is done.
@@ -164,7 +173,11 @@ pub(super) fn migrate_data(
     let begun = with_progress("checking the stores", output, || {
         client.send(Method::POST, "/v1/moves", &body)
     });
-    let Moves { moves, unchanged } = match begun {
+    let Moves {
+        moves,
+        unchanged,
+        notes,
+    } = match begun {
         Err(failure)
             if failure.message.contains("unknown field `deploy`")
                 || failure.message.contains("unknown field `leave_behind`") =>
@@ -183,6 +196,9 @@ pub(super) fn migrate_data(
         }
         begun => begun?,
     };
+    for note in notes {
+        print_stderr(&format!("weft: {note}"));
+    }
     for name in unchanged {
         print_stderr(&format!(
             "weft: the new settings of {name} name the same store, so nothing is copied"

@@ -88,7 +88,11 @@ pub(super) fn read(folder: &Path, backend: &str) -> Result<Vec<SchemaFile>, Fail
             return Err(Failure::text(Exit::Input, text));
         }
         let text = app_files::text_of("the migration", &file.path)?;
-        files.extend(forward::read(&file.name, &text, dialect, file.was_read()));
+        let mut read = forward::read(&file.name, &text, dialect, file.was_read());
+        if let Some(read) = &mut read {
+            read.problem = read.problem.take().or_else(|| doubt(file, &names));
+        }
+        files.extend(read);
     }
     if let Some(other) = other_dialect {
         let problem = format!(
@@ -195,6 +199,26 @@ fn is_undo(name: &str, all: &BTreeSet<String>) -> bool {
     let is_marked = parts.first() != Some(&"do") && parts.iter().any(|part| UNDO_WORDS.contains(part));
     let is_of_flyway = is_numbered_after_u(name) && name.contains("__");
     undoes_sibling || is_marked && parts.last() != Some(&"up") || is_of_flyway
+}
+
+/// Says why a file may not be meant to run, although it is in the place of a migration.
+fn doubt(file: &Found, all: &BTreeSet<String>) -> Option<String> {
+    let (name, lower) = (&file.name, file.name.to_lowercase());
+    if file.path.with_added_extension("conf").exists() {
+        return Some(format!(
+            "{name}.conf has settings of Flyway, which Weft does not apply: remove it"
+        ));
+    }
+    let may_undo = lower
+        .split(['.', '_', '-'])
+        .any(|word| UNDO_WORDS.contains(&word))
+        || lower.ends_with(".prev.sql");
+    let is_twin = |other: &&String| **other != lower && order(other) == order(&lower) && !is_undo(other, all);
+    let twin = all.iter().filter(|_| may_undo).find(is_twin)?;
+    Some(format!(
+        "{name} has the number of {twin} and may undo it: end its name in .down.sql if it does, and give it a number of its own \
+         otherwise"
+    ))
 }
 
 /// Says why a file fits no known layout.
@@ -318,6 +342,21 @@ mod tests {
             ),
         ] {
             assert_eq!(names(files, "sqlite"), expected);
+        }
+    }
+
+    #[test]
+    fn file_that_may_not_be_meant_to_run_is_a_problem() {
+        for (files, expected) in [
+            (
+                ["1_create_a.sql", "1_rollback_a.sql"],
+                "1_create_a.sql 1_rollback_a.sql!",
+            ),
+            (["1_a.next.sql", "1_a.prev.sql"], "1_a.next.sql 1_a.prev.sql!"),
+            (["V1__a.sql", "V1__a.sql.conf"], "V1__a.sql!"),
+            (["1_a.sql", "2_rollback_log.sql"], "1_a.sql 2_rollback_log.sql"),
+        ] {
+            assert_eq!(names(&files, "sqlite"), expected);
         }
     }
 

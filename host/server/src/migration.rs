@@ -15,6 +15,8 @@ mod prepare;
 mod same;
 mod schema;
 mod tables;
+mod triggers;
+mod values;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -65,7 +67,11 @@ pub(crate) const ROUNDS_MAX: usize = 20;
 
 /// The state of the migrations that this host drives, for the admin API and metrics.
 #[derive(Debug, Default)]
-pub(crate) struct Migrations(Mutex<BTreeMap<ProviderName, Report>>);
+pub(crate) struct Migrations {
+    reports: Mutex<BTreeMap<ProviderName, Report>>,
+    /// Held from the check of a new store until the record that claims it is written.
+    beginning: tokio::sync::Mutex<()>,
+}
 
 /// The state of one migration.
 #[derive(Debug, Clone, Default)]
@@ -95,7 +101,7 @@ impl Migrations {
     }
 
     fn with_reports<T>(&self, run: impl FnOnce(&mut BTreeMap<ProviderName, Report>) -> T) -> T {
-        run(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        run(&mut self.reports.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn update(&self, provider: &ProviderName, change: impl FnOnce(&mut Report)) {

@@ -42,7 +42,7 @@ enum Marker {
     Down,
     /// The statements undo the migration if the file also marks its forward part. Otherwise that is unclear.
     DownIfUp,
-    /// The comment begins with "down" and goes on. It is unclear only in a file that marks no undo part.
+    /// The comment begins with a word such as "down" and goes on. It is unclear only in a file that marks no undo part.
     Unclear,
 }
 
@@ -71,17 +71,53 @@ fn marker(comment: &str) -> Option<Marker> {
         "up" | "@up" | "upgrade" | "migration up" => Some(Marker::Up),
         _ if begins("up migration") => Some(Marker::Up),
         words if DOUBTFUL.contains(&words) || begins("down migration") => Some(Marker::DownIfUp),
-        _ => begins("down").then_some(Marker::Unclear),
+        _ => DOUBTFUL.into_iter().any(begins).then_some(Marker::Unclear),
+    }
+}
+
+/// Whether a comment tells Liquibase, goose or tern to skip or to rewrite statements.
+fn is_condition(comment: &str) -> bool {
+    const OF_CHANGESETS: [&str; 7] = [
+        "ignore:true",
+        "dbms:",
+        "context:",
+        "contexts:",
+        "contextfilter:",
+        "labels:",
+        "runalways:true",
+    ];
+    let words = comment.trim_start_matches(['-', ' ', '\t']).to_lowercase();
+    let mut attributes = words
+        .strip_prefix("changeset ")
+        .unwrap_or_default()
+        .split_whitespace()
+        .skip(1);
+    attributes.any(|attribute| OF_CHANGESETS.iter().any(|start| attribute.starts_with(start)))
+        || [
+            "preconditions on",
+            "precondition-",
+            "ignorelines:",
+            "+goose envsub on",
+            "{{",
+        ]
+        .iter()
+        .any(|start| words.starts_with(start))
+}
+
+/// Gives a file the line ends of Unix, if an editor or git gave it others. In a file that has such line ends, a carriage return
+/// is part of a value, as in the output of `pg_dump`.
+fn with_line_feeds(text: &str) -> String {
+    match (text.matches('\n').count(), text.matches("\r\n").count()) {
+        (0, _) => text.replace('\r', "\n"),
+        (all, of_windows) if all == of_windows => text.replace("\r\n", "\n"),
+        _ => text.to_owned(),
     }
 }
 
 /// Reads the file `name`. Returns `None` if it contains no statement to run. `was_read` says whether versions up to 0.2
 /// read a file of this name.
 pub(super) fn read(name: &str, text: &str, dialect: Dialect, was_read: bool) -> Option<SchemaFile> {
-    let text = text
-        .trim_start_matches('\u{feff}')
-        .replace("\r\n", "\n")
-        .replace('\r', "\n");
+    let text = with_line_feeds(text.trim_start_matches('\u{feff}'));
     let earlier = earlier_forward_part(&text).filter(|_| was_read);
     let (sql, problem) = match forward_part(&text, dialect) {
         Ok(sql) => (sql, None),
@@ -105,6 +141,7 @@ pub(super) fn read(name: &str, text: &str, dialect: Dialect, was_read: bool) -> 
         name: name.to_owned(),
         earlier_digest: earlier
             .filter(|earlier| *earlier != sql)
+            .map(|earlier| earlier.replace("\r\n", "\n").replace('\r', "\n"))
             .map(|earlier| Digest::of(earlier.trim().as_bytes()).to_string()),
         was_skipped: earlier.is_none(),
         sql,
@@ -168,6 +205,13 @@ fn forward_part(text: &str, dialect: Dialect) -> Result<String, Problem> {
             }
             (Some((_, Marker::DownIfUp)), _) => unclear = unclear.or(Some(piece.at)),
             (Some((_, Marker::Unclear)), _) if has_up && !marks_undo => unclear = unclear.or(Some(piece.at)),
+            (_, PieceKind::Comment) if is_condition(piece.text) => {
+                return problem(
+                    piece.at,
+                    "this comment tells another migration tool to skip or to rewrite statements, which Weft does not do: write \
+                     the statements as they should run, and remove the condition",
+                );
+            }
             (_, PieceKind::Backslash) => {
                 let command = piece.text.split_whitespace().next().unwrap_or_default();
                 // pg_dump writes these two around a dump, to restrict the commands that psql accepts.
@@ -278,6 +322,25 @@ mod tests {
         for (text, expected) in [
             ("SELECT 1;\n-- Down\nDROP t;", "may begin a part that undoes"),
             ("-- Up\n-- Down: drop it\nDROP t;", "may begin a part that undoes"),
+            (
+                "-- Up\n-- Rollback script\nDROP t;",
+                "may begin a part that undoes",
+            ),
+            ("-- Up\n-- Undo changes\nDROP t;", "may begin a part that undoes"),
+            (
+                "\n--changeset me:2 ignore:true\nDROP t;",
+                "another migration tool",
+            ),
+            (
+                "\n--changeset me:2 dbms:oracle\nDROP t;",
+                "another migration tool",
+            ),
+            (
+                "\n--preconditions onFail:MARK_RAN\nDROP t;",
+                "another migration tool",
+            ),
+            ("\n-- +goose ENVSUB ON\nSELECT '${A}';", "another migration tool"),
+            ("\n-- {{ if .dev }}\nDROP t;", "another migration tool"),
             ("SELECT 1;\n\\connect other", "`\\connect` is a command of psql"),
             ("SELECT 1;\nCOPY t (a) FROM stdin;\n1\n\\.", "pg_dump --inserts"),
             ("SELECT 1;\n/* SELECT 2;", "does not end"),
@@ -289,6 +352,12 @@ mod tests {
                 "{problem}"
             );
         }
+    }
+
+    #[test]
+    fn carriage_return_is_a_line_end_only_if_all_lines_have_it() {
+        assert_eq!(file("SELECT 'a\r\nb';\r\n").sql, "SELECT 'a\nb';\n");
+        assert_eq!(file("SELECT 'a\r\nb\rc';\n").sql, "SELECT 'a\r\nb\rc';\n");
     }
 
     #[test]

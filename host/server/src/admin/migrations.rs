@@ -99,7 +99,7 @@ pub(super) async fn to_host(
     );
     Ok(Json(Moves {
         moves,
-        unchanged: Vec::new(),
+        ..Moves::default()
     }))
 }
 

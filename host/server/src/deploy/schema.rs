@@ -289,6 +289,16 @@ async fn run_files(
     } else {
         done.warnings = warnings(&plan.held, &plan.misread);
     }
+    // Postgrator's undo files were run like any other.
+    let undone = history
+        .names()
+        .filter(|name| name.contains(".undo.") && migrations.iter().all(|file| file.name != *name));
+    done.warnings.extend(undone.min().map(|name| {
+        format!(
+            "an earlier version of Weft ran {name}, which undoes a migration: check the schema and repair it in a new file; \
+             deleting the row of that name from weft_migrations with `weft sql` ends this warning"
+        )
+    }));
     for migration in plan.pending {
         if request.dry_run || migration.run(database, deadline).await? {
             done.ran.push(migration.name.clone());
@@ -320,14 +330,11 @@ fn warnings(held: &[&Migration], misread: &[&Migration]) -> Vec<String> {
 
 /// A file is the same whatever line ends git or an editor gave it.
 pub(crate) fn migration(file: &SchemaFile) -> Migration {
-    let sql = file
-        .sql
-        .trim_start_matches('\u{feff}')
-        .replace("\r\n", "\n")
-        .replace('\r', "\n");
+    let sql = file.sql.trim_start_matches('\u{feff}').to_owned();
+    let with_line_feeds = sql.replace("\r\n", "\n").replace('\r', "\n");
     Migration {
         name: file.name.clone(),
-        digest: Digest::of(sql.trim().as_bytes()).to_string(),
+        digest: Digest::of(with_line_feeds.trim().as_bytes()).to_string(),
         earlier_digest: file.earlier_digest.clone(),
         was_skipped: file.was_skipped,
         problem: file.problem.clone(),

@@ -22,6 +22,9 @@ use crate::mesh::homes::home_record;
 /// How long to wait until this host has read what was written.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long the start of a migration waits for that of another app.
+const BEGIN_WAIT: Duration = Duration::from_secs(30);
+
 /// A migration was not started, or not cancelled. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BeginError {
@@ -166,16 +169,13 @@ impl Migrator {
                     .await?;
             }
             let deploy = deploy.as_ref().map(|(_, deploy)| deploy);
-            self.begin_all(&changed, &desired, deploy, options, by).await
+            self.begin_all(&changed, deploy, options, by).await
         };
         let begun = begun.await;
         for wanted in changed {
             wanted.close().await;
         }
-        Ok(Moves {
-            moves: begun?,
-            unchanged,
-        })
+        Ok(Moves { unchanged, ..begun? })
     }
 
     /// The new backend of a provider, if the manifest gives it other settings than it is deployed with.
@@ -204,11 +204,15 @@ impl Migrator {
     async fn begin_all(
         &self,
         changed: &[Wanted],
-        desired: &Desired,
         deploy: Option<&DeployOptions>,
         options: MigrationOptions,
         by: &str,
-    ) -> Result<Vec<BegunMove>, BeginError> {
+    ) -> Result<Moves, BeginError> {
+        // Two apps must not both find the same database unused.
+        let alone = tokio::time::timeout(BEGIN_WAIT, self.migrations.beginning.lock()).await;
+        let _alone = alone
+            .map_err(|_| DeployError::refused("the migration of another app is being prepared: try again"))?;
+        let (desired, mut notes) = (&*self.deployer.desired().await?, Vec::new());
         for (at, wanted) in changed.iter().enumerate() {
             self.check_not_shared(wanted, &changed[..at], desired, options.replace)
                 .await?;
@@ -224,6 +228,12 @@ impl Migrator {
                 let prepared = self
                     .prepare_database(wanted, desired, deploy, options.leave_behind)
                     .await?;
+                if !prepared.ran.is_empty() {
+                    let files = prepared.ran.join(", ");
+                    notes.push(format!(
+                        "{files} ran in the new database of {name}, before any row was copied"
+                    ));
+                }
                 (options.replace, keeps_history) =
                     (options.replace || prepared.was_empty, prepared.keeps_history);
                 self.migrations
@@ -234,7 +244,11 @@ impl Migrator {
                 .begin_one(provider, wanted.to.clone(), options, keeps_history, beginning)
                 .await?;
         }
-        self.commit(beginning).await
+        Ok(Moves {
+            moves: self.commit(beginning).await?,
+            notes,
+            ..Moves::default()
+        })
     }
 
     /// Starts to copy the data of a provider to another host.

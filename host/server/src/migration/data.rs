@@ -15,6 +15,7 @@ use weft_runtime::provider::{Backend, Gate, blob_store, key_value};
 
 use super::copy::{Scope, copy_all, copy_keys, first_in_use};
 use super::same::is_same_store;
+use super::triggers::without_triggers;
 use super::{BACKOFF_MIN, DriveError, Migrator, Pass, ROUNDS_MAX, objects, schema, tables};
 
 /// How long a new backend may take to respond before the migration fails.
@@ -213,8 +214,10 @@ impl Migrator {
                 );
             }
             Stores::Tables(from, to) => {
-                let (from, to) = both_tables(&from, &to)?;
-                tables::copy_while_used(from, to, record.keeps_history, &report.copied).await?;
+                let quiet = without_triggers(to.clone()).await?;
+                let (from, quiet) = both_tables(&from, &quiet)?;
+                tables::copy_while_used(from, quiet, record.keeps_history, &report.copied).await?;
+                let to = tables_of(&to).map_err(TablesError::Refused)?;
                 if !is_single_host(&record.to.backend) {
                     // A file that passed on empty tables may still fail on the rows.
                     schema::rehearse(to, &[], &report.pending)
@@ -252,6 +255,11 @@ impl Migrator {
         let name = &record.provider;
         let Stores::Tables(from, to) = self.stores(name)? else {
             return Err(DriveError::NotYet("a backend is not open"));
+        };
+        let to = if copies_file {
+            to
+        } else {
+            without_triggers(to).await?
         };
         let (from, to) = both_tables(&from, &to)?;
         // Statements whose callers have gone may still run. Another host with the database waited for them when it paused

@@ -143,9 +143,33 @@ impl Migrator {
         let planned = others
             .iter()
             .filter_map(|other| Some((other.record.name.clone(), other.shared_store()?)));
-        let stores: Vec<_> = deployed.chain(planned).collect();
+        let mut stores: Vec<_> = deployed.chain(planned).collect();
+        let mut running = Vec::new();
+        for (other, migration) in &desired.migrations {
+            let record = desired.providers.get(other).filter(|record| {
+                (other != name && record.capability == wanted.record.capability)
+                    && (other.app_name() == name.app_name() || record.capability == Capability::Sql)
+            });
+            if let Some(record) =
+                record.filter(|_| migration.is_active() && !is_single_host(&migration.to.backend))
+            {
+                let target = self
+                    .wanted(
+                        ProviderRecord::clone(record),
+                        wanted.stored.clone(),
+                        migration.to.clone(),
+                        desired,
+                    )
+                    .await;
+                stores.extend(target.store().map(|store| (other.clone(), store)));
+                running.push(target);
+            }
+        }
         let asked = stores.iter().map(|(_, store)| is_same_store(store, &new, name));
         let answers = futures::future::join_all(asked).await;
+        for target in running {
+            target.close().await;
+        }
         match stores.iter().zip(answers).find(|(_, answer)| *answer == Ok(true)) {
             Some(((other, _), _)) if other.namespace() == name.namespace() => {
                 Err(BeginError::SharedDatabase(name.clone(), other.to_string()))

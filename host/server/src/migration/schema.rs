@@ -26,6 +26,8 @@ pub(super) struct Prepared {
     pub keeps_history: bool,
     /// Whether the new database had no tables before that, so that all of its rows come from those files.
     pub was_empty: bool,
+    /// The files that have just run in the new database.
+    pub ran: Vec<String>,
     /// The files that will run after the switch.
     pub pending: Vec<Migration>,
 }
@@ -57,6 +59,9 @@ impl Migrator {
             let tables = planned(from, to, false)
                 .await
                 .map_err(|error| error_chain(&error))?;
+            if from.dialect() != to.dialect() && quotes_capitals(from, &all).await? {
+                return Err("translated tables would have lower-case names".to_owned());
+            }
             rehearse(to, &tables, &pending).await?;
             Ok(pending)
         };
@@ -73,13 +78,22 @@ impl Migrator {
         if let Some(mesh) = &self.mesh {
             mesh.check_level_from(KNOWS_BACKUPS, "schema migrations for another dialect")?;
         }
-        // A file that has not run in the old database may change rows, so it has to wait for them. Files with other names
-        // than those in the history can only be taken as a description of the same schema.
-        let has_same_names = history.names().next().is_some()
-            && history
-                .names()
-                .all(|name| files.iter().any(|file| file.name == name));
-        let is_first = |name: &str| !has_same_names || history.contains(name);
+        // A file that has not run in the old database may change rows, so it has to wait for them. If no name is in the
+        // history, the files can only be taken as a description of the same schema.
+        let known = files.iter().rposition(|file| history.contains(&file.name));
+        let (first, later) = files.split_at(known.map_or(files.len(), |last| last + 1));
+        let lacking = history
+            .names()
+            .filter(|name| files.iter().all(|file| file.name != *name))
+            .min();
+        if let (Some(lacking), Some(next)) = (lacking, later.first()) {
+            return Err(format!(
+                "{lacking} has run in the old database but is not among the files for the new one, so it is unclear whether {} is \
+                 new: give a file that makes the same change the name {lacking}, or add a file of that name with `SELECT 1;`",
+                next.name
+            ));
+        }
+        let is_first = |name: &str| first.iter().any(|file| file.name == name);
         let request = MigrateSchema {
             provider: wanted.record.name.to_string(),
             is_new: true,
@@ -97,26 +111,45 @@ impl Migrator {
         }
         let in_new = |why: String| format!("in the new database, {why}");
         let there = History::read(to).await.map_err(|error| error_chain(&error))?;
-        let mut unknown: Vec<_> = all
+        let unknown: Vec<_> = all
             .iter()
             .filter(|file| !there.contains(&file.name))
             .cloned()
             .collect();
-        unknown.sort_by_key(|file| !is_first(&file.name));
+
         rehearse(to, &[], &unknown).await.map_err(in_new)?;
         let migrated = self
             .deployer
             .migrate(&wanted.after(), desired, wanted.to.host.as_ref(), &request)
             .await?;
         match migrated.error {
-            Some(why) => Err(in_new(why)),
+            Some(why) => Err(in_new(why)
+                + ". If only an earlier attempt at this copy has used that database, start with an empty one"),
             None => Ok(Prepared {
                 keeps_history: true,
                 was_empty: migrated.was_empty,
+                ran: migrated.ran,
                 pending,
             }),
         }
     }
+}
+
+/// Whether `files` put a name of the SQLite database `from` in quotes that has capital letters. Postgres then keeps them.
+async fn quotes_capitals(from: &dyn SqlTables, files: &[Migration]) -> Result<bool, String> {
+    let schema = from.schema().await.map_err(|error| error_chain(&error))?;
+    let names = schema.tables.iter().flat_map(|table| {
+        table
+            .columns
+            .iter()
+            .map(|column| &column.name)
+            .chain([&table.name])
+    });
+    let mut quoted = names
+        .filter(|name| name.chars().any(char::is_uppercase))
+        .map(|name| format!("\"{name}\""));
+    Ok(schema.dialect == Dialect::Sqlite
+        && quoted.any(|name| files.iter().any(|file| file.sql.contains(&name))))
 }
 
 /// Creates `tables` and runs `files` in a transaction that is rolled back. The rehearsal ends before a file that cannot run

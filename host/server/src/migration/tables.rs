@@ -8,10 +8,11 @@ use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use weft_capabilities::sql::schema::HISTORY_TABLE;
-use weft_capabilities::sql::tables::{SqlTables, Table, TablePlan, TablesError, plan};
+use weft_capabilities::sql::tables::{Dialect, SqlTables, Table, TablePlan, TablesError, plan};
 use weft_capabilities::sql::{ConstraintKind, SqlError, SqlValue};
 
 use super::copy::Copied;
+use super::values::check_are_kept;
 
 /// Rows that are compared at once.
 const PAGE_LEN: usize = 250;
@@ -156,9 +157,12 @@ impl Copy<'_> {
                 _ => self.delete_stale(table).await?,
             }
         }
+        let schema = self.to.schema().await?;
         for table in &tables {
             if self.writes_paused || !table.key.is_empty() {
-                self.copy_rows(table).await?;
+                let there = schema.tables.iter().find(|there| there.name == table.name);
+                self.copy_rows(table, there.filter(|_| schema.dialect == Dialect::Postgres))
+                    .await?;
             }
             if self.writes_paused
                 && let Some(last) = self.from.last_number(table).await?
@@ -188,8 +192,8 @@ impl Copy<'_> {
         }
     }
 
-    /// Writes rows that the new database lacks, or that differ there.
-    async fn copy_rows(&self, table: &Table) -> Result<(), TablesError> {
+    /// Writes rows that the new database lacks, or that differ there. `in_postgres` is the table there, if it is in Postgres.
+    async fn copy_rows(&self, table: &Table, in_postgres: Option<&Table>) -> Result<(), TablesError> {
         let mut cursor: Option<Vec<SqlValue>> = None;
         loop {
             let mut page = self.from.page(table, cursor.as_deref(), PAGE_LEN).await?;
@@ -203,6 +207,9 @@ impl Copy<'_> {
                     .collect();
                 page.rows
                     .retain(|row| known.get(&name(&table.key_of(row))) != Some(row));
+            }
+            if let Some(there) = in_postgres {
+                check_are_kept(table, there, &page.rows)?;
             }
             self.ignore_conflicts(self.to.write(table, &page.rows).await)?;
             self.copied.changed.fetch_add(page.rows.len() as u64, Relaxed);

@@ -36,7 +36,7 @@ pub fn plan(from: &Schema, to: &Schema) -> Result<Vec<TablePlan>, String> {
     for table in &from.tables {
         let table = match (from.dialect, to.dialect) {
             // Postgres folds unquoted names to lower case, and SQLite ignores the case.
-            (Dialect::Sqlite, Dialect::Postgres) => in_lower_case(table.clone()),
+            (Dialect::Sqlite, Dialect::Postgres) => spelled_as_in(to, in_lower_case(table.clone())),
             _ => table.clone(),
         };
         let there = to.tables.iter().find(|there| match to.dialect {
@@ -70,7 +70,9 @@ fn filled(mut table: Table, there: &Table, from: Dialect, to: Dialect) -> Result
                 column.name
             ));
         };
-        let agreed = agreed(column.kind, other.kind, from, to);
+        // Types such as dates, which each database has in its own way, are copied as text.
+        let as_text = (column.kind == Kind::Other && other.kind == Kind::Other).then_some(Kind::Text);
+        let agreed = agreed(column.kind, other.kind, from, to).or(as_text);
         column.kind = agreed.ok_or_else(|| {
             format!(
                 "the column {} of the table {name} is {} here and {} in the new database: change one of them",
@@ -168,6 +170,42 @@ fn in_lower_case(mut table: Table) -> Table {
         reference.table = reference.table.to_lowercase();
         all(&mut reference.columns);
         all(&mut reference.to);
+    }
+    table
+}
+
+/// Gives a table with lower-case names the spelling that it has in `schema`, where it may have been created with quoted names.
+fn spelled_as_in(schema: &Schema, mut table: Table) -> Table {
+    let named = |name: &str| {
+        let alike = schema
+            .tables
+            .iter()
+            .filter(|there| there.name.to_lowercase() == name);
+        alike.min_by_key(|there| there.name != name)
+    };
+    let respell = |names: &mut [String], there: &Table| {
+        for name in names {
+            let alike = there
+                .columns
+                .iter()
+                .filter(|column| column.name.to_lowercase() == *name);
+            if let Some(column) = alike.min_by_key(|column| column.name != *name) {
+                name.clone_from(&column.name);
+            }
+        }
+    };
+    for reference in &mut table.references {
+        if let Some(there) = named(&reference.table) {
+            respell(&mut reference.to, there);
+            reference.table.clone_from(&there.name);
+        }
+    }
+    if let Some(there) = named(&table.name) {
+        table.name.clone_from(&there.name);
+        respell(&mut table.key, there);
+        for column in &mut table.columns {
+            respell(std::slice::from_mut(&mut column.name), there);
+        }
     }
     table
 }

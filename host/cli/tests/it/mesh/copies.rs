@@ -211,6 +211,112 @@ async fn copy_to_another_dialect_uses_that_dialects_migrations() {
 }
 
 #[tokio::test]
+async fn rows_arrive_unchanged_in_tables_with_triggers_quoted_names_and_dates() {
+    let (server, app) = (
+        Postgres::start(),
+        AppFile::new(&books("sqlite", "migrations: db,")),
+    );
+    let tables = r#"CREATE TABLE "Sum" ("Id" INTEGER PRIMARY KEY, total BIGINT); INSERT INTO "Sum" VALUES (1, 0);
+        CREATE TABLE entries (amount BIGINT, day DATE);"#;
+    let add = r#"UPDATE "Sum" SET total = total + new.amount;"#;
+    for (dialect, trigger) in [
+        (
+            "sqlite",
+            format!("CREATE TRIGGER added AFTER INSERT ON entries BEGIN {add} END;"),
+        ),
+        (
+            "postgres",
+            format!(
+                "CREATE FUNCTION add() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {add} RETURN new; END $$;
+                 CREATE TRIGGER added AFTER INSERT ON entries FOR EACH ROW EXECUTE FUNCTION add();"
+            ),
+        ),
+    ] {
+        std::fs::create_dir_all(app.path().with_file_name("db").join(dialect)).unwrap();
+        app.beside(&format!("db/{dialect}/1_first.sql"), format!("{tables}{trigger}"));
+    }
+    let (host, copy) = (
+        Weft::app(&app, &[]),
+        ["deploy", &app.arg(), "--copy", "--replace", "--leave-behind"],
+    );
+    let sql = async |statement: &str| host.cli(&["sql", "books", statement]).await;
+    sql("INSERT INTO entries VALUES (100, '2024-01-02 23:30:00')").await;
+    app.write(&books(&at("postgres", &server.url()), "migrations: db,"));
+    assert_has(&host.cli_fails(3, &copy).await, "would lose its time of day");
+    sql("UPDATE entries SET day = '2024-01-02'").await;
+    for (backend, total) in [(at("postgres", &server.url()), 100), ("sqlite".to_owned(), 101)] {
+        app.write(&books(&backend, "migrations: db,"));
+        host.cli(&copy).await;
+        assert_eq!(
+            sql(r#"SELECT total FROM "Sum" WHERE "Id" = 1"#).await,
+            format!("total\n{total}\n")
+        );
+        // The trigger works again.
+        sql("INSERT INTO entries VALUES (1, '2024-01-03')").await;
+        assert_eq!(
+            sql(r#"SELECT total FROM "Sum""#).await,
+            format!("total\n{}\n", total + 1)
+        );
+    }
+}
+
+#[tokio::test]
+async fn new_file_does_not_run_on_empty_tables_because_an_old_one_has_no_counterpart() {
+    let server = Postgres::start();
+    let (host, app) = before_copy(&server).await;
+    let in_postgres = std::fs::read_to_string(app.path()).unwrap();
+    app.beside("db/sqlite/2_index.sql", "CREATE INDEX titles ON t (title)");
+    app.write(&books("sqlite", "migrations: db,"));
+    host.cli(&["deploy", &app.arg()]).await;
+    app.write(&in_postgres);
+    app.beside("db/postgres/1_first.sql", FOR_POSTGRES);
+    app.beside("db/postgres/3_titles.sql", "UPDATE t SET title = 'changed'");
+    let copy = ["deploy", &app.arg(), "--copy"];
+    assert_has(
+        &host.cli_fails(3, &copy).await,
+        "unclear whether 3_titles.sql is new",
+    );
+    app.beside("db/postgres/2_index.sql", "SELECT 1;");
+    host.cli(&copy).await;
+    assert_eq!(
+        host.cli(&["sql", "books", "SELECT DISTINCT title FROM t"]).await,
+        "title\nchanged\n"
+    );
+}
+
+#[tokio::test]
+async fn only_one_of_two_apps_is_copied_into_the_same_tables() {
+    let server = Postgres::start();
+    let app = |name: &str, backend: &str| {
+        AppFile::new(&books(backend, "").replace("name: books", &format!("name: {name}")))
+    };
+    let host = Weft::app(&app("a", "sqlite"), &[]);
+    host.cli(&["deploy", &app("b", "sqlite").arg()]).await;
+    for name in ["a", "b"] {
+        host.cli(&["sql", name, "CREATE TABLE t (name TEXT PRIMARY KEY)"])
+            .await;
+        host.cli(&["sql", name, &format!("INSERT INTO t VALUES ('{name}')")])
+            .await;
+    }
+    let copy = async |name| {
+        host.try_cli(&[
+            "deploy",
+            &app(name, &at("postgres", &server.url())).arg(),
+            "--copy",
+        ])
+        .await
+    };
+    let (a, b) = tokio::join!(copy("a"), copy("b"));
+    assert_ne!(a.status.success(), b.status.success());
+    for name in ["a", "b"] {
+        assert_eq!(
+            host.cli(&["sql", name, "SELECT name FROM t"]).await,
+            format!("name\n{name}\n")
+        );
+    }
+}
+
+#[tokio::test]
 async fn deploy_that_would_be_refused_switches_no_provider() {
     let server = Postgres::start();
     let (host, app) = before_copy(&server).await;
