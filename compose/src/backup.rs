@@ -63,6 +63,9 @@ pub struct LastBackup {
     pub at: u64,
     /// Its size in bytes.
     pub bytes: u64,
+    /// The name and the revision of the blob store that received it. After a change, that store may lack the backup.
+    #[serde(default)]
+    pub target: String,
 }
 
 /// Attempts that failed in a row.
@@ -205,7 +208,11 @@ mod tests {
             v: 1,
             provider: "a/b/c".parse().unwrap(),
             since: HOUR,
-            last: last.map(|at| LastBackup { at, bytes: 1 }),
+            last: last.map(|at| LastBackup {
+                at,
+                bytes: 1,
+                target: String::new(),
+            }),
             failure: failure.map(|(at, count)| BackupFailure {
                 since: at,
                 at,

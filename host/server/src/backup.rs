@@ -265,6 +265,7 @@ impl Backups {
     ) -> io::Result<Transfer> {
         let (this, (record, path)) = (self.clone(), self.record(name)?);
         crate::reconcile::refuse_during_migration(&self.desired(), name).map_err(refused)?;
+        let was_home = self.is_home(&record);
         let stored = backup
             .map(|backup| self.blob_store(&record).map(|(store, _)| (store, backup)))
             .transpose()?;
@@ -287,7 +288,7 @@ impl Backups {
                 let (unpacking, restored) = (job.clone(), record.clone());
                 let unpack = spawn_blocking(move || unpack(&unpacking, &restored, &path, force, pipe));
                 let ((), staging) = tokio::try_join!(download, async { unpack.await? })?;
-                let kept = this.install(&job, &record.backend, staging, None).await?;
+                let kept = this.install(&job, &record.backend, staging, None, was_home).await?;
                 tracing::warn!(provider = %job.provider, kept = ?kept, "replaced the provider's data by a backup");
                 job.set_kept(kept);
                 Ok(())
@@ -302,6 +303,7 @@ impl Backups {
         backend: &str,
         staging: TempDir,
         migration: Option<(String, u64)>,
+        was_home: bool,
     ) -> io::Result<Option<PathBuf>> {
         let _replacing = self.0.locks.get(&job.provider).write_owned().await;
         job.set_step(TransferStep::Replacing);
@@ -312,6 +314,7 @@ impl Backups {
             new: staging.path().join(STAGED),
             staging,
             migration,
+            was_home,
             done,
         };
         let stopping = || refused("this host is stopping");

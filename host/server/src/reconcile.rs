@@ -568,13 +568,14 @@ impl Reconciler {
         Some(match (&self.mesh, &record.host) {
             (Some(mesh), _) => format!(
                 "its data is missing on {host} ({path}), and no empty store takes its place: restore a backup with `weft provider \
-                 restore {name}`, or begin with an empty store by `weft provider move {name} --to {host} --no-copy`",
+                 restore {name} --from FILE`, or, if no other host has the file, begin with an empty store by `weft provider move {name} --to {host} --no-copy`",
                 host = mesh.name
             ),
             (None, Some(host)) => format!("its data is on the host {host}, and this one is in no lattice"),
             (None, None) => {
                 format!(
-                    "its data is missing ({path}): restore a backup with `weft provider restore {name} --from FILE`"
+                    "its data is missing ({path}): restore a backup with `weft provider restore {name} --from FILE`; to \
+                     begin with an empty store, delete the app and deploy it again"
                 )
             }
         })

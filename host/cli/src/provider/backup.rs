@@ -385,9 +385,10 @@ pub(super) fn restore(wanted: &Restore, output: Output) -> Result<(), Failure> {
     if wanted.to.is_some() {
         serve_from(&client, provider, host, wanted.force).map_err(|failure| {
             let text = format!(
-                "the backup is on {host}, but that host does not serve it yet: {}; `weft provider move {provider} --to {host} \
-                 --no-copy` completes the restore",
-                failure.message
+                "the backup is on {host}, but that host does not serve it yet: {}. To complete the restore, and to leave the data \
+                 of the previous host behind, run `weft provider move {provider} --to {host} --no-copy --force`",
+                // The host's advice is about the options of `weft provider move`.
+                failure.message.split(": leave out --no-copy").next().unwrap_or_default()
             );
             Failure::text(failure.exit, text)
         })?;

@@ -3,7 +3,7 @@
 //! Owns how records are shown as they are stored, and which records an import may replace. The client has the archive: it
 //! pushes the components, and then sends the records.
 
-mod homes;
+pub(super) mod homes;
 
 use std::collections::BTreeMap;
 use std::io;

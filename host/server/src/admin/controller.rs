@@ -8,6 +8,7 @@ use weft_capabilities::error_chain;
 
 use super::Admin;
 use super::access::Sender;
+use super::archive::homes;
 use super::problem::{JsonBody, Problem};
 use crate::mesh::{Mesh, TakeOverError};
 
@@ -30,6 +31,9 @@ pub(super) async fn reset(
     JsonBody(Reset {}): JsonBody<Reset>,
 ) -> Answer {
     let mesh = mesh_of(&admin)?;
+    let files = homes::ask_hosts(mesh, &admin.status.backups).await;
+    let agreed = homes::check_homes_agree(&admin.status.deployer.progress().desired, &mesh.name, &files);
+    agreed.map_err(|detail| Problem::new(StatusCode::CONFLICT, "records", detail))?;
     told(&sender, mesh.reset().await)
 }
 

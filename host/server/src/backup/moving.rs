@@ -88,7 +88,13 @@ impl Backups {
         let (staging, digests) = applied.await??;
         if request.install {
             let kept = self
-                .install(job, &record.backend, staging, Some((request.at, request.pass)))
+                .install(
+                    job,
+                    &record.backend,
+                    staging,
+                    Some((request.at, request.pass)),
+                    false,
+                )
                 .await?;
             job.set_kept(kept);
         } else if let Some(fetch) = lock(&self.0.fetches).get_mut(&job.provider) {

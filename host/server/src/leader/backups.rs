@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
 use weft_capabilities::error_chain;
-use weft_compose::backup::{BackupFailure, BackupRecord, LastBackup};
+use weft_compose::backup::{BackupFailure, BackupPolicy, BackupRecord, LastBackup};
 use weft_compose::fault::one_line;
 use weft_compose::record::{ProviderRecord, VERSION, decode, encode};
 use weft_compose::{ProviderName, key};
@@ -31,6 +31,24 @@ const TIME_MAX: Duration = Duration::from_secs(3_600);
 /// The longest reason of a failure that is stored, in characters.
 const REASON_LEN_MAX: usize = 500;
 
+/// The blob store of `policy` as it is deployed now.
+fn target(desired: &Desired, policy: &BackupPolicy) -> String {
+    let revision = desired
+        .providers
+        .get(&policy.to)
+        .map_or(0, |store| store.revision);
+    format!("{}@{revision}", policy.to)
+}
+
+/// Whether a backup should begin: by its schedule, or because the last one may not be in the present blob store.
+fn is_due(desired: &Desired, policy: &BackupPolicy, record: &BackupRecord, now: u64) -> bool {
+    let is_elsewhere = record
+        .last
+        .as_ref()
+        .is_some_and(|last| last.target != target(desired, policy));
+    policy.is_due(record, now) || is_elsewhere && record.failure.is_none()
+}
+
 /// The providers whose record has to be created or deleted, or whose backup is due. The longest wait comes first.
 fn with_work(desired: &Desired, now: u64) -> Vec<ProviderName> {
     let scheduled = desired
@@ -41,7 +59,7 @@ fn with_work(desired: &Desired, now: u64) -> Vec<ProviderName> {
     let recorded: BTreeSet<_> = desired.backups.keys().collect();
     let mut due: Vec<_> = desired
         .scheduled_backups()
-        .filter(|(policy, record)| policy.is_due(record, now))
+        .filter(|(policy, record)| is_due(desired, policy, record, now))
         .collect();
     due.sort_by_key(|(_, record)| {
         let failed = record.failure.as_ref().map(|failure| failure.at);
@@ -123,12 +141,19 @@ impl Leader {
         };
         if let Some(entry) = entry {
             record = decode(&key, &entry.value)?;
-            if !policy.is_due(&record, began) {
+            let desired = self.progress.borrow().desired.clone();
+            if !is_due(&desired, policy, &record, began) {
                 return Ok(());
             }
             let before = record.failure.take();
             match self.run_backup(provider).await {
-                Ok(bytes) => record.last = Some(LastBackup { at: began, bytes }),
+                Ok(bytes) => {
+                    record.last = Some(LastBackup {
+                        at: began,
+                        bytes,
+                        target: target(&desired, policy),
+                    })
+                }
                 Err(reason) => {
                     record.failure = Some(BackupFailure {
                         since: before.as_ref().map_or(began, |before| before.since),
@@ -137,6 +162,9 @@ impl Leader {
                         reason: one_line(&reason, REASON_LEN_MAX),
                     });
                 }
+            }
+            if self.mesh.is_none() && record.failure.is_none() {
+                write = self.with_files_recorded(write, name).await?;
             }
             // Only a change between success and failure is an event, so that backups do not push out other events.
             if before.is_some() != record.failure.is_some() {
@@ -151,6 +179,27 @@ impl Leader {
         }
         control.commit(write.put(&key, encode(&record))).await?;
         Ok(())
+    }
+
+    /// Records that a provider has files, as a lattice does for all of them. The host then creates no empty store in the place
+    /// of a lost one, whose backups would push out the good ones.
+    async fn with_files_recorded(
+        &self,
+        write: Transaction,
+        name: &ProviderName,
+    ) -> Result<Transaction, DeployError> {
+        let key = key::provider(name);
+        let Some(entry) = self.deployer.control().get(&key).await? else {
+            return Ok(write);
+        };
+        let mut record: ProviderRecord = decode(&key, &entry.value)?;
+        if record.has_files || record.backup.is_none() {
+            return Ok(write);
+        }
+        record.has_files = true;
+        Ok(write
+            .expect(&key, Expected::Modified(entry.modified))
+            .put(&key, encode(&record)))
     }
 
     /// Has the home of a provider make a backup, and returns its size.

@@ -34,6 +34,8 @@ pub(crate) struct Replacement {
     pub staging: TempDir,
     /// The start time and the pass of the migration whose target is replaced. `None` for a restore.
     pub migration: Option<(String, u64)>,
+    /// Whether this host was the provider's home when a restore began. It must then still be the home.
+    pub was_home: bool,
     /// Receives the path at which the previous store is kept. If the receiver is gone, nothing is replaced.
     pub done: oneshot::Sender<Result<Option<PathBuf>, String>>,
 }
@@ -72,6 +74,16 @@ impl Reconciler {
         let record = record.ok_or_else(changed)?;
         let path = data_path(record, &self.provider_folder).ok_or_else(changed)?;
         match &replacement.migration {
+            None if replacement.was_home
+                && self
+                    .mesh
+                    .as_ref()
+                    .is_some_and(|mesh| mesh.is_home(record) == Some(false)) =>
+            {
+                return Err(format!(
+                    "{name} has moved to another host meanwhile, and nothing was replaced: restore it again"
+                ));
+            }
             None => refuse_during_migration(&desired, name)?,
             Some((at, pass)) => {
                 let migration = desired

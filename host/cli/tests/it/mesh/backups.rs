@@ -268,6 +268,42 @@ async fn scheduled_backups_are_restored_and_one_that_fails_is_a_condition() {
 }
 
 #[tokio::test]
+async fn single_host_backs_up_to_each_new_target_and_never_replaces_a_lost_file_by_an_empty_one() {
+    let manifest = |to: &str| {
+        AppFile::new(&format!(
+            "{{ apiVersion: weft/v1, name: saved,
+               actors: {{ kv: {{ component: {}, links: {{ wasi:keyvalue: {{ provider: values }} }} }} }},
+               providers: {{
+                 values: {{ capability: key-value, backend: redb, backup: {{ every: '0 0 1 1 *', to: {to} }} }},
+                 one: {{ capability: blob-store, backend: fs }}, two: {{ capability: blob-store, backend: fs }} }} }}",
+            component(KV)
+        ))
+    };
+    let host = Weft::app(&manifest("one"), &[]);
+    host.cli_until(&["get", "providers"], " ago").await;
+    host.cli(&["deploy", &manifest("two").arg()]).await;
+    host.cli_until(&["provider", "backups", "values"], "SIZE").await;
+
+    let data = host.stop();
+    let file = data.path().join("providers/default/saved/values.redb");
+    std::fs::remove_file(&file).unwrap();
+    let host = Weft::up(&[], &[], &[], data);
+    host.cli_until(&["get", "conditions"], "its data is missing")
+        .await;
+    assert!(!file.exists());
+    let listed = host.api("/v1/backups?provider=values");
+    host.cli(&[
+        "provider",
+        "restore",
+        "values",
+        "--backup",
+        listed["backups"][0]["name"].as_str().unwrap(),
+    ])
+    .await;
+    host.cli_until(&["get", "conditions"], "no conditions").await;
+}
+
+#[tokio::test]
 async fn archive_that_is_older_than_a_move_leaves_the_data_where_it_is() {
     let lattice = Lattice::of(3).await;
     deploy(&lattice, "h2").await;

@@ -20,10 +20,10 @@ use crate::mesh::Mesh;
 use crate::mesh::homes::home_record;
 
 /// The files of providers on each host that has answered.
-pub(super) type Files = BTreeMap<HostName, Vec<StoreFile>>;
+pub(in crate::admin) type Files = BTreeMap<HostName, Vec<StoreFile>>;
 
 /// Asks all hosts for their files.
-pub(super) async fn ask_hosts(mesh: &Mesh, backups: &Backups) -> Files {
+pub(in crate::admin) async fn ask_hosts(mesh: &Mesh, backups: &Backups) -> Files {
     let members = mesh.members();
     let names = members
         .iter()
@@ -130,6 +130,35 @@ pub(super) fn adapt(
         }
     }
     Ok((adapted.into_values().collect(), notes))
+}
+
+/// Checks that no host serves a store for which `records` name another host. `own` is the controller's name.
+///
+/// # Errors
+/// What the operator can do, if giving these records to all hosts would send actors to an older file or to none.
+pub(in crate::admin) fn check_homes_agree(
+    records: &Desired,
+    own: &HostName,
+    files: &Files,
+) -> Result<(), String> {
+    for (name, record) in &records.providers {
+        let home = record.host.as_ref().unwrap_or(own);
+        let is_it = |file: &StoreFile| {
+            file.is_current && file.provider == name.as_str() && file.backend == record.backend
+        };
+        if let Some((host, _)) = files
+            .iter()
+            .find(|(host, files)| *host != home && files.iter().any(is_it))
+        {
+            return Err(format!(
+                "{host} serves the data of {name}, but the controller's records say that it is on {home}, and nothing was \
+                 changed: `weft controller restore --from {host}` has the controller take that host's records. To keep the \
+                 controller's records and the data on {host}, first run `weft provider move {name} --to {host} --no-copy --force`. \
+                 If the data on {home} is the right one, stop {host} during the reset"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The host with the newest data of a provider. `was` is its home in the archive, and `recorded` in the controller's records.
