@@ -300,7 +300,10 @@ async fn single_host_backs_up_to_each_new_target_and_never_replaces_a_lost_file_
         listed["backups"][0]["name"].as_str().unwrap(),
     ])
     .await;
-    host.cli_until(&["get", "conditions"], "no conditions").await;
+    wait_until("the store is open", || {
+        host.api("/v1/conditions")["conditions"] == json!([])
+    })
+    .await;
 }
 
 #[tokio::test]
