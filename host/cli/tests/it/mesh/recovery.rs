@@ -32,7 +32,7 @@ fn clone_of(data: &TempDir) -> Arc<TempDir> {
     clone
 }
 
-/// `recover` once took the old `control.redb` of a former controller, because that file was the only one that it opened.
+/// A former controller has both an old `control.redb` and a newer copy of the records.
 #[tokio::test]
 async fn former_controller_recovers_from_its_newer_copy_whatever_the_file_times_say() {
     let mut lattice = three().await;
