@@ -28,7 +28,7 @@ services:
   root-key:
     image: weft
     pull_policy: never
-    build: { context: ../.., dockerfile: observability/stack/Dockerfile }
+    build: { context: ../.., dockerfile: host/packaging/Dockerfile }
     entrypoint: [sh, -c, "test -e /etc/weft/root.key || weft secret key new --root-key /etc/weft/root.key"]
     volumes: ["root-key:/etc/weft"]
   eu-1:

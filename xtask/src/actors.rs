@@ -1,4 +1,4 @@
-//! Builds the guests, each from a folder in `actors/`.
+//! Builds the guests, each from a folder in `actors/examples` or `actors/testing`.
 //!
 //! A folder with an `app.js` is a guest in JavaScript, one with an `app.py` a guest in Python. Crates of that workspace
 //! that build a cdylib are guests in Rust. A stamp file beside each component identifies the sources and tools that it
@@ -45,6 +45,7 @@ enum Language {
 
 struct Guest {
     name: String,
+    folder: PathBuf,
     language: Language,
 }
 
@@ -107,62 +108,72 @@ fn is_build_setting(variable: &str) -> bool {
     (is_cargo && !is_kept) || OTHERS.contains(&variable)
 }
 
+/// The folders that hold a guest, a library or WIT.
+fn source_folders(project: &Project) -> anyhow::Result<Vec<PathBuf>> {
+    let mut folders = vec![project.wit(), project.actors().join("wit")];
+    let groups = [
+        project.actors().join("examples"),
+        project.actors().join("testing"),
+        project.shop(),
+    ];
+    for group in &groups {
+        for entry in fs::read_dir(group).with_context(|| format!("failed to list {}", group.display()))? {
+            let path = entry?.path();
+            if path.is_dir() && !groups.contains(&path) {
+                folders.push(path);
+            }
+        }
+    }
+    folders.sort();
+    Ok(folders)
+}
+
+/// All guests. Each has the name of its folder.
 fn known(project: &Project) -> anyhow::Result<Vec<Guest>> {
-    let mut guests: Vec<_> = crates(project)?
-        .into_iter()
-        .filter(|(_, is_guest)| *is_guest)
-        .map(|(name, _)| Guest {
-            name,
-            language: Language::Rust,
-        })
-        .collect();
-    for entry in fs::read_dir(project.actors()).context("failed to list the folder actors")? {
-        let folder = entry?.path();
-        let language = match () {
-            () if folder.join("app.js").is_file() => Language::JavaScript,
-            () if folder.join("app.py").is_file() => Language::Python,
-            () => continue,
-        };
+    let rust_guests = rust_guests(project)?;
+    let mut guests = Vec::new();
+    for folder in source_folders(project)? {
         let name = folder
             .file_name()
             .unwrap_or_default()
             .to_string_lossy()
             .into_owned();
-        guests.push(Guest { name, language });
+        let language = match () {
+            () if rust_guests.contains(&name) => Language::Rust,
+            () if folder.join("app.js").is_file() => Language::JavaScript,
+            () if folder.join("app.py").is_file() => Language::Python,
+            () => continue,
+        };
+        guests.push(Guest {
+            name,
+            folder,
+            language,
+        });
     }
     guests.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(guests)
 }
 
-/// The names of the crates in the guests' workspace, and whether each is a guest.
-fn crates(project: &Project) -> anyhow::Result<Vec<(String, bool)>> {
+/// The names of the crates in the guests' workspace that build a cdylib.
+fn rust_guests(project: &Project) -> anyhow::Result<Vec<String>> {
     let metadata = project.metadata(&project.actors())?;
     let packages = metadata["packages"]
         .as_array()
         .context("cargo metadata names no packages")?;
-    let described = packages.iter().map(|package| {
-        let name = package["name"].as_str().unwrap_or_default().to_owned();
+    let guests = packages.iter().filter(|package| {
         let targets = package["targets"].as_array().into_iter().flatten();
         let mut kinds = targets.filter_map(|target| target["kind"].as_array()).flatten();
-        let is_guest = kinds.any(|kind| kind == "cdylib");
-        (name, is_guest)
+        kinds.any(|kind| kind == "cdylib")
     });
-    Ok(described.collect())
+    Ok(guests
+        .filter_map(|package| Some(package["name"].as_str()?.to_owned()))
+        .collect())
 }
 
-/// Folders besides its own from which any guest may be built: the project's WIT, and those folders of the workspace
-/// that are no guests.
+/// The libraries and the WIT from which any guest may be built, besides its own folder.
 fn shared_folders(project: &Project, guests: &[Guest]) -> anyhow::Result<Vec<PathBuf>> {
-    let mut folders = vec![project.wit()];
-    for entry in fs::read_dir(project.actors()).context("failed to list the folder actors")? {
-        let path = entry?.path();
-        let is_guest = guests.iter().any(|guest| path.ends_with(&guest.name));
-        let is_output = path.ends_with("target");
-        if path.is_dir() && !is_guest && !is_output {
-            folders.push(path);
-        }
-    }
-    folders.sort();
+    let mut folders = source_folders(project)?;
+    folders.retain(|folder| guests.iter().all(|guest| guest.folder != *folder));
     Ok(folders)
 }
 
@@ -204,11 +215,11 @@ impl Batch<'_> {
         if changed.is_empty() {
             return Ok(0);
         }
-        let names: Vec<_> = changed.iter().map(|(guest, _)| guest.name.as_str()).collect();
+        let guests: Vec<_> = changed.iter().map(|(guest, _)| *guest).collect();
         match self.language {
-            Language::Rust => self.build_rust(&names)?,
-            Language::JavaScript => self.build_js(&names)?,
-            Language::Python => self.build_python(&names)?,
+            Language::Rust => self.build_rust(&guests)?,
+            Language::JavaScript => self.build_js(&guests)?,
+            Language::Python => self.build_python(&guests)?,
         }
         for (guest, stamp) in &changed {
             fs::write(self.stamp_file(guest), stamp)
@@ -253,14 +264,11 @@ impl Batch<'_> {
             stamp.file(&actors.join("Cargo.toml"))?;
             stamp.file(&actors.join("Cargo.lock"))?;
         }
-        stamp.folder(&actors.join(&guest.name))?;
+        stamp.folder(&guest.folder)?;
         // Guests in other languages use only WIT from the shared folders.
         let shared = self.shared.iter();
         for folder in shared.filter(|folder| self.language == Language::Rust || folder.ends_with("wit")) {
             stamp.folder(folder)?;
-        }
-        if SHOP.contains(&guest.name.as_str()) {
-            stamp.folder(&self.project.shop().join("wit"))?;
         }
         Ok(stamp)
     }
@@ -278,14 +286,15 @@ impl Batch<'_> {
         self.project.guests().join(format!("{}.stamp", guest.name))
     }
 
-    fn build_rust(&self, names: &[&str]) -> anyhow::Result<()> {
+    fn build_rust(&self, guests: &[&Guest]) -> anyhow::Result<()> {
+        let names: Vec<_> = guests.iter().map(|guest| guest.name.as_str()).collect();
         let target = self.project.guest_build();
         let mut cargo = wasm::ensure(self.cache)?.cargo()?;
         cargo
             .current_dir(self.project.actors())
             .env("CARGO_TARGET_DIR", &target);
         cargo.args(["build", "--release", "--locked", "--target", "wasm32-wasip2"]);
-        for name in names {
+        for name in &names {
             cargo.args(["--package", name]);
         }
         sh::run(&format!("Building {}", names.join(", ")), BUILD_LIMIT, &mut cargo)?;
@@ -296,14 +305,13 @@ impl Batch<'_> {
         Ok(())
     }
 
-    fn build_js(&self, names: &[&str]) -> anyhow::Result<()> {
+    fn build_js(&self, guests: &[&Guest]) -> anyhow::Result<()> {
         let tools = js::ensure(self.project, self.cache)?;
         let wit = self.stage_wit("wit-js", Some(WASI_OF_JS))?;
-        for name in names {
+        for Guest { name, folder, .. } in guests {
             let output = self.project.guest_build().join(format!("{name}.wasm"));
             let mut node = Command::new("node");
-            node.arg(&tools.build_script)
-                .arg(self.project.actors().join(name).join("app.js"));
+            node.arg(&tools.build_script).arg(folder.join("app.js"));
             sh::run(
                 &format!("Building {name}"),
                 BUILD_LIMIT,
@@ -314,18 +322,15 @@ impl Batch<'_> {
         Ok(())
     }
 
-    fn build_python(&self, names: &[&str]) -> anyhow::Result<()> {
+    fn build_python(&self, guests: &[&Guest]) -> anyhow::Result<()> {
         let tools = python::ensure(self.project, self.cache)?;
         let wit = self.stage_wit("wit-python", None)?;
-        for name in names {
+        for Guest { name, folder, .. } in guests {
             let output = self.project.guest_build().join(format!("{name}.wasm"));
             let mut componentize = tools.componentize_py();
             componentize.arg("--wit-path").arg(&wit);
             componentize.args(["--world", self.world(name)?, "componentize", "--python-path"]);
-            componentize
-                .arg(self.project.actors().join(name))
-                .args(["app", "--output"])
-                .arg(&output);
+            componentize.arg(folder).args(["app", "--output"]).arg(&output);
             // Otherwise Python creates `__pycache__` beside the source.
             componentize.env("PYTHONDONTWRITEBYTECODE", "1");
             sh::run(&format!("Building {name}"), BUILD_LIMIT, &mut componentize)?;
@@ -426,6 +431,7 @@ mod tests {
         let known = || {
             vec![Guest {
                 name: "hello".to_owned(),
+                folder: PathBuf::new(),
                 language: Language::Rust,
             }]
         };

@@ -26,6 +26,10 @@ const BORDERS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "lattice/control",
+        &["wasmparser", "wasmtime*", "weft-compose", "wit-parser"],
+    ),
+    (
         "lattice",
         &[
             "raft",
@@ -36,12 +40,8 @@ const BORDERS: &[(&str, &[&str])] = &[
             "wit-parser",
         ],
     ),
-    (
-        "control",
-        &["wasmparser", "wasmtime*", "weft-compose", "wit-parser"],
-    ),
     ("capabilities/secrets", &["weft-*"]),
-    ("capabilities/servers", &["weft-*"]),
+    ("xtask/servers", &["weft-*"]),
     (
         "capabilities",
         &["wasmparser", "wasmtime*", "weft-compose", "wit-parser"],

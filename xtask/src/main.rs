@@ -9,6 +9,7 @@ mod bench;
 #[cfg(test)]
 mod borders;
 mod cache;
+mod dashboards;
 mod faults;
 mod hosts;
 mod package;
@@ -73,6 +74,8 @@ enum Command {
     Bench(bench::Args),
     /// Put load on a host for minutes, and check that it releases all resources
     Soak(soak::Args),
+    /// Write the Grafana dashboards in observability/dashboards from their panels
+    Dashboards,
     /// Make a tar.gz and a .deb for each architecture, in target/package
     Package(package::Args),
 }
@@ -97,6 +100,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Test { args } => return test::run(&project, &args),
         Command::Faults(args) => return faults::run(&project, &args),
         Command::Bench(args) => bench::run(&project, &args)?,
+        Command::Dashboards => dashboards::run(&project)?,
         Command::Package(args) => package::run(&project, &args)?,
         Command::Soak(args) => return soak::run(&project, &args),
     }

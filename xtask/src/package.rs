@@ -23,9 +23,9 @@ const COMPLETIONS: [(&str, &str); 3] = [
 const FILES: [(&str, &str); 4] = [
     ("CHANGELOG.md", "share/doc/weft/CHANGELOG.md"),
     ("LICENSE", "share/doc/weft/LICENSE"),
-    ("observability/stack/systemd/host.yaml", "share/weft/host.yaml"),
+    ("host/packaging/systemd/host.yaml", "share/weft/host.yaml"),
     (
-        "observability/stack/systemd/weft.service",
+        "host/packaging/systemd/weft.service",
         "lib/systemd/system/weft.service",
     ),
 ];
@@ -188,16 +188,19 @@ fn deb(cargo_deb: &Path, architecture: &str, folder: &Path, output: &Path) -> an
             .arg(folder.join("bin/weft")),
     )?;
     let libc = libc_version(&versions).context("the binary names no version of the C library")?;
-    let manifest = include_str!("package/deb.toml")
+    let manifest = include_str!("../../host/packaging/debian/deb.toml")
         .replace("{{version}}", VERSION)
         .replace("{{libc}}", &libc);
     fs::write(folder.join("Cargo.toml"), manifest)?;
     fs::write(new_file(folder, "src/lib.rs")?, "")?;
     fs::write(
         new_file(folder, "debian/postinst")?,
-        include_str!("package/postinst"),
+        include_str!("../../host/packaging/debian/postinst"),
     )?;
-    fs::write(folder.join("debian/prerm"), include_str!("package/prerm"))?;
+    fs::write(
+        folder.join("debian/prerm"),
+        include_str!("../../host/packaging/debian/prerm"),
+    )?;
     let mut deb = Command::new(cargo_deb);
     deb.args([
         "--no-build",

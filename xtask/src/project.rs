@@ -46,7 +46,7 @@ impl Project {
 
     /// The example app that `cargo xtask up` serves.
     pub(crate) fn shop(&self) -> PathBuf {
-        self.root.join("compose/apps/shop")
+        self.root.join("actors/examples/shop")
     }
 
     /// The folder of the built guests. Tests look for them here, so it does not follow `CARGO_TARGET_DIR`.

@@ -121,10 +121,10 @@ The shop will be at http://{address}/ once it is ready. To try in another termin
   curl -X POST {address}/api/seed
   curl {address}/api/products
   curl --json '{{\"customer\": \"Ada\", \"lines\": [{{\"product\": \"rug\", \"quantity\": 3}}]}}' {address}/api/orders
-  compose/apps/shop/load -u http://{address} -s 60
+  actors/examples/shop/load -u http://{address} -s 60
   {weft} link put catalog wasi:keyvalue --to spare
 
-compose/apps/shop/README.md explains them.
+actors/examples/shop/README.md explains them.
 "
     )
 }

@@ -81,7 +81,10 @@ fn manifests() -> Vec<Vec<u8>> {
     let bad = std::fs::read_dir(root.join("tests/bad")).unwrap();
     let mut files: Vec<_> = bad.map(|file| file.unwrap().path()).collect();
     files.sort();
-    files.extend([root.join("tests/shop.yaml"), root.join("apps/shop/app.yaml")]);
+    files.extend([
+        root.join("tests/shop.yaml"),
+        root.join("../actors/examples/shop/app.yaml"),
+    ]);
     files.iter().map(|file| std::fs::read(file).unwrap()).collect()
 }
 

@@ -78,7 +78,7 @@ fn commands_in_the_documentation_are_valid() {
     let docs = fs::read_dir(root.join("docs")).unwrap();
     let docs = docs.map(|entry| entry.unwrap().path());
     let docs = docs.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
-    let readmes = ["README.md", "compose/apps/shop/README.md"].map(|name| root.join(name));
+    let readmes = ["README.md", "actors/examples/shop/README.md"].map(|name| root.join(name));
     let (mut count, mut faults) = (0, Vec::new());
     for page in docs.chain(readmes) {
         let text = fs::read_to_string(&page).unwrap();

@@ -84,7 +84,7 @@ export const app = (name, guest, actor, more) => ({
 
 /** Deploys and stocks the shop, and returns a visit to it. @param {string} http @param {Record<string, object>} providers Others than its own. */
 export async function shop(http, providers = {}) {
-  let text = readFileSync("../../../compose/apps/shop/app.yaml", "utf8").replaceAll(
+  let text = readFileSync("../../../actors/examples/shop/app.yaml", "utf8").replaceAll(
     "../../../target/guests",
     `${GUESTS}`,
   );

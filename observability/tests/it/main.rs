@@ -1,6 +1,5 @@
 //! Tests of what a process emits: log lines, OTLP, and errors for invalid environment variables.
 
-mod dashboards;
 mod environment;
 mod export;
 mod lines;

@@ -1,4 +1,4 @@
-//! Work that only computes: `actors/bench-compute` with SIMD under `weft run`, beside the same code built natively.
+//! Work that only computes: `actors/testing/bench-compute` with SIMD under `weft run`, beside the same code built natively.
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Installs componentize-js, which builds components from JavaScript. The lock file of `actors/hello-js` sets its
+//! Installs componentize-js, which builds components from JavaScript. The lock file of `actors/examples/hello-js` sets its
 //! version.
 
 use std::fs;
@@ -30,7 +30,7 @@ pub(crate) struct JsTools {
 pub(crate) fn version(project: &Project) -> anyhow::Result<String> {
     let mut stamp = Stamp::new();
     for file in FILES {
-        stamp.file(&project.actors().join("hello-js").join(file))?;
+        stamp.file(&project.actors().join("examples/hello-js").join(file))?;
     }
     Ok(format!("js-{stamp}"))
 }
@@ -38,7 +38,7 @@ pub(crate) fn version(project: &Project) -> anyhow::Result<String> {
 pub(crate) fn ensure(project: &Project, cache: &Cache) -> anyhow::Result<JsTools> {
     // Node.js is also needed to build guests, so this is checked even if the packages are installed.
     check_node().context(LEAVE_OUT)?;
-    let source = project.actors().join("hello-js");
+    let source = project.actors().join("examples/hello-js");
     let folder = cache.entry(&version(project)?, |folder| {
         for file in FILES {
             fs::copy(source.join(file), folder.join(file))

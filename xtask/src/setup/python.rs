@@ -1,4 +1,4 @@
-//! Installs componentize-py, which builds components from Python. `actors/hello-python/requirements.txt` sets its
+//! Installs componentize-py, which builds components from Python. `actors/examples/hello-python/requirements.txt` sets its
 //! version.
 
 use std::path::{Path, PathBuf};
@@ -51,7 +51,7 @@ pub(crate) fn ensure(project: &Project, cache: &Cache) -> anyhow::Result<PythonT
 }
 
 fn requirements(project: &Project) -> PathBuf {
-    project.actors().join("hello-python/requirements.txt")
+    project.actors().join("examples/hello-python/requirements.txt")
 }
 
 fn works(tools: &PythonTools) -> bool {

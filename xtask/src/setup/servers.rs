@@ -1,7 +1,7 @@
 //! Installs the servers that tests use: Redis, Postgres, PgBouncer, Prometheus, a proxy and an OCI registry from
 //! Debian packages if the machine has none, an S3 server compiled by cargo, and an Azure server from npm.
 //!
-//! `capabilities/servers` finds them again; it lists the paths where it looks.
+//! `xtask/servers` finds them again; it lists the paths where it looks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,18 +26,12 @@ const S3: &str = "0.14.1";
 const AZURITE: &str = "3.37.0";
 /// The files that define an installation.
 const AZURITE_FILES: [(&str, &str); 3] = [
-    (
-        "package.json",
-        include_str!("../../../capabilities/servers/azurite/package.json"),
-    ),
+    ("package.json", include_str!("../../servers/azurite/package.json")),
     (
         "package-lock.json",
-        include_str!("../../../capabilities/servers/azurite/package-lock.json"),
+        include_str!("../../servers/azurite/package-lock.json"),
     ),
-    (
-        ".npmrc",
-        include_str!("../../../capabilities/servers/azurite/.npmrc"),
-    ),
+    (".npmrc", include_str!("../../servers/azurite/.npmrc")),
 ];
 /// Compiling takes a quarter of an hour on a slow machine.
 const COMPILE_LIMIT: Duration = Duration::from_secs(30 * 60);

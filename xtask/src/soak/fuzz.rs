@@ -46,7 +46,7 @@ const TARGETS: &[Target] = &[
         seeds: &[
             "compose/tests/bad",
             "compose/tests/shop.yaml",
-            "compose/apps/shop/app.yaml",
+            "actors/examples/shop/app.yaml",
         ],
     },
     Target {

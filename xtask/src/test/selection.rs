@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn knows_all_servers_that_tests_can_start() {
         let project = Project::find().unwrap();
-        let file = project.root().join("capabilities/servers/src/lib.rs");
+        let file = project.root().join("xtask/servers/src/lib.rs");
         let text = std::fs::read_to_string(file).unwrap();
         let types: BTreeSet<_> = text
             .lines()

@@ -6,7 +6,7 @@ use http::{StatusCode, Uri};
 
 macro_rules! files {
     ($($path:literal,)*) => {
-        &[$(($path, include_str!(concat!("../../../../observability/console/src", $path)))),*]
+        &[$(($path, include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../observability/console/src", $path)))),*]
     };
 }
 

@@ -13,10 +13,17 @@ use crate::Failure;
 
 macro_rules! template {
     ($name:literal) => {
-        include_str!(concat!("../../templates/", $name, ".in"))
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/templates/", $name, ".in"))
     };
 }
 pub(super) use template;
+
+/// A library or build script from `actors/sdk`, which projects get as it is.
+macro_rules! sdk {
+    ($name:literal) => {
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../actors/sdk/", $name))
+    };
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Language {
@@ -124,13 +131,13 @@ impl Language {
             Self::Rust => &[("Cargo.toml", template!("rust/workspace.toml"))],
             Self::Js | Self::Ts => &[
                 ("package.json", template!("js/package.json")),
-                ("build.mjs", template!("js/build.mjs")),
-                ("lib/form-data.js", template!("js/form-data.js")),
+                ("build.mjs", sdk!("js/build.mjs")),
+                ("lib/form-data.js", sdk!("js/form-data.js")),
             ],
             Self::Python => &[
                 ("requirements.txt", template!("python/requirements.txt")),
-                ("build.py", template!("python/build.py")),
-                ("lib/weft_http.py", template!("python/weft_http.py")),
+                ("build.py", sdk!("python/build.py")),
+                ("lib/weft_http.py", sdk!("python/weft_http.py")),
             ],
         }
     }

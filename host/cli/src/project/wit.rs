@@ -32,7 +32,7 @@ type Files = &'static [(&'static str, &'static str)];
 
 macro_rules! files {
     ($($name:literal),+) => {
-        &[$((concat!("wit/deps/", $name, ".wit"), include_str!(concat!("../../../../wit/deps/", $name, ".wit")))),+]
+        &[$((concat!("wit/deps/", $name, ".wit"), include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../wit/deps/", $name, ".wit")))),+]
     };
 }
 

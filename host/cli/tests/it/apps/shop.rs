@@ -1,4 +1,4 @@
-//! The example shop in `compose/apps/shop`: an app of five actors, whose store and code are changed while it serves.
+//! The example shop in `actors/examples/shop`: an app of five actors, whose store and code are changed while it serves.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use crate::support::{AppFile, Reply, Weft, full, guest, request, send};
 
 /// The example's manifest, with another component as `pricing` if one is given.
 pub(crate) fn manifest(pricing: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compose/apps/shop/app.yaml");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../actors/examples/shop/app.yaml");
     let text = std::fs::read_to_string(path).unwrap();
     let guests = guest("storefront");
     let guests = guests.parent().unwrap().display().to_string();

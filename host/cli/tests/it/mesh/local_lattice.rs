@@ -49,7 +49,7 @@ async fn the_shop_is_spread_over_three_hosts_and_served_by_each() {
         .arg(Nats::program())
         .arg("3");
     script
-        .arg(root.join("compose/apps/shop/app.yaml"))
+        .arg(root.join("actors/examples/shop/app.yaml"))
         .arg(folder.path());
     script.env("WEFT_HTTP_PORT", first.to_string());
     script
