@@ -1,168 +1,36 @@
-//! The binary `weft`: its command line, output and exit codes.
+//! The binary `weft`: parses the command line and runs one of the [`commands`].
 //!
-//! Each command has its own file. What a host does is in the crate `weft-host`. Results go to stdout, everything else
-//! to stderr; with `--output json` both are JSON. Exit codes are in [`Exit`].
+//! Commands reach a host through [`client`], read apps through [`app`], and report through [`output`], [`table`] and
+//! [`failure`]. The host itself is in the crate `weft-host`.
 
-mod actor;
-mod admin_client;
-mod app_files;
+mod app;
 mod args;
-mod artifacts;
-mod call;
-mod completions;
-mod console;
-mod controller;
-mod cordon;
-mod delete;
-mod deploy;
-mod doctor;
-mod drain;
-mod events;
-mod generate;
-mod get;
-mod host;
-mod import;
-mod inspect;
-mod lattice_args;
-mod lattice_client;
-mod link;
-mod logs;
-mod messages;
-mod oci;
-mod overrides;
-mod packing;
-mod plan;
-mod preview1;
-mod profile;
-mod project;
-mod provider;
-mod push;
-mod quota;
-mod registry;
-mod revision;
-mod rollout;
-mod run;
-mod schedule;
-mod schema_files;
-mod secret;
-mod serving;
-mod settings_file;
-mod spy;
-mod stores;
+mod client;
+mod commands;
+mod failure;
+mod output;
+mod table;
 #[cfg(test)]
 mod tests;
-mod token;
-mod top;
-mod trace;
-mod up;
-mod validate;
 
-use std::error::Error;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
-use std::time::{Duration, Instant};
 
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
-use weft_capabilities::error_chain;
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use weft_host::command::child;
-use weft_host::data::DataError;
-use weft_host::host::HostError;
-use weft_runtime::component::ComponentError;
 use weft_runtime::component::compile::{CHILD_REFUSES, run_child};
 
 use self::args::ProfileArg;
-
-/// The exit codes of the process; scripts rely on them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub enum Exit {
-    /// Success.
-    Ok = 0,
-    /// Failure for a reason without a code of its own.
-    Failed = 1,
-    /// The command line or the configuration is invalid.
-    Usage = 2,
-    /// A component, manifest, link, name or other input is refused.
-    Input = 3,
-    /// A local resource is not available: a port, the data folder, an address.
-    Environment = 4,
-    /// No host answers.
-    Unreachable = 5,
-}
-
-/// A failed command: its error message and exit code.
-#[derive(Debug)]
-pub struct Failure {
-    exit: Exit,
-    message: String,
-}
-
-impl Failure {
-    fn new(exit: Exit, error: &dyn Error) -> Self {
-        Self {
-            exit,
-            message: error_chain(error),
-        }
-    }
-
-    /// For an `act` on a local file, such as "write".
-    fn io(act: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
-        move |error| {
-            Self::text(
-                Exit::Environment,
-                format!("failed to {act} {}: {error}", path.display()),
-            )
-        }
-    }
-
-    fn text(exit: Exit, message: impl Into<String>) -> Self {
-        Self {
-            exit,
-            message: message.into(),
-        }
-    }
-}
-
-impl From<DataError> for Failure {
-    fn from(error: DataError) -> Self {
-        Self::new(Exit::Environment, &error)
-    }
-}
-
-impl From<ComponentError> for Failure {
-    fn from(error: ComponentError) -> Self {
-        let exit = match error.is_the_machines() {
-            true => Exit::Environment,
-            false => Exit::Input,
-        };
-        Self::new(exit, &error)
-    }
-}
-
-impl From<HostError> for Failure {
-    fn from(error: HostError) -> Self {
-        let exit = match &error {
-            HostError::Deploy(_) | HostError::NotServed(_) | HostError::Tls(_) | HostError::Name(_) => {
-                Exit::Input
-            }
-            HostError::Listen { .. }
-            | HostError::Join(_)
-            | HostError::Threads(_)
-            | HostError::Admin(_)
-            | HostError::Artifacts(_)
-            | HostError::RootKey(_)
-            | HostError::Control(_)
-            | HostError::Records(_) => Exit::Environment,
-            HostError::Engine(_) | HostError::Link(_) | HostError::TlsSetup(_) | HostError::Executable(_) => {
-                Exit::Failed
-            }
-        };
-        Self::new(exit, &error)
-    }
-}
+use self::commands::deploy::{app as deploy, artifacts, delete, link, plan, push, revision, rollout, secret};
+use self::commands::develop::{call, completions, import, inspect, project, validate};
+use self::commands::observe::{console, doctor, events, get, logs, profile, spy, top, trace};
+use self::commands::operate::{
+    actor, controller, cordon, drain, messages, provider, quota, schedule, stores, token,
+};
+use self::commands::serve::{host, run, settings_file, up};
+use self::failure::{Exit, Failure};
+use self::output::{Output, print_stderr, report_failure};
 
 /// The command line.
 #[derive(Debug, Parser)]
@@ -182,15 +50,6 @@ struct Cli {
     output: Output,
     #[command(subcommand)]
     command: Command,
-}
-
-/// The format of results, errors and log lines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Output {
-    /// Text for people.
-    Text,
-    /// JSON for programs.
-    Json,
 }
 
 #[derive(Debug, Subcommand)]
@@ -381,20 +240,6 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints the error of a failed command and returns its exit code.
-fn report_failure(failure: &Failure, output: Output) -> ExitCode {
-    match output {
-        Output::Text => print_stderr(&format!("weft: {}", failure.message)),
-        Output::Json => {
-            let error = serde_json::json!({
-                "error": { "code": failure.exit as u8, "message": failure.message }
-            });
-            print_stderr(&error.to_string());
-        }
-    }
-    ExitCode::from(failure.exit as u8)
-}
-
 /// Whether JSON output is requested, for a command line that clap can't parse.
 fn wants_json() -> bool {
     let mut args = std::env::args_os();
@@ -448,54 +293,4 @@ fn compile_child(profile: ProfileArg, is_incremental: bool, output: &Path) -> Ex
             ExitCode::FAILURE
         }
     }
-}
-
-/// Writes a line to stderr. Errors are ignored: if stderr is closed or full, the exit code still tells the result.
-fn print_stderr(text: &str) {
-    use std::io::Write as _;
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
-}
-
-/// Runs `work`, and reports on stderr every few seconds that it still runs. With JSON output it reports nothing.
-fn with_progress<T>(what: &str, output: Output, work: impl FnOnce() -> T) -> T {
-    const FIRST: Duration = Duration::from_secs(1);
-    const EVERY: Duration = Duration::from_secs(5);
-    if output == Output::Json {
-        return work();
-    }
-    let (working, ended) = mpsc::channel::<()>();
-    thread::scope(move |scope| {
-        scope.spawn(move || {
-            let (started, mut pause) = (Instant::now(), FIRST);
-            while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-                print_stderr(&format!("weft: {what} ({} s)", started.elapsed().as_secs()));
-                pause = EVERY;
-            }
-        });
-        // Dropped when `work` returns or panics. That ends the other thread, which the scope waits for.
-        let _working = working;
-        work()
-    })
-}
-
-/// Writes a result to stdout.
-fn print(text: &str) -> Result<(), Failure> {
-    print_bytes(&[text.as_bytes(), b"\n"].concat())
-}
-
-fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
-    use std::io::Write as _;
-    let mut stdout = std::io::stdout().lock();
-    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
-        // A closed pipe is no failure: its reader, such as `head`, needs no more output.
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            Err(Failure::new(Exit::Failed, &error))
-        }
-        _ => Ok(()),
-    }
-}
-
-fn print_json(value: &impl serde::Serialize) -> Result<(), Failure> {
-    let text = serde_json::to_string_pretty(value).map_err(|error| Failure::new(Exit::Failed, &error))?;
-    print(&text)
 }

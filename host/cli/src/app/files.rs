@@ -1,0 +1,320 @@
+//! Reads the files that commands deploy: manifests with their components, and components without a manifest.
+
+use std::collections::{BTreeMap, HashMap};
+use std::iter;
+use std::path::{Path, PathBuf};
+
+use weft_compose::fault::Collector;
+use weft_compose::manifest::{ComponentRef, Manifest, decode_text, parse};
+use weft_compose::mount::{Mount, key_of_files};
+use weft_compose::name::DEFAULT_NAMESPACE;
+use weft_compose::{AllowPattern, AppName, FaultKind, Limits};
+use weft_host::config::Deployment;
+use weft_host::deploy::check::{self, OtherActor};
+use weft_host::deploy::{BY_COMPONENT, BY_MANIFEST};
+use weft_runtime::component::description::Description;
+
+use super::oci::Registries;
+use super::overrides::Overrides;
+use super::source::{self, RegistryArgs, is_reference, suggested_reference};
+use super::{generate, packing, preview1, schema_files};
+use crate::failure::{Exit, Failure};
+
+/// Reads all files. A single component is served at `/`, several each at `/NAME`. If one of them imports what another
+/// exports, all components become one app.
+pub(crate) fn read(
+    files: &[PathBuf],
+    limits: &Limits,
+    allow_http: &[AllowPattern],
+) -> Result<Vec<Deployment>, Failure> {
+    let bare = files.iter().filter(|file| !is_manifest(file)).count();
+    let manifests = files
+        .iter()
+        .map(|file| is_manifest(file).then(|| parsed(file)).transpose())
+        .collect::<Result<Vec<_>, _>>()?;
+    let in_manifests = manifests
+        .iter()
+        .flatten()
+        .flat_map(|(manifest, _)| references(manifest));
+    let named = files.iter().filter_map(|file| file.to_str());
+    let registries = RegistryArgs::from_env().registries(in_manifests.chain(named))?;
+    let mut deployments: Vec<Deployment> = Vec::new();
+    for (file, manifest) in iter::zip(files, manifests) {
+        let deployment = match manifest {
+            Some((manifest, text)) => with_components(manifest, &text, file, &registries)?,
+            None => component(file, bare == 1, limits, allow_http, &registries)?,
+        };
+        if deployments
+            .iter()
+            .any(|other| other.manifest.app.value == deployment.manifest.app.value)
+        {
+            let app = &deployment.manifest.app.value;
+            let text = format!("two files define the app {app}: rename one of them");
+            return Err(Failure::text(Exit::Usage, text));
+        }
+        deployments.push(deployment);
+    }
+    let (bare, mut apps): (Vec<_>, Vec<_>) = deployments
+        .into_iter()
+        .partition(|deployment| deployment.by == BY_COMPONENT);
+    apps.extend(match bare.len() > 1 && import_each_other(&bare) {
+        true => vec![combine_components(bare)?],
+        false => bare,
+    });
+    Ok(apps)
+}
+
+/// The deployment that `--print-manifest` prints: that of the only file, or several components as one app.
+pub(crate) fn printed(mut deployments: Vec<Deployment>) -> Result<Deployment, Failure> {
+    let is_bare = deployments.iter().all(|deployment| deployment.by == BY_COMPONENT);
+    if is_bare && deployments.len() > 1 {
+        return combine_components(deployments);
+    }
+    let refused = |text: &str| Err(Failure::text(Exit::Usage, text));
+    match (deployments.pop(), deployments.is_empty()) {
+        (Some(only), true) => Ok(only),
+        (Some(_), false) => refused(
+            "--print-manifest prints one manifest: name only components, which become one app, and leave out files that are manifests already",
+        ),
+        (None, _) => refused("--print-manifest prints the manifest of components: name at least one"),
+    }
+}
+
+/// The manifest of each component, with the description of its imports and exports.
+fn descriptions(bare: &[Deployment]) -> Vec<(&Manifest, Option<Description>)> {
+    let descriptions = bare.iter().map(|deployment| {
+        let component = deployment.files.values().next();
+        (&deployment.manifest, component.and_then(Description::read))
+    });
+    descriptions.collect()
+}
+
+fn import_each_other(bare: &[Deployment]) -> bool {
+    let parts = descriptions(bare);
+    let mut imports = parts
+        .iter()
+        .flat_map(|(_, description)| description)
+        .flat_map(|description| &description.actor_imports);
+    imports.any(|import| generate::exporter_of(&import.interface, &parts).is_some())
+}
+
+/// Combines several components into one app.
+fn combine_components(bare: Vec<Deployment>) -> Result<Deployment, Failure> {
+    let manifest = generate::combine_components(&descriptions(&bare))
+        .map_err(|error| Failure::new(Exit::Usage, &error))?;
+    Ok(Deployment {
+        manifest,
+        files: bare.into_iter().flat_map(|deployment| deployment.files).collect(),
+        migrations: BTreeMap::new(),
+        by: BY_COMPONENT,
+    })
+}
+
+fn is_manifest(file: &Path) -> bool {
+    let is = |known: &str| {
+        file.extension()
+            .is_some_and(|own| own.eq_ignore_ascii_case(known))
+    };
+    is("yaml") || is("yml")
+}
+
+pub(crate) fn is_component(file: &Path) -> bool {
+    file.extension()
+        .is_some_and(|own| own.eq_ignore_ascii_case("wasm"))
+}
+
+/// The app that the file `text` deploys; `None` if `text` is the name of an app, which has no dot. Reads no component.
+pub(crate) fn app_of(text: &str) -> Result<Option<AppName>, Failure> {
+    let file = Path::new(text);
+    if is_manifest(file) {
+        return parsed(file).map(|(manifest, _)| Some(manifest.app.value));
+    }
+    if !is_component(file) {
+        return Ok(None);
+    }
+    let name = AppName::new(DEFAULT_NAMESPACE, &generate::label(file));
+    name.map(Some).map_err(|error| Failure::new(Exit::Usage, &error))
+}
+
+/// Reads the file of an app or component to deploy. Returns the deployment and the text of its manifest.
+pub(crate) fn one(
+    file: &Path,
+    overrides: &Overrides,
+    registries: &RegistryArgs,
+) -> Result<(Deployment, String), Failure> {
+    if is_component(file) || is_reference(&file.to_string_lossy()) {
+        if !overrides.is_empty() {
+            let text =
+                "--overlay and --set are for manifests: `weft up --print-manifest` makes one for a component";
+            return Err(Failure::text(Exit::Usage, text));
+        }
+        let registries = registries.registries(file.to_str())?;
+        let made = component(file, true, &Limits::default(), &[], &registries)?;
+        let text = made.manifest.to_yaml();
+        return Ok((made, text));
+    }
+    let (manifest, text) = overrides.apply(file)?;
+    let registries = registries.registries(references(&manifest))?;
+    Ok((with_components(manifest, &text, file, &registries)?, text))
+}
+
+/// Checks a manifest against its components, without a host and without compiling them. Reports all faults at once.
+pub(crate) fn check(deployment: &Deployment, text: &str) -> Result<(), Failure> {
+    let manifest = &deployment.manifest;
+    // Several actors may run the same component.
+    let mut known = HashMap::new();
+    for component in deployment.files.values() {
+        known
+            .entry(component.digest)
+            .or_insert_with(|| Description::read(component));
+    }
+    let descriptions = deployment.files.iter().filter_map(|(actor, component)| {
+        let description = known.get(&component.digest)?.as_ref()?;
+        Some((actor.clone(), description))
+    });
+    let mut faults = Collector::new(manifest.file.clone());
+    check::manifest(
+        manifest,
+        &descriptions.collect(),
+        |_| OtherActor::Unknown,
+        &mut faults,
+    );
+    let checked = faults.finish(Some(()));
+    checked.map_err(|faults| Failure::text(Exit::Input, faults.render(text)))
+}
+
+/// The deployment of a component without a manifest.
+pub(crate) fn component(
+    file: &Path,
+    only: bool,
+    limits: &Limits,
+    allow_http: &[AllowPattern],
+    registries: &Registries,
+) -> Result<Deployment, Failure> {
+    let component = registry::component(file, registries)?;
+    let label = generate::label(file);
+    let route = if only { "/".to_owned() } else { format!("/{label}") };
+    let manifest = generate::manifest(&component, &route, limits, allow_http)
+        .map_err(|error| Failure::new(Exit::Usage, &error))?;
+    Ok(Deployment {
+        manifest,
+        files: BTreeMap::from([(label, component)]),
+        migrations: BTreeMap::new(),
+        by: BY_COMPONENT,
+    })
+}
+
+/// The references to registries in a manifest.
+pub(crate) fn references(manifest: &Manifest) -> impl Iterator<Item = &str> {
+    let components = manifest.actors.values().map(|actor| &actor.component.value);
+    let files = manifest
+        .actors
+        .values()
+        .flat_map(|actor| &actor.files)
+        .filter_map(|mount| match &mount.value {
+            Mount::Source { source, .. } if is_reference(source) => Some(source.as_str()),
+            _ => None,
+        });
+    components
+        .filter_map(|component| match component {
+            ComponentRef::Oci(reference) => Some(reference.as_str()),
+            ComponentRef::Path(_) | ComponentRef::Digest(_) => None,
+        })
+        .chain(files)
+}
+
+/// Reads the components that the manifest in `file` names by path or in a registry, and its migrations. Reports all faults
+/// at once.
+pub(crate) fn with_components(
+    manifest: Manifest,
+    text: &str,
+    file: &Path,
+    registries: &Registries,
+) -> Result<Deployment, Failure> {
+    let folder = file.parent().unwrap_or(Path::new(""));
+    let mut files = BTreeMap::new();
+    let mut faults = Vec::new();
+    for (name, actor) in &manifest.actors {
+        if !actor.files.is_empty() && actor.stored_files().is_none() {
+            match packing::pack(folder, &actor.files, registries) {
+                Ok(packed) => drop(files.insert(key_of_files(name), packed)),
+                Err((span, reason)) => {
+                    faults.push(manifest.fault(span, FaultKind::Found(reason)).render(text))
+                }
+            }
+        }
+        let read = match &actor.component.value {
+            ComponentRef::Digest(_) => continue,
+            ComponentRef::Path(path) if actor.build.is_some() && !folder.join(path).exists() => {
+                Err(format!("{path} is not built yet: run `weft build`"))
+            }
+            ComponentRef::Path(path) => {
+                let read = preview1::read(&folder.join(path));
+                read.map_err(|error| match suggested_reference(Path::new(path), &error) {
+                    Some(suggested_reference) => format!(
+                        "there is no file {path}; for one in a registry write `{suggested_reference}`"
+                    ),
+                    None => weft_capabilities::error_chain(&error),
+                })
+            }
+            ComponentRef::Oci(reference) => {
+                registry::pull(reference, registries).map_err(|failure| failure.message)
+            }
+        };
+        match read {
+            Ok(component) => drop(files.insert(name.clone(), component)),
+            Err(reason) => {
+                let kind = FaultKind::Found(reason);
+                faults.push(manifest.fault(actor.component.span, kind).render(text));
+            }
+        }
+    }
+    let mut migrations = BTreeMap::new();
+    for (name, provider) in &manifest.providers {
+        let Some(named) = &provider.migrations else {
+            continue;
+        };
+        match schema_files::read(&folder.join(&named.value), &provider.backend.value) {
+            Ok(files) => drop(migrations.insert(name.clone(), files)),
+            Err(failure) => faults.push(
+                manifest
+                    .fault(named.span, FaultKind::Found(failure.message))
+                    .render(text),
+            ),
+        }
+    }
+    if faults.is_empty() {
+        Ok(Deployment {
+            manifest,
+            files,
+            migrations,
+            by: BY_MANIFEST,
+        })
+    } else {
+        Err(Failure::text(Exit::Input, faults.join("\n")))
+    }
+}
+
+/// Reads the text of a manifest.
+pub(crate) fn text(file: &Path) -> Result<String, Failure> {
+    text_of("the manifest", file)
+}
+
+/// Reads a text file, which errors call `what`.
+pub(crate) fn text_of(what: &str, file: &Path) -> Result<String, Failure> {
+    let refused = |why: String| {
+        let text = format!("failed to read {what} {}: {why}", file.display());
+        Failure::text(Exit::Input, text)
+    };
+    let bytes = std::fs::read(file).map_err(|error| refused(error.to_string()))?;
+    decode_text(bytes).ok_or_else(|| refused("it is neither UTF-8 nor UTF-16: save it as UTF-8".to_owned()))
+}
+
+/// Reads a manifest without its components. Returns it with its text.
+pub(crate) fn parsed(file: &Path) -> Result<(Manifest, String), Failure> {
+    let text = text(file)?;
+    match parse(&file.display().to_string(), &text) {
+        Ok(manifest) => Ok((manifest, text)),
+        Err(faults) => Err(Failure::text(Exit::Input, faults.render(&text))),
+    }
+}

@@ -1,0 +1,116 @@
+//! What overrides parts of a manifest, so that one file serves several environments.
+
+use std::path::{Path, PathBuf};
+
+use weft_compose::manifest::{Layer, parse_layers};
+use weft_compose::{Manifest, parse};
+
+use super::files;
+use crate::failure::{Exit, Failure};
+
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct Overrides {
+    /// File that overrides parts of the manifest, for example for staging. Maps are merged key by key, anything else is
+    /// replaced, and null removes a key. Paths of components are relative to the manifest. May be repeated.
+    #[arg(long = "overlay", value_name = "FILE")]
+    overlays: Vec<PathBuf>,
+    /// Override one value, after all files: `--set actors.front.limits.timeout=5s`. Put quotes around a key that has a dot.
+    /// May be repeated.
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+}
+
+impl Overrides {
+    /// Whether there are none.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.overlays.is_empty() && self.set.is_empty()
+    }
+
+    /// The files among them.
+    pub(crate) fn files(&self) -> &[PathBuf] {
+        &self.overlays
+    }
+
+    /// Reads the manifest in `file`, and applies these. Returns it with its text.
+    pub(crate) fn apply(&self, file: &Path) -> Result<(Manifest, String), Failure> {
+        if self.is_empty() {
+            return app_files::parsed(file);
+        }
+        let mut texts = vec![(file.display().to_string(), app_files::text(file)?)];
+        for file in &self.overlays {
+            texts.push((file.display().to_string(), app_files::text(file)?));
+        }
+        for set in &self.set {
+            let refused = |why: &str| Failure::text(Exit::Usage, format!("--set {set}: {why}"));
+            texts.push((format!("--set {set}"), assigned(set).map_err(refused)?));
+        }
+        let layers: Vec<_> = texts.iter().map(|(file, text)| Layer { file, text }).collect();
+        let merged = parse_layers(&layers).map_err(|faults| {
+            let lines = faults.listed.iter().map(|fault| {
+                let text = texts.iter().find(|(file, _)| **file == *fault.file);
+                fault.render(text.map_or("", |(_, text)| text))
+            });
+            let mut lines: Vec<_> = lines.collect();
+            lines.extend((faults.more > 0).then(|| format!("and {} more", faults.more)));
+            Failure::text(Exit::Input, lines.join("\n"))
+        })?;
+        // What is found later, such as interfaces that don't fit, is shown in the merged text.
+        let (name, text) = (format!("{} with its overrides", file.display()), merged.to_yaml());
+        match parse(&name, &text) {
+            Ok(manifest) => Ok((manifest, text)),
+            Err(faults) => Err(Failure::text(Exit::Input, faults.render(&text))),
+        }
+    }
+}
+
+/// The text of a manifest that has only what `set` assigns, such as `a.b=c`.
+fn assigned(set: &str) -> Result<String, &'static str> {
+    let quoted = |text: &str| serde_json::Value::from(text).to_string();
+    let (mut keys, mut key, mut in_quotes) = (Vec::new(), String::new(), false);
+    let mut rest = set.chars();
+    loop {
+        match rest.next().ok_or("expected KEY=VALUE")? {
+            '"' => in_quotes = !in_quotes,
+            '.' if !in_quotes => keys.push(std::mem::take(&mut key)),
+            '=' if !in_quotes => break,
+            letter => key.push(letter),
+        }
+    }
+    keys.push(key);
+    if keys.iter().any(String::is_empty) {
+        return Err("a part of the key is empty");
+    }
+    let value = rest.as_str();
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_.+-".contains(letter);
+    let value = match !value.is_empty() && value.chars().all(is_plain) {
+        // A number, true, null, or a word.
+        true => value.to_owned(),
+        false => quoted(value),
+    };
+    let start: String = keys.iter().map(|key| format!("{{{}: ", quoted(key))).collect();
+    Ok(start + &value + &"}".repeat(keys.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn assignments_become_manifests_whatever_their_values_contain() {
+        for (set, text) in [
+            ("version=7", r#"{"version": 7}"#),
+            (
+                "actors.front.limits.timeout=5s",
+                r#"{"actors": {"front": {"limits": {"timeout": 5s}}}}"#,
+            ),
+            ("a.b=c: }, d=e", r#"{"a": {"b": "c: }, d=e"}}"#),
+            (r#"a."b.c=d".e="#, r#"{"a": {"b.c=d": {"e": ""}}}"#),
+            ("a=null", r#"{"a": null}"#),
+        ] {
+            assert_eq!(assigned(set).as_deref(), Ok(text), "{set}");
+        }
+        for wrong in ["", "a", "=1", "a..b=1", ".=1", "\"a=1"] {
+            assert!(assigned(wrong).is_err(), "{wrong}");
+        }
+    }
+}

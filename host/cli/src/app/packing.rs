@@ -1,0 +1,194 @@
+//! Packs what an actor's `files` name into one artifact. The same files give the same digest on any machine.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use globset::{GlobBuilder, GlobMatcher};
+use walkdir::WalkDir;
+use wasm_encoder::{ComponentSection as _, CustomSection};
+use weft_compose::fault::{Span, Spanned};
+use weft_compose::mount::Mount;
+use weft_runtime::artifact::files::{FILES_MAX, PATH_LEN_MAX, SECTION, entries};
+use weft_runtime::component::{COMPONENT_LEN_MAX, ComponentBytes};
+use weft_runtime::digest::Digest;
+
+use super::oci::Registries;
+use super::source::{self, is_reference};
+
+/// What has secrets or history, and is packed only if an entry names it.
+fn is_private(name: &str) -> bool {
+    [".env", ".git", ".spin", ".weft"].contains(&name) || name.starts_with(".env.")
+}
+
+#[derive(Default)]
+struct Packer {
+    excluded: Vec<GlobMatcher>,
+    /// By their paths for the actor. A later entry replaces an earlier one's file.
+    files: BTreeMap<String, Vec<u8>>,
+    len: u64,
+}
+
+/// Packs `mounts`, whose sources are relative to `folder`. An error has the position of its entry.
+pub(crate) fn pack(
+    folder: &Path,
+    mounts: &[Spanned<Mount>],
+    registries: &Registries,
+) -> Result<ComponentBytes, (Span, String)> {
+    let mut packer = Packer::default();
+    for Spanned { value, span } in mounts {
+        if let Mount::Exclude(pattern) = value {
+            packer
+                .excluded
+                .push(matcher(&joined([pattern])).map_err(|text| (*span, text))?);
+        }
+    }
+    for Spanned { value, span } in mounts {
+        let Mount::Source { source, path } = value else {
+            continue;
+        };
+        let added = match is_reference(source) {
+            true => packer.add_artifact(source, path.as_deref().unwrap_or_default(), registries),
+            false => packer.add_local(&Path::new(".").join(folder), source, path.as_deref()),
+        };
+        added.map_err(|text| (*span, format!("failed to pack {source}: {text}")))?;
+    }
+    let mut bytes = wasm_encoder::Component::HEADER.to_vec();
+    for (path, content) in packer.files {
+        CustomSection {
+            name: format!("{SECTION}{path}").into(),
+            data: content.into(),
+        }
+        .append_to_component(&mut bytes);
+    }
+    if entries(&bytes).is_none() {
+        let text = format!(
+            "expected at most {FILES_MAX} files and folders, with paths of 1 to {PATH_LEN_MAX} bytes, and no file in the place of a folder"
+        );
+        return Err((mounts.first().map(|mount| mount.span).unwrap_or_default(), text));
+    }
+    Ok(ComponentBytes {
+        path: "the files".into(),
+        digest: Digest::of(&bytes),
+        bytes,
+    })
+}
+
+/// The file or folder below which an entry finds its files.
+pub(crate) fn root(folder: &Path, mount: &Mount) -> Option<PathBuf> {
+    match mount {
+        Mount::Source { source, .. } if !is_reference(source) => Some(folder.join(split(folder, source).0)),
+        _ => None,
+    }
+}
+
+/// The part of a source without wildcards, and the pattern below it.
+fn split<'a>(folder: &Path, source: &'a str) -> (&'a str, &'a str) {
+    match source
+        .find(['*', '?', '[', '{'])
+        .filter(|_| !folder.join(source).exists())
+    {
+        Some(at) => source.split_at(source[..at].rfind('/').map_or(0, |slash| slash + 1)),
+        None => (source, "**"),
+    }
+}
+
+fn matcher(pattern: &str) -> Result<GlobMatcher, String> {
+    let glob = GlobBuilder::new(pattern).literal_separator(true).build();
+    Ok(glob.map_err(|error| error.to_string())?.compile_matcher())
+}
+
+fn joined<const N: usize>(parts: [&str; N]) -> String {
+    let names = parts
+        .iter()
+        .flat_map(|part| part.split('/'))
+        .filter(|name| !matches!(*name, "" | "."));
+    names.collect::<Vec<_>>().join("/")
+}
+
+impl Packer {
+    fn add_local(&mut self, folder: &Path, source: &str, to: Option<&str>) -> Result<(), String> {
+        let (base, pattern) = split(folder, source);
+        let real = |path: &Path| path.canonicalize().map_err(|error| error.to_string());
+        let (root, wanted) = (folder.join(base), matcher(pattern)?);
+        let allowed = [real(folder)?, real(&root)?];
+        let depth = if pattern.contains("**") {
+            usize::MAX
+        } else {
+            pattern.split('/').count()
+        };
+        let walk = WalkDir::new(&root)
+            .follow_links(true)
+            .max_depth(depth)
+            .into_iter();
+        let mut has_found = false;
+        for entry in
+            walk.filter_entry(|entry| entry.depth() == 0 || !is_private(&entry.file_name().to_string_lossy()))
+        {
+            // Before errors: what is left out may have links to nothing.
+            let path = entry
+                .as_ref()
+                .map_or_else(walkdir::Error::path, |entry| Some(entry.path()));
+            let below = path.and_then(|path| path.strip_prefix(&root).ok());
+            if below.is_some_and(|below| self.excludes(&joined([base, &below.to_string_lossy()]))) {
+                has_found = true;
+                continue;
+            }
+            let entry = entry.map_err(|error| error.to_string())?;
+            let (file, shown) = (entry.path(), entry.path().display());
+            let below = file
+                .strip_prefix(&root)
+                .ok()
+                .and_then(Path::to_str)
+                .ok_or_else(|| format!("the name {shown} is not UTF-8: rename it"))?;
+            if !entry.file_type().is_file() || !wanted.is_match(below) {
+                continue;
+            }
+            has_found = true;
+            if !real(file).map(|real| allowed.iter().any(|folder| real.starts_with(folder)))? {
+                return Err(format!(
+                    "a link leads from {shown} out of the app's folder: list its target in `files`, or leave it out with `!`"
+                ));
+            }
+            self.make_room(entry.metadata().map_or(0, |about| about.len()))?;
+            let path = Some(joined([to.unwrap_or(base), below])).filter(|path| !path.is_empty());
+            let content = std::fs::read(file).map_err(|error| format!("{shown}: {error}"))?;
+            self.files.insert(
+                path.unwrap_or_else(|| entry.file_name().to_string_lossy().into()),
+                content,
+            );
+        }
+        has_found
+            .then_some(())
+            .ok_or_else(|| "there is no file: correct the entry, or remove it".to_owned())
+    }
+
+    fn add_artifact(&mut self, reference: &str, to: &str, registries: &Registries) -> Result<(), String> {
+        let artifact = registry::pull(reference, registries).map_err(|failure| failure.message)?;
+        for (path, content) in
+            entries(&artifact.bytes).ok_or("it has no files: make one with `weft push FOLDER --to`")?
+        {
+            if !self.excludes(path) {
+                self.make_room(content.len() as u64)?;
+                self.files.insert(joined([to, path]), content.to_vec());
+            }
+        }
+        Ok(())
+    }
+
+    fn excludes(&self, path: &str) -> bool {
+        Path::new(path)
+            .ancestors()
+            .any(|path| self.excluded.iter().any(|pattern| pattern.is_match(path)))
+    }
+
+    fn make_room(&mut self, len: u64) -> Result<(), String> {
+        self.len += len;
+        match self.len <= COMPONENT_LEN_MAX && self.files.len() < FILES_MAX {
+            true => Ok(()),
+            false => Err(format!(
+                "an actor has at most {FILES_MAX} files of {} MiB together: put more into a blob store",
+                COMPONENT_LEN_MAX >> 20
+            )),
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Components that the command line names, in files or OCI registries, and the flags for registries.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use weft_runtime::component::{ComponentBytes, ComponentError};
+
+use super::oci::credentials::canonical;
+use super::oci::reference::SCHEME;
+use super::oci::{self, Credentials, Reference, Registries};
+use crate::failure::{Exit, Failure};
+
+/// The flags for OCI registries: the user, and registries without TLS.
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct RegistryArgs {
+    /// User of the OCI registry; WEFT_REGISTRY_PASSWORD sets the password. By default that of `docker login` or `podman login`.
+    #[arg(long, value_name = "NAME", env = USER)]
+    registry_user: Option<String>,
+    /// OCI registry to use without TLS; may be repeated. Registries on this machine are, unless they have a CA.
+    #[arg(long = "plain-http", value_name = "HOST:PORT", env = PLAIN, value_delimiter = ',')]
+    plain: Vec<String>,
+    /// PEM file with the certificate authority of a private OCI registry.
+    #[arg(long, value_name = "FILE", env = CA)]
+    registry_ca: Option<std::path::PathBuf>,
+}
+
+const USER: &str = "WEFT_REGISTRY_USER";
+const PASSWORD: &str = "WEFT_REGISTRY_PASSWORD";
+const CA: &str = "WEFT_REGISTRY_CA";
+const PLAIN: &str = "WEFT_PLAIN_HTTP";
+
+impl RegistryArgs {
+    /// The settings in environment variables, for commands without these flags.
+    pub(crate) fn from_env() -> Self {
+        let plain = std::env::var(PLAIN).unwrap_or_default();
+        Self {
+            registry_user: std::env::var(USER).ok(),
+            registry_ca: std::env::var_os(CA).map(Into::into),
+            plain: plain
+                .split(',')
+                .filter(|name| !name.is_empty())
+                .map(str::to_owned)
+                .collect(),
+        }
+    }
+
+    /// The settings for all registries of a command, which `references` name. Other texts in `references` are ignored.
+    ///
+    /// # Errors
+    /// There is a user for several registries: the password must not go to those that it is not for.
+    pub(crate) fn registries<'r>(
+        &self,
+        references: impl IntoIterator<Item = &'r str>,
+    ) -> Result<Registries, Failure> {
+        let references = references
+            .into_iter()
+            .filter_map(|text| text.parse::<Reference>().ok());
+        let names: BTreeSet<String> = references
+            .map(|reference| canonical(&reference.registry).to_owned())
+            .collect();
+        let names: Vec<_> = names.iter().map(String::as_str).collect();
+        let credentials = match (&self.registry_user, &names[..]) {
+            (_, []) => Credentials::default(),
+            (None, _) => Credentials::from_files().map_err(|text| Failure::text(Exit::Input, text))?,
+            (Some(user), [name]) => {
+                let password = std::env::var(PASSWORD).map_err(|_| {
+                    let text = format!("--registry-user {user} needs a password: set {PASSWORD}");
+                    Failure::text(Exit::Usage, text)
+                })?;
+                Credentials::of(name, user, &password)
+            }
+            (Some(user), names) => {
+                let text = format!(
+                    "--registry-user {user} is for one registry, and this command uses {}: run `docker login` for each that needs a user, and leave out --registry-user and {USER}",
+                    names.join(", ")
+                );
+                return Err(Failure::text(Exit::Usage, text));
+            }
+        };
+        let plain = self.plain.iter().map(|name| name.to_ascii_lowercase()).collect();
+        Ok(Registries {
+            credentials,
+            plain,
+            ca_file: self.registry_ca.clone(),
+        })
+    }
+}
+
+/// Reads the component that an argument names: from a file or from a registry.
+pub(crate) fn component(source: &Path, registries: &Registries) -> Result<ComponentBytes, Failure> {
+    let text = source.to_string_lossy();
+    if is_reference(&text) {
+        return pull(&text, registries);
+    }
+    super::preview1::read(source).map_err(|error| match suggested_reference(source, &error) {
+        Some(suggested_reference) => {
+            let text =
+                format!("there is no file {text}; for a component in a registry write {suggested_reference}");
+            Failure::text(Exit::Input, text)
+        }
+        None => error.into(),
+    })
+}
+
+/// Pulls the component that `oci://...` refers to.
+pub(crate) fn pull(text: &str, registries: &Registries) -> Result<ComponentBytes, Failure> {
+    let reference = parsed(text)?;
+    let pulled = on_runtime(oci::pull(&reference, registries))?;
+    pulled.map_err(|error| Failure::new(Exit::Input, &error))
+}
+
+/// Pushes a component to `oci://...`. Returns the reference with the digest, which always names this component.
+pub(crate) fn push(
+    component: &ComponentBytes,
+    text: &str,
+    registries: &Registries,
+) -> Result<Reference, Failure> {
+    let reference = parsed(text)?;
+    let pushed = on_runtime(oci::push(component, &reference, registries))?;
+    pushed.map_err(|error| Failure::new(Exit::Failed, &error))
+}
+
+/// Whether an argument refers to a registry, not to a file.
+pub(crate) fn is_reference(text: &str) -> bool {
+    text.starts_with(SCHEME)
+}
+
+/// The reference that `source` probably is, if there is no such file and it looks like a reference without a scheme, as
+/// Docker accepts them: its first part is a host if it has a dot or a port.
+pub(crate) fn suggested_reference(source: &Path, error: &ComponentError) -> Option<String> {
+    let is_missing =
+        matches!(error, ComponentError::Read { source, .. } if source.kind() == std::io::ErrorKind::NotFound);
+    let text = source.to_str()?;
+    let (host, _) = text.split_once('/')?;
+    let is_host = !host.starts_with('.') && (host.contains(['.', ':']) || host == "localhost");
+    let is_file = source.extension().is_some_and(|own| {
+        let mut files = ["wasm", "yaml", "yml"].iter();
+        files.any(|known| own.eq_ignore_ascii_case(known))
+    });
+    let suggested_reference = format!("{SCHEME}{text}");
+    (is_missing && is_host && !is_file && suggested_reference.parse::<Reference>().is_ok())
+        .then_some(suggested_reference)
+}
+
+fn parsed(text: &str) -> Result<Reference, Failure> {
+    text.parse()
+        .map_err(|error: oci::ReferenceError| Failure::new(Exit::Usage, &error))
+}
+
+fn on_runtime<T>(work: impl Future<Output = T>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::new(Exit::Failed, &error))?;
+    Ok(runtime.block_on(work))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_for_several_registries_is_refused_with_their_names() {
+        let args = RegistryArgs {
+            registry_user: Some("me".to_owned()),
+            plain: Vec::new(),
+            registry_ca: None,
+        };
+        let refused = |references: &[&str]| {
+            let registries = args.registries(references.iter().copied());
+            registries.unwrap_err().message
+        };
+        let text = refused(&[
+            "oci://a.test/x:1",
+            "x.wasm",
+            "oci://b.test/x:1",
+            "oci://a.test/y:1",
+        ]);
+        assert!(
+            text.contains("a.test, b.test:") && text.contains("docker login"),
+            "{text}"
+        );
+        // The registry of docker.io has several names. This fails later, as there is no password.
+        let text = refused(&["oci://docker.io/x:1", "oci://index.docker.io/library/y:1"]);
+        assert!(text.contains(PASSWORD), "{text}");
+        assert!(args.registries(["x.wasm", "oci://"]).is_ok());
+    }
+}

@@ -1,0 +1,5 @@
+//! The client of the admin API, and the transports by which it reaches a host.
+
+pub(crate) mod admin;
+pub(crate) mod lattice;
+pub(crate) mod lattice_args;

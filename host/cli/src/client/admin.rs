@@ -1,0 +1,638 @@
+//! A client of the admin API, over the socket in a host's data folder, over TCP, or over the lattice's NATS servers.
+
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use axum::body::{Body, to_bytes};
+use bytes::Bytes;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, FromArgMatches};
+use http::header::{AUTHORIZATION, CONTENT_RANGE, HeaderValue};
+use http::request::Builder;
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Full};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::runtime::Runtime;
+use tokio::sync::OnceCell;
+use weft_api::{Problem, Pushed};
+use weft_host::admin::problem::DETAIL;
+use weft_host::data::{admin_socket, socket_address};
+use weft_host::mesh::LatticeSettings;
+use weft_runtime::component::COMPONENT_LEN_MAX;
+
+use super::lattice::LatticeConnection;
+use super::lattice_args::LatticeArgs;
+use crate::failure::{Exit, Failure};
+
+/// The longest accepted line of a log. Hosts truncate guests' lines far below this length.
+const LINE_LEN_MAX: usize = 1 << 20;
+/// Bytes of an upload that go into one message, where a request has to fit into one: NATS servers accept 1 MiB by
+/// default, which includes the rest of the message.
+const UPLOAD_CHUNK_LEN: usize = 768 << 10;
+/// How often an upload is begun.
+const UPLOAD_TRIES_MAX: usize = 3;
+/// The longest accepted response: several hundred bytes for each of 100,000 links.
+const ANSWER_LEN_MAX: usize = 64 << 20;
+
+/// How long a host may take to begin its response to a read. The kernel accepts connections even for a suspended host,
+/// so without this limit the command would hang.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long a command that follows something goes on without an answer: longer than the restart of a host.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Environment variable with the token for `--server`. It has no flag, since other users can read command lines.
+const TOKEN: &str = "WEFT_TOKEN";
+
+/// The flags that name the host or lattice that a command connects to.
+#[derive(Debug)]
+pub(crate) struct HostArgs(HostFlags);
+
+/// The flags as clap parses them. If `--data` is on the command line, [`HostArgs`] ignores environment variables that
+/// name a lattice: a flag overrides any variable.
+#[derive(Debug, clap::Args)]
+struct HostFlags {
+    /// Data folder of the host.
+    #[arg(long, value_name = "DIR", default_value = ".weft", env = "WEFT_DATA")]
+    data: PathBuf,
+    /// Address of a host's admin API over TCP, which its --admin sets. WEFT_TOKEN has the token.
+    #[arg(long, value_name = "HOST:PORT", env = "WEFT_SERVER")]
+    server: Option<String>,
+    #[command(flatten)]
+    lattice: LatticeArgs,
+    /// With --nats: namespace that the command is limited to. It only needs the right to publish to
+    /// weft.LATTICE.api.read.NAME, and for changes to weft.LATTICE.api.write.NAME.
+    #[arg(long, value_name = "NAME", env = "WEFT_NAMESPACE")]
+    namespace: Option<String>,
+}
+
+impl FromArgMatches for HostArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut flags = HostFlags::from_arg_matches(matches)?;
+        let is_said = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        if !is_said("server") && (is_said("data") || is_said("nats")) {
+            flags.server = None;
+        }
+        if is_said("data") || flags.server.is_some() {
+            if !is_said("nats") {
+                flags.lattice.clear_servers();
+            }
+            if !is_said("namespace") {
+                flags.namespace = None;
+            }
+        }
+        Ok(Self(flags))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl clap::Args for HostArgs {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        HostFlags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        HostFlags::augment_args_for_update(command)
+    }
+}
+
+impl HostArgs {
+    /// The host that `data` or `lattice` names; `None` if neither does. `data` is always a flag, so it overrides
+    /// `lattice`, which may come from a variable.
+    pub(crate) fn named(data: Option<&PathBuf>, lattice: &LatticeArgs) -> Option<Self> {
+        let mut lattice = lattice.clone();
+        if data.is_some() {
+            lattice.clear_servers();
+        }
+        (lattice.is_named() || data.is_some()).then(|| {
+            Self(HostFlags {
+                data: data.cloned().unwrap_or_default(),
+                lattice,
+                server: None,
+                namespace: None,
+            })
+        })
+    }
+
+    /// The data folder, if the flags name one and it has a control store. For changes while its host is stopped.
+    pub(crate) fn stopped(&self) -> Option<&Path> {
+        let folder =
+            Some(self.0.data.as_path()).filter(|_| !self.is_over_nats() && self.0.server.is_none())?;
+        folder.join("control.redb").exists().then_some(folder)
+    }
+
+    /// Whether the command connects to a lattice over NATS, not to a host on this machine.
+    pub(crate) fn is_over_nats(&self) -> bool {
+        self.0.lattice.is_named()
+    }
+
+    pub(crate) fn client(&self) -> Result<AdminClient, Failure> {
+        let flags = &self.0;
+        if !flags.lattice.is_named() {
+            if flags.namespace.is_some() {
+                let text = "--namespace only works with a lattice: name its NATS server with --nats";
+                return Err(Failure::text(Exit::Usage, text));
+            }
+            if let Some(server) = &flags.server {
+                return AdminClient::of(tcp_endpoint(server)?);
+            }
+            return AdminClient::new(&flags.data);
+        }
+        if flags.server.is_some() {
+            return Err(Failure::text(
+                Exit::Usage,
+                "--server and --nats exclude each other: remove one",
+            ));
+        }
+        let mut faults = Vec::new();
+        let settings = flags.lattice.settings(BTreeMap::new(), false, &mut faults);
+        match settings.filter(|_| faults.is_empty()) {
+            Some(settings) => AdminClient::of(Endpoint::Lattice(Box::new(settings), flags.namespace.clone())),
+            None => Err(Failure::text(Exit::Usage, faults.join("\n"))),
+        }
+    }
+}
+
+fn tcp_endpoint(server: &str) -> Result<Endpoint, Failure> {
+    let address = server.trim().trim_start_matches("http://").trim_end_matches('/');
+    if address.contains('/') {
+        let text = "--server takes HOST:PORT; the admin API has no TLS, so reach it by a private network or a tunnel";
+        return Err(Failure::text(Exit::Usage, text));
+    }
+    let token = std::env::var(TOKEN).ok().filter(|token| !token.trim().is_empty());
+    let header = token.and_then(|token| HeaderValue::try_from(format!("Bearer {}", token.trim())).ok());
+    let missing = || {
+        Failure::text(
+            Exit::Usage,
+            format!("--server needs a token in {TOKEN}: `weft token create` makes one"),
+        )
+    };
+    Ok(Endpoint::Tcp(address.to_owned(), header.ok_or_else(missing)?))
+}
+
+/// How the client connects.
+pub(crate) enum Endpoint {
+    /// To a host, over the socket in its data folder.
+    Socket(PathBuf),
+    /// To a host at this address, with this `Authorization`.
+    Tcp(String, HeaderValue),
+    /// Over NATS: to the controller of a lattice, or to any host with rights for this namespace.
+    Lattice(Box<LatticeSettings>, Option<String>),
+}
+
+/// A response for commands that print it as JSON or as text: the JSON as the host sent it, which may have fields that
+/// this build does not know. [`Answer::read`] returns it as its type.
+pub(crate) struct Answer<T> {
+    pub(crate) json: Value,
+    is: PhantomData<T>,
+}
+
+impl<'de, T> Deserialize<'de> for Answer<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let json = Value::deserialize(from)?;
+        Ok(Self {
+            json,
+            is: PhantomData,
+        })
+    }
+}
+
+impl<T: DeserializeOwned> Answer<T> {
+    pub(crate) fn read(&self) -> Result<T, Failure> {
+        T::deserialize(&self.json).map_err(|error| unreadable(&error))
+    }
+}
+
+pub(crate) struct AdminClient {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) runtime: Runtime,
+}
+
+impl AdminClient {
+    /// A client of the host whose data folder is `data`.
+    pub(crate) fn new(data: &Path) -> Result<Self, Failure> {
+        Self::of(Endpoint::Socket(admin_socket(data)))
+    }
+
+    fn of(endpoint: Endpoint) -> Result<Self, Failure> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|error| Failure::new(Exit::Failed, &error))?;
+        Ok(Self { endpoint, runtime })
+    }
+
+    /// Sends a `GET` and reads the response.
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        self.json(Method::GET, path, Bytes::new())
+    }
+
+    /// The same for a command that follows something: it is repeated while hosts restart or controllers change.
+    pub(crate) fn get_patiently<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        let started = Instant::now();
+        loop {
+            match self.get(path) {
+                Err(failure) if failure.exit != Exit::Input && started.elapsed() < PATIENCE => {
+                    std::thread::sleep(Duration::from_secs(1))
+                }
+                answered => return answered,
+            }
+        }
+    }
+
+    /// Sends `body` as JSON and reads the response.
+    pub(crate) fn send<B: Serialize, T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: &B,
+    ) -> Result<T, Failure> {
+        let body = serde_json::to_vec(body).map_err(|error| Failure::new(Exit::Failed, &error))?;
+        self.json(method, path, body.into())
+    }
+
+    /// Uploads a component; in several requests if each has to fit into one message.
+    pub(crate) fn put(&self, path: &str, bytes: Bytes) -> Result<Pushed, Failure> {
+        let total = bytes.len();
+        let is_split = matches!(self.endpoint, Endpoint::Lattice(_, Some(_))) && total > UPLOAD_CHUNK_LEN;
+        if !is_split {
+            return self.json(Method::PUT, path, bytes);
+        }
+        let (mut at, mut tries) = (0, 1);
+        loop {
+            let end = total.min(at + UPLOAD_CHUNK_LEN);
+            let range = format!("bytes {at}-{}/{total}", end - 1);
+            let request = Request::builder().header(CONTENT_RANGE, range);
+            let request = request.method(Method::PUT).uri(path);
+            let (status, answer) = self.exchange_of(request, bytes.slice(at..end), async |response| {
+                Ok((response.status(), read_body(response).await?))
+            })?;
+            if status == StatusCode::CONFLICT && tries < UPLOAD_TRIES_MAX {
+                // Another controller leads than the one that has the first pieces.
+                (at, tries) = (0, tries + 1);
+                continue;
+            }
+            if !status.is_success() {
+                return Err(refused(status, &answer));
+            }
+            if end == total {
+                return serde_json::from_slice(&answer).map_err(|error| unreadable(&error));
+            }
+            at = end;
+        }
+    }
+
+    /// Downloads the component at `path`.
+    pub(crate) fn component(&self, path: &str) -> Result<Bytes, Failure> {
+        self.exchange(Method::GET, path, Bytes::new(), async |response| {
+            let status = response.status();
+            if !status.is_success() {
+                return Err(refused(status, &read_body(response).await?));
+            }
+            let len_max = usize::try_from(COMPONENT_LEN_MAX).unwrap_or(usize::MAX);
+            to_bytes(response.into_body(), len_max)
+                .await
+                .map_err(incomplete_response)
+        })
+    }
+
+    /// Sends `body`, and returns the body of the response as it is.
+    pub(crate) fn bytes(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, Failure> {
+        self.exchange(method, path, body, async |response| {
+            let (status, body) = (response.status(), read_body(response).await?);
+            if status.is_success() {
+                Ok(body)
+            } else {
+                Err(refused(status, &body))
+            }
+        })
+    }
+
+    /// Whether the resource at `path` exists.
+    pub(crate) fn has(&self, path: &str) -> Result<bool, Failure> {
+        self.exchange(
+            Method::HEAD,
+            path,
+            Bytes::new(),
+            async |response| match response.status() {
+                StatusCode::OK => Ok(true),
+                StatusCode::NOT_FOUND => Ok(false),
+                status => {
+                    let detail = response
+                        .headers()
+                        .get(DETAIL)
+                        .and_then(|detail| detail.to_str().ok());
+                    let detail = detail.map_or_else(|| format!("the host answered {status}"), str::to_owned);
+                    Err(Failure::text(exit_of(status), detail))
+                }
+            },
+        )
+    }
+
+    /// Passes each line of the response to `each` as soon as it arrives.
+    pub(crate) fn lines(
+        &self,
+        path: &str,
+        mut each: impl FnMut(&str) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.exchange(Method::GET, path, Bytes::new(), async |response| {
+            if response.status() != StatusCode::OK {
+                return Err(refused(response.status(), &read_body(response).await?));
+            }
+            let mut body = response.into_body();
+            let mut buffer = Vec::new();
+            while let Some(frame) = body.frame().await {
+                let Ok(data) = frame.map_err(incomplete_response)?.into_data() else {
+                    continue;
+                };
+                buffer.extend_from_slice(&data);
+                while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+                    // The host sends empty lines as keep-alives.
+                    if end > 0 {
+                        each(&String::from_utf8_lossy(&buffer[..end]))?;
+                    }
+                    buffer.drain(..=end);
+                }
+                if buffer.len() > LINE_LEN_MAX {
+                    return Err(Failure::text(
+                        Exit::Failed,
+                        "the host sent a line that is too long",
+                    ));
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn json<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> Result<T, Failure> {
+        self.json_of(Request::builder().method(method).uri(path), body)
+    }
+
+    fn json_of<T: DeserializeOwned>(&self, request: Builder, body: Bytes) -> Result<T, Failure> {
+        self.exchange_of(request, body, async |response| {
+            let status = response.status();
+            let body = read_body(response).await?;
+            if status.is_success() {
+                serde_json::from_slice(&body).map_err(|error| unreadable(&error))
+            } else {
+                Err(refused(status, &body))
+            }
+        })
+    }
+
+    fn exchange<T>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+        read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        self.exchange_of(Request::builder().method(method).uri(path), body, read)
+    }
+
+    fn exchange_of<T>(
+        &self,
+        request: Builder,
+        body: Bytes,
+        read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        self.runtime
+            .block_on(self.endpoint.exchange(request, body, None, read))
+    }
+}
+
+impl Endpoint {
+    /// Sends one request. Over NATS, it uses the connection in `shared`, or without that one of its own.
+    pub(crate) async fn exchange<T>(
+        &self,
+        request: Builder,
+        body: Bytes,
+        shared: Option<&OnceCell<LatticeConnection>>,
+        read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut request = request
+            .header("host", "localhost")
+            .body(Full::new(body))
+            .map_err(|error| Failure::new(Exit::Usage, &error))?;
+        match self {
+            Self::Socket(socket) => over_socket(socket, request, read).await,
+            Self::Tcp(address, authorization) => {
+                request.headers_mut().insert(AUTHORIZATION, authorization.clone());
+                over_tcp(address, request, read).await
+            }
+            Self::Lattice(settings, namespace) => {
+                let own = OnceCell::new();
+                let open = || LatticeConnection::open(settings, namespace.as_deref());
+                let connection = shared.unwrap_or(&own).get_or_try_init(open).await?;
+                let read = async { read(connection.send(settings, request).await?).await }.await;
+                if let Some(connection) = own.into_inner() {
+                    connection.close().await;
+                }
+                read
+            }
+        }
+    }
+}
+
+async fn over_socket<T>(
+    socket: &Path,
+    request: Request<Full<Bytes>>,
+    read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let connected = async {
+        let (_folder, address) = socket_address(socket)?;
+        UnixStream::connect(address).await
+    };
+    let stream = connected.await.map_err(|error| {
+                let socket = socket.display();
+                Failure::text(
+                    Exit::Unreachable,
+                    format!("no host answers on {socket} ({error}); start one with `weft up`, or name its data folder with --data"),
+                )
+            })?;
+    over_stream(stream, &socket.display().to_string(), request, read).await
+}
+
+async fn over_tcp<T>(
+    address: &str,
+    request: Request<Full<Bytes>>,
+    read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let connected = tokio::time::timeout(READ_TIMEOUT, TcpStream::connect(address)).await;
+    let stream = connected
+        .unwrap_or_else(|late| Err(late.into()))
+        .map_err(|error| {
+            Failure::text(
+                Exit::Unreachable,
+                format!("no host answers on {address} ({error}); was it started with --admin?"),
+            )
+        })?;
+    over_stream(stream, address, request, read).await
+}
+
+async fn over_stream<T>(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    address: &str,
+    request: Request<Full<Bytes>>,
+    read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
+        .await
+        .map_err(connection_failed)?;
+    let read_timeout = match *request.method() {
+        Method::GET | Method::HEAD => READ_TIMEOUT,
+        // A change may take long, for example while the host compiles a component.
+        _ => Duration::MAX,
+    };
+    let talk = async {
+        let response = tokio::time::timeout(read_timeout, sender.send_request(request)).await;
+        let response = response
+            .map_err(|_| unresponsive_host(address))?
+            .map_err(connection_failed)?;
+        read(response.map(Body::new)).await
+    };
+    let drive = async {
+        // If the connection ends, `talk` gets the error when it reads.
+        let _ = connection.await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        result = talk => result,
+        never = drive => never,
+    }
+}
+
+fn unresponsive_host(address: &str) -> Failure {
+    let text = format!(
+        "the host on {address} does not answer within {} s: is its process stopped, or its disk stuck?",
+        READ_TIMEOUT.as_secs()
+    );
+    Failure::text(Exit::Unreachable, text)
+}
+
+fn connection_failed(error: hyper::Error) -> Failure {
+    Failure::new(Exit::Unreachable, &error)
+}
+
+fn incomplete_response(error: axum::Error) -> Failure {
+    Failure::text(Exit::Unreachable, format!("the host's answer broke off: {error}"))
+}
+
+/// Reads the body of a response to its end.
+pub(crate) async fn read_body(response: Response<Body>) -> Result<Bytes, Failure> {
+    to_bytes(response.into_body(), ANSWER_LEN_MAX)
+        .await
+        .map_err(incomplete_response)
+}
+
+/// The body of a response is not of the expected type.
+fn unreadable(error: &serde_json::Error) -> Failure {
+    let text = format!("failed to read the host's answer ({error}): is it another version of weft?");
+    Failure::text(Exit::Failed, text)
+}
+
+/// The exit code for a request that the host did not carry out.
+fn exit_of(status: StatusCode) -> Exit {
+    match status.as_u16() {
+        401 | 403 | 408 | 500.. => Exit::Failed,
+        _ => Exit::Input,
+    }
+}
+
+/// The failure that a problem document describes.
+fn refused(status: StatusCode, document: &[u8]) -> Failure {
+    let problem: Problem = match serde_json::from_slice(document) {
+        Ok(problem) => problem,
+        Err(error) => {
+            let text = format!("the host answered {status} without a reason ({error})");
+            return Failure::text(Exit::Failed, text);
+        }
+    };
+    let Problem { code, detail, .. } = problem;
+    match problem.may_have_started {
+        _ if code == "draining" => Failure::text(Exit::Unreachable, detail),
+        Some(true) => Failure::text(exit_of(status), format!("{detail} ({code}; it may have run)")),
+        Some(false) => Failure::text(exit_of(status), format!("{detail} ({code}; it has not run)")),
+        None => Failure::text(exit_of(status), detail),
+    }
+}
+
+/// Percent-encodes `text` for use as the value of a query parameter.
+pub(crate) fn percent_encoded(text: &str) -> String {
+    let mut percent_encoded = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'/' => {
+                percent_encoded.push(byte.into())
+            }
+            _ => percent_encoded.push_str(&format!("%{byte:02X}")),
+        }
+    }
+    percent_encoded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percent_encodes_reserved_characters() {
+        assert_eq!(percent_encoded("default/shop/catalog"), "default/shop/catalog");
+        assert_eq!(percent_encoded("a&b=c d\n#é"), "a%26b%3Dc%20d%0A%23%C3%A9");
+    }
+
+    #[test]
+    fn json_output_keeps_fields_that_this_build_does_not_know() {
+        let text = r#"{"provider":"default/shop/carts","new":[1]}"#;
+        let answer: Answer<weft_api::CancelledMove> = serde_json::from_str(text).unwrap();
+        assert_eq!(answer.json.to_string().len(), text.len());
+        assert_eq!(answer.json["new"][0], 1);
+        assert_eq!(answer.read().unwrap().provider, "default/shop/carts");
+        let other: Answer<weft_api::CancelledMove> = serde_json::from_str("{}").unwrap();
+        let failure = other.read().unwrap_err();
+        assert!(
+            failure.message.contains("another version of weft"),
+            "{}",
+            failure.message
+        );
+    }
+
+    #[test]
+    fn error_message_includes_the_hosts_reason() {
+        let told = |status, document: &str| {
+            let failure = refused(status, document.as_bytes());
+            (failure.exit, failure.message)
+        };
+        let document = |code, more| {
+            format!(r#"{{"type":"about:blank","title":"T","status":1,"code":"{code}","detail":"no"{more}}}"#)
+        };
+        let unknown = document("unknown-name", "");
+        assert_eq!(
+            told(StatusCode::NOT_FOUND, &unknown),
+            (Exit::Input, "no".to_owned())
+        );
+        let draining = document("draining", "");
+        assert_eq!(
+            told(StatusCode::SERVICE_UNAVAILABLE, &draining),
+            (Exit::Unreachable, "no".to_owned())
+        );
+        let trap = document("trap", r#","may_have_started":true"#);
+        assert_eq!(
+            told(StatusCode::INTERNAL_SERVER_ERROR, &trap),
+            (Exit::Failed, "no (trap; it may have run)".to_owned())
+        );
+        let (exit, text) = told(StatusCode::BAD_GATEWAY, "<html>");
+        assert!(exit == Exit::Failed && text.contains("502"), "{text}");
+    }
+}

@@ -1,0 +1,381 @@
+//! Requests to the admin API over NATS, from any machine that reaches the lattice's NATS servers: to the controller
+//! with the rights of a host, or to any host with rights for one namespace.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use futures::stream::{self, FuturesUnordered, StreamExt as _};
+use http::{HeaderValue, Method, Request, Response};
+use http_body_util::{BodyExt as _, Full};
+use tokio::time::{Instant, sleep, timeout};
+use wasmtime_wasi_http::Error;
+use weft_host::admin::forward::is_made_once;
+use weft_host::admin::lattice::call;
+use weft_host::deploy::repeat::{REQUEST_ID, RequestId};
+use weft_host::mesh::LatticeSettings;
+use weft_host::mesh::continuation::{CONTINUATION, CONTINUATION_FUNCTION, PARTS};
+use weft_host::mesh::http::send;
+use weft_host::mesh::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HOST_TARGET};
+use weft_lattice::envelope::{Failure as CallFailure, FailureKind, Header, HttpRequest, HttpResponse};
+use weft_lattice::rpc::{Candidate, Client, Locality, MonotonicClock, Targets};
+use weft_lattice::stream::Streams;
+use weft_lattice::subject::{Address, Subject};
+use weft_lattice::transport::Transport;
+use weft_lattice::transport::nats::{NatsTransport, Role};
+use weft_runtime::group::{GroupClient, HOST_NAMESPACE};
+
+use crate::failure::{Exit, Failure};
+
+/// How long a host may take to return its address.
+const FIND_TIMEOUT: Duration = Duration::from_secs(8);
+/// NATS also chooses hosts that are suspended or without power, so the question is repeated at this interval.
+const FIND_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a read waits for a controller before it goes to any host, whose records may be older.
+const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
+
+/// How long a request is sent again after a controller fell silent: several times the duration of an election.
+const REPEAT_MAX: Duration = Duration::from_secs(15);
+
+/// The pause before it is sent again.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The longest request that is sent as one message, in bytes.
+const REQUEST_LEN_MAX: usize = 960 << 10;
+/// How long the next part of a response may take. A host waits up to 10 s for data before it sends an empty part.
+const PART_TIMEOUT: Duration = Duration::from_secs(30);
+/// The interval of checks whether the NATS server has refused a message.
+const REFUSAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A connection for any number of requests. The caller closes it after reading the last response.
+pub(crate) struct LatticeConnection {
+    transport: NatsTransport,
+    client: Client,
+    rights: Rights,
+    /// Whether none was found for the last request.
+    lacks_controller: AtomicBool,
+}
+
+enum Rights {
+    Host(Streams),
+    Namespace(String),
+}
+
+impl LatticeConnection {
+    pub(crate) async fn open(settings: &LatticeSettings, namespace: Option<&str>) -> Result<Self, Failure> {
+        let failed = |error: &dyn std::error::Error| Failure::new(Exit::Unreachable, error);
+        let subjects = settings.subjects.clone();
+        // The inbox starts with this name, so that operators can grant rights for it. All clients with rights for a
+        // namespace can read each other's responses: each of them may request the same data anyway.
+        let (kind, name) = match namespace {
+            Some(namespace) => {
+                subjects.api_read(namespace).map_err(wrong_namespace)?;
+                ("tool", format!("tool_{namespace}"))
+            }
+            None => ("cli", "cli".to_owned()),
+        };
+        let transport = NatsTransport::connect(&settings.nats(&name, Role::Calls))
+            .await
+            .map_err(|error| failed(&error))?;
+        // Not the id of the process, which is the same in each container.
+        let address = Address::new(kind, rand::random::<u32>().into()).map_err(|error| failed(&error))?;
+        let shared: Arc<dyn Transport> = Arc::new(transport.clone());
+        let rights = match namespace {
+            Some(namespace) => Rights::Namespace(namespace.to_owned()),
+            None => {
+                let streams = Streams::start(shared.clone(), subjects.clone(), &address).await;
+                Rights::Host(streams.map_err(|error| failed(&error))?)
+            }
+        };
+        let stamps = MonotonicClock::starting_at(0);
+        let client = Client::new(shared, subjects, address, Locality::default(), stamps, 0);
+        Ok(Self {
+            transport,
+            client,
+            rights,
+            lacks_controller: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) async fn send(
+        &self,
+        settings: &LatticeSettings,
+        request: Request<Full<Bytes>>,
+    ) -> Result<Response<Body>, Failure> {
+        match &self.rights {
+            Rights::Host(streams) => send_to_controller(self, streams, settings, request).await,
+            Rights::Namespace(namespace) => {
+                send_with_namespace_rights(self, settings, namespace, request).await
+            }
+        }
+    }
+
+    pub(crate) async fn close(self) {
+        self.transport.close().await;
+    }
+}
+
+fn wrong_namespace(error: impl std::fmt::Display) -> Failure {
+    Failure::text(Exit::Usage, format!("--namespace: {error}"))
+}
+
+/// Sends a request to a controller, and to the next one if it falls silent.
+async fn send_to_controller(
+    connection: &LatticeConnection,
+    streams: &Streams,
+    settings: &LatticeSettings,
+    mut request: Request<Full<Bytes>>,
+) -> Result<Response<Body>, Failure> {
+    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+    if !reads {
+        let id = RequestId::random().header();
+        request.headers_mut().insert(REQUEST_ID, id);
+    }
+    // A component is the same one however often it arrives.
+    let is_repeatable =
+        reads || *request.method() == Method::PUT || is_made_once(request.method(), request.uri().path());
+    let mut silent_since: Option<(Instant, String)> = None;
+    loop {
+        let targets = controller(connection, settings, reads).await;
+        let targets = match (targets, silent_since.clone()) {
+            (Ok(targets), _) => targets,
+            (Err(failure), None) => return Err(failure),
+            (Err(_), Some((since, _))) if Instant::now() < since + REPEAT_MAX => {
+                sleep(REPEAT_INTERVAL).await;
+                continue;
+            }
+            // The first one says whether the change may have been made.
+            (Err(_), Some((_, failure))) => return Err(Failure::text(Exit::Failed, failure)),
+        };
+        let reach = GroupClient {
+            client: connection.client.clone(),
+            streams: streams.clone(),
+            targets,
+        };
+        let request = request
+            .clone()
+            .map(|body| body.map_err(|never| -> Error { match never {} }));
+        match send(&reach, call(HOST_TARGET, &caller()), false, request).await {
+            Ok((response, _)) => return Ok(response.map(Body::new)),
+            Err(failure) => {
+                let first = || (Instant::now(), failure.to_string());
+                let (since, _) = silent_since.get_or_insert_with(first);
+                let is_repeated = is_repeatable || !failure.may_have_started;
+                if !is_repeated || Instant::now() >= *since + REPEAT_MAX {
+                    return Err(Failure::text(Exit::Failed, failure.to_string()));
+                }
+                sleep(REPEAT_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// The address of the first host that answers on `subject`.
+async fn find(
+    client: &Client,
+    target: &str,
+    subject: Subject,
+    within: Duration,
+) -> Result<Bytes, CallFailure> {
+    let (at, deadline) = (client.subject_targets(subject), Instant::now() + within);
+    let mut asked = FuturesUnordered::new();
+    loop {
+        let mut question = call(target, &caller());
+        (question.interface, question.deadline) = (ADDRESS.to_owned(), deadline);
+        asked.push(client.call(&at, question));
+        if let Ok(Some(answer)) = timeout(FIND_INTERVAL, asked.next()).await {
+            return answer.map(|answer| answer.body);
+        }
+    }
+}
+
+/// Finds a controller, or for reads any host.
+async fn controller(
+    connection: &LatticeConnection,
+    settings: &LatticeSettings,
+    reads: bool,
+) -> Result<Targets, Failure> {
+    let LatticeConnection {
+        client,
+        lacks_controller,
+        ..
+    } = connection;
+    let failed = |error: &dyn std::error::Error| Failure::new(Exit::Unreachable, error);
+    let within = match reads {
+        true if lacks_controller.load(Relaxed) => 3 * FIND_INTERVAL,
+        true => CONTROLLER_WAIT,
+        false => FIND_TIMEOUT,
+    };
+    let mut found = find(client, HOST_TARGET, settings.subjects.controller(), within).await;
+    lacks_controller.store(found.is_err(), Relaxed);
+    if found.is_err() && reads {
+        // Every host has all records, and any host takes requests on the subjects of namespaces.
+        let any = settings
+            .subjects
+            .api_read(ANY_NAMESPACE)
+            .map_err(|error| failed(&error))?;
+        found = find(client, ANY_TARGET, any, FIND_TIMEOUT).await.or(found);
+    }
+    let lattice = &settings.lattice;
+    let found = found.map_err(|failure: CallFailure| {
+        Failure::text(
+            Exit::Unreachable,
+            format!("no controller answers in the lattice `{lattice}` ({failure}); start one with `weft host --controller`, or name another lattice with --lattice"),
+        )
+    })?;
+    let address = String::from_utf8_lossy(&found).into_owned();
+    let address = Address::parse(&address).map_err(|error| failed(&error))?;
+    let candidate = Candidate {
+        address,
+        place: Locality::default(),
+        revision: 0,
+    };
+    client
+        .targets(HOST_NAMESPACE, &[candidate], Vec::new())
+        .map_err(|error| failed(&error))
+}
+
+/// Sends a request to any host, with rights for `namespace` only. These allow one message for the request and one for
+/// the response. A response that is longer, or has no end yet, is requested part by part.
+async fn send_with_namespace_rights(
+    LatticeConnection {
+        transport, client, ..
+    }: &LatticeConnection,
+    settings: &LatticeSettings,
+    namespace: &str,
+    mut request: Request<Full<Bytes>>,
+) -> Result<Response<Body>, Failure> {
+    let failed = |error: &dyn std::error::Error| Failure::new(Exit::Unreachable, error);
+    let writes = !matches!(*request.method(), Method::GET | Method::HEAD);
+    let reads = settings.subjects.api_read(namespace).map_err(wrong_namespace)?;
+    let subject = match writes {
+        true => settings.subjects.api_write(namespace).map_err(wrong_namespace)?,
+        false => reads.clone(),
+    };
+    request.headers_mut().insert(PARTS, HeaderValue::from_static("1"));
+    let target = format!("{namespace}/weft/api");
+    let mut asked = call(&target, &caller());
+    asked.body = encoded(request).await?;
+    let asking = client.subject_targets(subject.clone());
+    let answered = tokio::select! {
+        answered = client.call(&asking, asked) => answered,
+        () = refused(transport, transport.stats().server_errors) => {
+            let text = format!(
+                "the NATS server does not let this user publish to `{subject}`: it needs that right{}",
+                if writes { " to change something" } else { "" }
+            );
+            return Err(Failure::text(Exit::Failed, text));
+        }
+    };
+    let answer = answered.map_err(|failure| {
+        let exit = match (failure.kind, failure.may_have_started) {
+            (FailureKind::Unavailable, false) => Exit::Unreachable,
+            _ => Exit::Failed,
+        };
+        Failure::text(
+            exit,
+            format!("no answer for the namespace `{namespace}`: {failure}"),
+        )
+    })?;
+    let HttpResponse {
+        status,
+        headers,
+        body,
+    } = HttpResponse::decode(&answer.body).map_err(|error| failed(&error))?;
+    let parts = ResponseParts {
+        asking: client.subject_targets(reads),
+        client: client.clone(),
+        target,
+        first: Some(body.unwrap_or_default()),
+        rest: rest_of(&headers),
+    };
+    let parts = stream::try_unfold(parts, |mut parts| async move {
+        let part = parts.next().await;
+        part.map(|part| part.map(|part| (part, parts)))
+    });
+    Response::builder()
+        .status(status)
+        .body(Body::from_stream(parts))
+        .map_err(|error| failed(&error))
+}
+
+/// A response that arrives in parts.
+struct ResponseParts {
+    client: Client,
+    asking: Targets,
+    target: String,
+    first: Option<Bytes>,
+    /// The reference by which the host finds the rest. `None` after the last part.
+    rest: Option<Bytes>,
+}
+
+impl ResponseParts {
+    async fn next(&mut self) -> Result<Option<Bytes>, Box<dyn std::error::Error + Send + Sync>> {
+        if let Some(first) = self.first.take() {
+            return Ok(Some(first));
+        }
+        let Some(rest) = self.rest.take() else {
+            return Ok(None);
+        };
+        let mut asked = call(&self.target, &caller());
+        asked.function = CONTINUATION_FUNCTION.to_owned();
+        asked.body = rest;
+        asked.deadline = tokio::time::Instant::now() + PART_TIMEOUT;
+        let answered = self.client.call(&self.asking, asked).await;
+        let answer = answered.map_err(|failure| failure.to_string())?;
+        let HttpResponse { headers, body, .. } = HttpResponse::decode(&answer.body)?;
+        self.rest = rest_of(&headers);
+        Ok(Some(body.unwrap_or_default()))
+    }
+}
+
+fn rest_of(headers: &[Header]) -> Option<Bytes> {
+    let rest = headers.iter().find(|(name, _)| name == CONTINUATION);
+    rest.map(|(_, value)| value.clone())
+}
+
+/// Encodes the request as the arguments of a call.
+async fn encoded(request: Request<Full<Bytes>>) -> Result<Bytes, Failure> {
+    let (head, body) = request.into_parts();
+    let body = body
+        .collect()
+        .await
+        .map_or_else(|never| match never {}, |body| body.to_bytes());
+    if body.len() > REQUEST_LEN_MAX {
+        let text = format!(
+            "the request has {} bytes: with rights for one namespace at most {REQUEST_LEN_MAX} are possible",
+            body.len()
+        );
+        return Err(Failure::text(Exit::Input, text));
+    }
+    let headers = head
+        .headers
+        .iter()
+        .map(|(name, value)| (name.as_str().to_owned(), Bytes::copy_from_slice(value.as_bytes())));
+    let request = HttpRequest {
+        method: head.method.as_str().to_owned(),
+        uri: head.uri.to_string(),
+        secure: false,
+        headers: headers.collect(),
+        body: Some(body),
+    };
+    let encoded = request.encode();
+    encoded.map_err(|error| Failure::new(Exit::Failed, &error))
+}
+
+/// Waits until the NATS server has refused a message. The server drops what a user may not publish, and reports that as
+/// an error of the connection, not as a reply.
+async fn refused(transport: &NatsTransport, errors_before: u64) {
+    while transport.stats().server_errors == errors_before {
+        tokio::time::sleep(REFUSAL_POLL_INTERVAL).await;
+    }
+}
+
+/// The name of the caller in records and logs.
+fn caller() -> String {
+    let user = rustix::process::getuid().as_raw();
+    format!("uid:{user} by NATS")
+}

@@ -1,0 +1,156 @@
+//! The flags that name a lattice and its NATS servers, for hosts that join it and commands that connect to it.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, FromArgMatches};
+use weft_host::mesh::LatticeSettings;
+use weft_lattice::subject::Subjects;
+use weft_lattice::transport::nats::{Auth, Tls, check_server};
+
+/// Environment variable with a NATS token. It has no flag, since other users can read command lines.
+const TOKEN: &str = "WEFT_NATS_TOKEN";
+
+/// Flags that exclude each other: each names the identity that the NATS server is told.
+pub(crate) const IDENTITY_FLAGS: [&str; 2] = ["nats-creds", "nats-nkey"];
+
+/// The flags that name a lattice and its NATS servers.
+#[derive(Debug, Clone)]
+pub(crate) struct LatticeArgs(LatticeFlags);
+
+/// The flags as clap parses them. clap counts variables as given, so with its `conflicts_with` a flag could not override
+/// the variable of another one. [`LatticeArgs`] drops that variable instead.
+#[derive(Debug, Clone, clap::Args)]
+struct LatticeFlags {
+    /// URL of a NATS server of the lattice, for example nats://10.0.0.1:4222; may be repeated. WEFT_NATS_TOKEN sets a
+    /// token.
+    #[arg(long, value_name = "URL", env = "WEFT_NATS", value_delimiter = ',')]
+    nats: Vec<String>,
+    /// Name of the lattice.
+    #[arg(long, value_name = "NAME", default_value = "default", env = "WEFT_LATTICE")]
+    lattice: String,
+    /// NATS credentials file.
+    #[arg(long, value_name = "FILE", env = "WEFT_NATS_CREDS")]
+    nats_creds: Option<PathBuf>,
+    /// File with the seed of a NATS nkey.
+    #[arg(long, value_name = "FILE", env = "WEFT_NATS_NKEY")]
+    nats_nkey: Option<PathBuf>,
+    /// CA certificates for the NATS server, a PEM file. Also makes TLS mandatory.
+    #[arg(long, value_name = "FILE", env = "WEFT_NATS_CA")]
+    nats_ca: Option<PathBuf>,
+    /// Client certificate for the NATS server and its key, two PEM files.
+    #[arg(long, value_name = "CERT:KEY", env = "WEFT_NATS_CERT")]
+    nats_cert: Option<String>,
+}
+
+impl FromArgMatches for LatticeArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut flags = LatticeFlags::from_arg_matches(matches)?;
+        let is_said = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        match (is_said("nats_creds"), is_said("nats_nkey")) {
+            (true, false) => flags.nats_nkey = None,
+            (false, true) => flags.nats_creds = None,
+            // Both are from the same source, or there is at most one.
+            _ => {}
+        }
+        Ok(Self(flags))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl clap::Args for LatticeArgs {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        LatticeFlags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        LatticeFlags::augment_args_for_update(command)
+    }
+}
+
+impl LatticeArgs {
+    /// Whether the flags name a lattice.
+    pub(crate) fn is_named(&self) -> bool {
+        !self.0.nats.is_empty()
+    }
+
+    /// Removes the NATS servers, so that the flags name no lattice.
+    pub(crate) fn clear_servers(&mut self) {
+        self.0.nats.clear();
+    }
+
+    /// The settings that the flags describe. Adds all errors to `faults`.
+    pub(crate) fn settings(
+        &self,
+        labels: BTreeMap<String, String>,
+        controller: bool,
+        faults: &mut Vec<String>,
+    ) -> Option<LatticeSettings> {
+        let flags = &self.0;
+        if flags.nats.is_empty() {
+            faults.push("no NATS server: name one with --nats nats://HOST:4222".to_owned());
+        }
+        for (at, url) in flags.nats.iter().enumerate() {
+            // Without the URL, which may contain a password.
+            if let Err(reason) = check_server(url) {
+                faults.push(format!("--nats, URL {}: {reason}", at + 1));
+            }
+        }
+        let subjects = Subjects::new(&flags.lattice)
+            .map_err(|error| faults.push(format!("--lattice: {error}")))
+            .ok();
+        let auth = flags.auth(faults);
+        let certificate = flags.nats_cert.as_ref().and_then(|text| {
+            let pair = text.split_once(':');
+            if pair.is_none() {
+                faults.push(format!("--nats-cert `{text}`: expected CERT:KEY, two files"));
+            }
+            pair.map(|(certificate, key)| (PathBuf::from(certificate), PathBuf::from(key)))
+        });
+        Some(LatticeSettings {
+            servers: flags.nats.clone(),
+            lattice: flags.lattice.clone(),
+            subjects: subjects?,
+            auth: auth?,
+            tls: Tls {
+                required: flags.nats_ca.is_some(),
+                first: false,
+                authorities: flags.nats_ca.clone().into_iter().collect(),
+                certificate,
+            },
+            labels,
+            controller,
+            bootstrap_expect: 1,
+        })
+    }
+}
+
+impl LatticeFlags {
+    fn auth(&self, faults: &mut Vec<String>) -> Option<Auth> {
+        if self.nats_creds.is_some() && self.nats_nkey.is_some() {
+            faults.push("--nats-creds and --nats-nkey exclude each other: set one of them".to_owned());
+            return None;
+        }
+        if let Some(path) = &self.nats_creds {
+            return Some(Auth::Credentials(path.clone()));
+        }
+        if let Some(path) = &self.nats_nkey {
+            return match std::fs::read_to_string(path) {
+                Ok(seed) => Some(Auth::Nkey(seed.trim().to_owned())),
+                Err(error) => {
+                    faults.push(format!("--nats-nkey: failed to read {}: {error}", path.display()));
+                    None
+                }
+            };
+        }
+        match std::env::var(TOKEN) {
+            Ok(token) if !token.is_empty() => Some(Auth::Token(token)),
+            _ => Some(Auth::None),
+        }
+    }
+}

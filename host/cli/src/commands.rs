@@ -1,0 +1,7 @@
+//! The commands, each in a file of its own, grouped by purpose.
+
+pub(crate) mod deploy;
+pub(crate) mod develop;
+pub(crate) mod observe;
+pub(crate) mod operate;
+pub(crate) mod serve;

@@ -1,0 +1,11 @@
+//! The commands that change what is deployed.
+
+pub(crate) mod app;
+pub(crate) mod artifacts;
+pub(crate) mod delete;
+pub(crate) mod link;
+pub(crate) mod plan;
+pub(crate) mod push;
+pub(crate) mod revision;
+pub(crate) mod rollout;
+pub(crate) mod secret;

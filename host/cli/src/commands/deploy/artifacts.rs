@@ -1,0 +1,93 @@
+//! `weft artifacts`: lists the components that a host stores, and deletes unused ones.
+
+use http::Method;
+use weft_api::{Artifact, Artifacts, Collect, Collected};
+
+use crate::args::show_bytes;
+use crate::client::admin::{Answer, HostArgs};
+use crate::commands::observe::get::pins;
+use crate::failure::Failure;
+use crate::output::{Output, print, print_json, print_stderr};
+use crate::table::{Column, moment, or_dash, table, text};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft artifacts\n  weft artifacts gc --dry-run         list components that no app uses\n  weft artifacts gc                   delete them\n\nComponents that an app uses, or used in its last revision with other components, are pinned: they\nare never deleted. Of the others a host keeps the most recently used, up to --artifact-bytes of\n`weft up`.",
+    args_conflicts_with_subcommands = true
+)]
+pub(crate) struct ArtifactsArgs {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Delete all components that no app uses.
+    Gc {
+        /// List the components that would be deleted, without deleting them.
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        host: HostArgs,
+    },
+}
+
+const COLUMNS: &[Column<Artifact>] = &[
+    ("DIGEST", |artifact| text(&artifact.digest)),
+    ("SIZE", |artifact| show_bytes(artifact.bytes)),
+    ("LAST USED", |artifact| or_dash(moment(artifact.last_used))),
+    ("PINNED BY", pins),
+];
+
+pub(crate) fn run(args: &ArtifactsArgs, output: Output) -> Result<(), Failure> {
+    match &args.command {
+        None => list(&args.host, output),
+        Some(Command::Gc { dry_run, host }) => collect(*dry_run, host, output),
+    }
+}
+
+fn list(host: &HostArgs, output: Output) -> Result<(), Failure> {
+    let stored: Answer<Artifacts> = host.client()?.get("/v1/artifacts")?;
+    if output == Output::Json {
+        return print_json(&stored.json);
+    }
+    let stored = stored.read()?;
+    print_table(&stored.artifacts)?;
+    print_stderr(&format!(
+        "{} components, {}; unused ones are kept up to {}",
+        stored.artifacts.len(),
+        show_bytes(stored.bytes),
+        show_bytes(stored.unpinned_bytes_max)
+    ));
+    Ok(())
+}
+
+fn collect(dry_run: bool, host: &HostArgs, output: Output) -> Result<(), Failure> {
+    let body = Collect { dry_run };
+    let collected: Answer<Collected> = host.client()?.send(Method::POST, "/v1/artifacts/gc", &body)?;
+    if output == Output::Json {
+        return print_json(&collected.json);
+    }
+    let Collected { bytes, dropped, .. } = collected.read()?;
+    print_table(&dropped)?;
+    let done = match dry_run {
+        true => "would be deleted",
+        false => "were deleted",
+    };
+    print_stderr(&format!(
+        "{} components {done}, {}",
+        dropped.len(),
+        show_bytes(bytes)
+    ));
+    Ok(())
+}
+
+/// Prints components, one a line. Nothing else goes to stdout, since scripts count its lines.
+fn print_table(artifacts: &[Artifact]) -> Result<(), Failure> {
+    match artifacts {
+        [] => Ok(()),
+        artifacts => print(&table(COLUMNS, artifacts)),
+    }
+}

@@ -1,0 +1,104 @@
+//! `weft delete`: deletes an app, or forgets a host.
+
+use std::path::Path;
+
+use http::Method;
+use serde_json::json;
+use weft_api::{Apps, Changed};
+use weft_control::Store;
+use weft_host::admin::names::complete;
+use weft_host::data::DataDir;
+use weft_host::deploy::Deployer;
+use weft_host::desired::Desired;
+
+use super::app::print_warnings_and_conditions;
+use crate::app::files;
+use crate::client::admin::{Answer, HostArgs, percent_encoded};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json};
+
+/// The recorded author of a deletion in the data folder of a stopped host.
+const BY: &str = "weft delete";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Delete {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum What {
+    /// Delete an app with its actors, links, providers and routes. The data of its providers stays on disk.
+    #[command(
+        after_help = "Examples:\n  weft delete app shop\n  weft delete app default/shop\n  weft delete app app.yaml               the app that this file deployed\n\nIf the host is stopped, the app is deleted in its data folder."
+    )]
+    App {
+        /// Name or file of the app; a short name if it is unique.
+        name: String,
+        #[command(flatten)]
+        host: HostArgs,
+    },
+    /// Forget a host that is gone. Otherwise it is listed for a day.
+    Host(crate::commands::operate::cordon::OfHost),
+}
+
+pub(crate) fn run(delete: &Delete, output: Output) -> Result<(), Failure> {
+    let (name, host) = match &delete.what {
+        What::App { name, host } => (name, host),
+        What::Host(host) => return host.forget(output),
+    };
+    let name = app_files::app_of(name)?.map_or_else(|| name.clone(), |app| app.to_string());
+    let client = host.client()?;
+    let found: Apps = match client.get(&format!("/v1/apps?name={}", percent_encoded(&name))) {
+        Err(failure) if failure.exit == Exit::Unreachable => {
+            return match host.stopped() {
+                Some(folder) => delete_stopped(folder, &name, output),
+                None => Err(failure),
+            };
+        }
+        found => found?,
+    };
+    let [app] = &found.apps[..] else {
+        return Err(Failure::text(
+            Exit::Failed,
+            format!("the host did not return one app for the name `{name}`"),
+        ));
+    };
+    let deleted: Answer<Changed> = client.send(Method::DELETE, &format!("/v1/apps/{}", app.name), &())?;
+    if output == Output::Json {
+        return print_json(&deleted.json);
+    }
+    print_deleted(&app.name)?;
+    print_warnings_and_conditions(&deleted.read()?);
+    Ok(())
+}
+
+/// Prints that an app was deleted. Only JSON output lists everything that was deleted with it.
+fn print_deleted(app: &str) -> Result<(), Failure> {
+    print(&format!("- app {app} with its actors, links and routes"))
+}
+
+/// Deletes an app in the data folder of a stopped host.
+fn delete_stopped(folder: &Path, name: &str, output: Output) -> Result<(), Failure> {
+    let data = DataDir::open(folder)?;
+    let failed = |error: &dyn std::error::Error| Failure::new(Exit::Failed, error);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| failed(&error))?;
+    let deleted = runtime.block_on(async {
+        let store = Store::open(&data.control(), data.host_id()).map_err(|error| failed(&error))?;
+        let known = Desired::read(&store).await.map_err(|error| failed(&error))?;
+        let app = complete("app", name, known.apps.keys())
+            .map_err(|problem| Failure::text(Exit::Input, problem.detail))?;
+        let deleted = Deployer::delete_stopped(&store, &app, BY).await;
+        store.close().await;
+        let deleted = deleted.map_err(|error| failed(&error))?;
+        Ok::<_, Failure>((app, deleted))
+    });
+    let (app, deleted) = deleted?;
+    match output {
+        Output::Json => print_json(&json!({ "changed": true, "summary": deleted, "conditions": [] })),
+        Output::Text => print_deleted(app.as_str()),
+    }
+}

@@ -1,0 +1,72 @@
+//! `weft plan`: shows what a deploy would change.
+
+use std::path::PathBuf;
+
+use http::Method;
+use weft_api::Changed;
+
+use super::app;
+use crate::app::overrides::Overrides;
+use crate::app::source::RegistryArgs;
+use crate::client::admin::{Answer, HostArgs};
+use crate::failure::Failure;
+use crate::output::{Output, print, print_json, with_progress};
+
+/// The exit code with `--exit-code` if something would change, as of `git diff`.
+pub(crate) const CHANGES: u8 = 1;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft plan app.yaml\n  weft plan app.yaml --exit-code         exit code 1 if something would change\n  weft deploy app.yaml --expect 42       deploy it if nobody has changed the app since the plan\n\nThe difference is that of two manifests: of what is deployed, and of the file. Both have components\nby their digests, and *** for secrets. Components that the host lacks are sent, to check the links."
+)]
+pub(crate) struct Plan {
+    /// Manifest (.yaml) or component (.wasm, oci://...).
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Exit with code 1 if something would change.
+    #[arg(long)]
+    pub(crate) exit_code: bool,
+    #[command(flatten)]
+    overrides: Overrides,
+    #[command(flatten)]
+    registries: RegistryArgs,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+/// Returns whether something would change.
+pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
+    let client = plan.host.client()?;
+    let mut request = deploy::request(&client, (&plan.file, &plan.overrides), &plan.registries, output)?;
+    request.dry_run = true;
+    let planning = || client.send(Method::POST, "/v1/deploy", &request);
+    let answer: Answer<Changed> = with_progress("planning", output, planning)?;
+    let planned = answer.read()?;
+    if output == Output::Json {
+        print_json(&answer.json)?;
+        return Ok(planned.changed);
+    }
+    if !planned.changed {
+        print("no changes")?;
+        return Ok(false);
+    }
+    show(&planned)?;
+    if let Some(index) = planned.app_index {
+        // Not a whole command: it would need all flags of this one.
+        print(&format!(
+            "\nto have `weft deploy` refuse it if the app is changed meanwhile, add: --expect {index}"
+        ))?;
+    }
+    Ok(true)
+}
+
+/// Prints what would change: line by line, and in short.
+pub(crate) fn show(planned: &Changed) -> Result<(), Failure> {
+    let difference = planned.difference.as_deref().unwrap_or_default().trim_end();
+    let summary = planned.summary.join("\n");
+    let parts = [difference, summary.as_str()].into_iter();
+    let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
+    print(&parts.join("\n\n"))?;
+    deploy::print_warnings_and_conditions(planned);
+    Ok(())
+}

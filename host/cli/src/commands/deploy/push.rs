@@ -1,0 +1,84 @@
+//! `weft push`: sends a component to a running host, to be deployed by its digest, or to a registry.
+
+use std::path::Path;
+
+use serde_json::json;
+use weft_compose::mount::Mount;
+use weft_runtime::component::ComponentBytes;
+
+use crate::app::packing;
+use crate::app::source::{self, RegistryArgs};
+use crate::args::show_bytes;
+use crate::client::admin::{AdminClient, HostArgs};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json, with_progress};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft push hello.wasm             prints its digest, for `component` in a manifest\n  weft push hello.wasm --to oci://ghcr.io/me/hello:1.0\n  weft push oci://ghcr.io/me/hello:1.0\n\nThe host checks and compiles the component before the command returns, so that everything it stores\ncan run. It deletes components that no app uses when they take too much space; see `weft artifacts`."
+)]
+pub(crate) struct Push {
+    /// Component to push: a file, or oci://REGISTRY/REPOSITORY:TAG. A folder becomes an artifact for `files`.
+    #[arg(value_name = "FILE")]
+    source: String,
+    /// Reference to push to, in a registry and not on a host. Prints the reference with its digest.
+    #[arg(long, value_name = "oci://REGISTRY/REPOSITORY:TAG")]
+    to: Option<String>,
+    #[command(flatten)]
+    registries: RegistryArgs,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+pub(crate) fn run(push: &Push, output: Output) -> Result<(), Failure> {
+    // Between two registries, the user is that of the one to push to.
+    let user_at = push.to.as_deref().unwrap_or(&push.source);
+    let registries = push.registries.registries([user_at])?;
+    let source = Path::new(&push.source);
+    let component = match source.is_dir() {
+        true => {
+            let all = Mount::Source {
+                source: ".".to_owned(),
+                path: None,
+            };
+            packing::pack(source, &[all.into()], &registries)
+                .map_err(|(_, text)| Failure::text(Exit::Input, text))?
+        }
+        false => registry::component(source, &registries)?,
+    };
+    if let Some(to) = &push.to {
+        component.validate()?;
+        let reference = registry::push(&component, to, &registries)?;
+        return match output {
+            Output::Text => print(&reference.to_string()),
+            Output::Json => {
+                print_json(&json!({ "reference": reference.to_string(), "component": component.digest }))
+            }
+        };
+    }
+    let client = push.host.client()?;
+    let (digest, len) = (component.digest, component.bytes.len());
+    send(&client, component, output)?;
+    match output {
+        Output::Text => print(&digest.to_string()),
+        Output::Json => print_json(&json!({ "component": digest, "component_bytes": len })),
+    }
+}
+
+/// Sends a component to the host, unless the host already has it.
+pub(crate) fn send(client: &AdminClient, component: ComponentBytes, output: Output) -> Result<(), Failure> {
+    let path = format!("/v1/artifacts/{}", component.digest);
+    if client.has(&path)? {
+        return Ok(());
+    }
+    let what = format!(
+        "sending {} ({}) to the host, which compiles it",
+        component.path.display(),
+        show_bytes(component.bytes.len() as u64)
+    );
+    let pushed = with_progress(&what, output, || client.put(&path, component.bytes.into()));
+    pushed.map(drop).map_err(|failure| {
+        let text = format!("failed to push {}: {}", component.path.display(), failure.message);
+        Failure::text(failure.exit, text)
+    })
+}

@@ -1,0 +1,76 @@
+//! `weft history` and `weft rollback`: the revisions of an app.
+
+use http::Method;
+use weft_api::{Changed, Revision, Revisions, RollBack};
+
+use super::{app, plan};
+use crate::client::admin::{Answer, HostArgs, percent_encoded};
+use crate::failure::Failure;
+use crate::output::{Output, print, print_json, with_progress};
+use crate::table::{Column, or_dash, table, text};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft history shop\n  weft get app shop --manifest --revision 7\n\nThe 10 revisions before the current one are retained, with their components."
+)]
+pub(crate) struct History {
+    /// Name of the app; a short name if it is unique.
+    app: String,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft rollback shop\n  weft rollback shop --to 7\n  weft rollback shop --dry-run\n\nCode, limits, configuration, links and triggers become those of that revision, as a new one. Data of\nproviders stays as it is, and so do secrets."
+)]
+pub(crate) struct Rollback {
+    /// Name of the app; a short name if it is unique.
+    app: String,
+    /// Number of the revision, as `weft history` lists it. By default the one before the current one.
+    #[arg(long, value_name = "NUMBER")]
+    to: Option<u64>,
+    /// Show what would change, without deploying it.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+const REVISIONS: &[Column<Revision>] = &[
+    ("REVISION", |revision| revision.revision.to_string()),
+    ("VERSION", |revision| or_dash(revision.version.as_ref())),
+    ("BY", |revision| text(&revision.by)),
+    ("AT", |revision| text(&revision.at)),
+    ("", |revision| match revision.current {
+        true => "current".to_owned(),
+        false => String::new(),
+    }),
+];
+
+pub(crate) fn history(history: &History, output: Output) -> Result<(), Failure> {
+    let path = format!("/v1/revisions?name={}", percent_encoded(&history.app));
+    let answer: Answer<Revisions> = history.host.client()?.get(&path)?;
+    match output {
+        Output::Json => print_json(&answer.json),
+        Output::Text => print(&table(REVISIONS, &answer.read()?.revisions)),
+    }
+}
+
+pub(crate) fn roll_back(rollback: &Rollback, output: Output) -> Result<(), Failure> {
+    let client = rollback.host.client()?;
+    let request = RollBack {
+        app: rollback.app.clone(),
+        to: rollback.to,
+        by: None,
+        dry_run: rollback.dry_run,
+    };
+    let rolling = || client.send(Method::POST, "/v1/rollback", &request);
+    let changed: Answer<Changed> = with_progress("rolling back", output, rolling)?;
+    match changed.read()? {
+        planned if planned.difference.is_some() && planned.changed && output == Output::Text => {
+            plan::show(&planned)
+        }
+        _ => deploy::show(&changed, output),
+    }
+}

@@ -1,0 +1,198 @@
+//! `weft rollout`: follows and controls the rollout of an app.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use http::Method;
+use weft_api::{ChangeRollout, Revisions, Rollout, RolloutAction, Rollouts, StartedRollout};
+use weft_compose::rollout::Phase;
+
+use super::app;
+use crate::client::admin::{AdminClient, HostArgs, percent_encoded};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json, print_stderr};
+use crate::table::text;
+
+/// The pause between two requests grows from the first to the second: most rollouts without steps end within a second.
+const POLL_MIN: Duration = Duration::from_millis(100);
+const POLL_MAX: Duration = Duration::from_secs(1);
+/// How often counts, and what hosts wait for, are printed.
+const DETAILS_INTERVAL: Duration = Duration::from_secs(5);
+/// The most waiting hosts that are printed at once.
+const WAITING_MAX: usize = 10;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft rollout status shop         follow it to its end\n  weft rollout pause shop\n  weft rollout abort shop\n  weft get rollouts\n\n`weft deploy` begins a rollout, as `rollout` in the manifest describes it."
+)]
+pub(crate) struct RolloutArgs {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Follow the rollout to its end. The exit code is 1 if it is undone.
+    Status(App),
+    /// Stay at the current step. A revision that exceeds its bounds is still undone.
+    Pause(App),
+    /// Continue a paused rollout, from the start of its current step.
+    Resume(App),
+    /// Give all calls to the new revision, without the remaining steps. Its probes must have passed.
+    Promote(App),
+    /// Give all calls back to the previous revision.
+    Abort(App),
+}
+
+#[derive(Debug, clap::Args)]
+struct App {
+    /// Name of the app; a short name if it is unique.
+    app: String,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+pub(crate) fn run(args: &RolloutArgs, output: Output) -> Result<(), Failure> {
+    let (App { app, host }, action) = match &args.command {
+        Command::Status(app) => return status(app, output),
+        Command::Pause(app) => (app, RolloutAction::Pause),
+        Command::Resume(app) => (app, RolloutAction::Resume),
+        Command::Promote(app) => (app, RolloutAction::Promote),
+        Command::Abort(app) => (app, RolloutAction::Abort),
+    };
+    let request = ChangeRollout {
+        app: app.clone(),
+        revision: None,
+        action,
+        by: None,
+    };
+    deploy::show(
+        &host.client()?.send(Method::POST, "/v1/rollouts", &request)?,
+        output,
+    )
+}
+
+fn status(App { app, host }: &App, output: Output) -> Result<(), Failure> {
+    let client = host.client()?;
+    let Rollouts { index, mut rollouts } =
+        client.get(&format!("/v1/rollouts?name={}", percent_encoded(app)))?;
+    let Some(Rollout { app, revision, .. }) = rollouts.pop() else {
+        return Err(Failure::text(
+            Exit::Input,
+            format!("{app} had no rollout: `weft history {app}` lists its revisions"),
+        ));
+    };
+    let followed = StartedRollout { app, revision };
+    follow(&client, &followed, index, false, output)?;
+    match output {
+        Output::Json => print_json(&followed),
+        Output::Text => Ok(()),
+    }
+}
+
+/// Reports on a rollout, which the control store has as of `index`, until it ends, or with `until_paused` until it is
+/// paused and probed. Fails if it is undone.
+pub(crate) fn follow(
+    client: &AdminClient,
+    started: &StartedRollout,
+    index: u64,
+    until_paused: bool,
+    output: Output,
+) -> Result<(), Failure> {
+    let StartedRollout { app, revision } = started;
+    let undone = |why: &str| {
+        Err(Failure::text(
+            Exit::Failed,
+            format!("revision {revision} of {app} {}", text(why)),
+        ))
+    };
+    let done = |what: &str| match output {
+        Output::Json => Ok(()),
+        Output::Text => print(&format!("revision {revision} of {app} {what}")),
+    };
+    let (began, mut reported) = (Instant::now(), None::<(String, Instant)>);
+    loop {
+        sleep(began.elapsed().clamp(POLL_MIN, POLL_MAX));
+        let mut known: Rollouts = client.get_patiently(&format!("/v1/rollouts?hosts=true&name={app}"))?;
+        let rollout = match known.rollouts.pop() {
+            Some(rollout) if rollout.revision == *revision => rollout,
+            // The host that answers has not applied the start yet.
+            _ if known.index < index => continue,
+            _ => {
+                let Revisions { revisions, .. } =
+                    client.get_patiently(&format!("/v1/revisions?name={app}"))?;
+                if revisions.iter().any(|deployed| deployed.revision == *revision) {
+                    break;
+                }
+                return undone(&format!(
+                    "was replaced by another deploy: `weft events {app}` says by whom"
+                ));
+            }
+        };
+        let reason = rollout.reason.as_deref().unwrap_or_default();
+        match rollout.phase {
+            Phase::Promoted => break,
+            Phase::Failed => return undone(&format!("failed and was undone: {reason}")),
+            Phase::Aborted => return undone(&format!("was aborted: {reason}")),
+            _ if until_paused
+                && rollout.paused
+                && rollout.hosts.iter().all(|host| host.obstacle().is_none()) =>
+            {
+                return done(&format!(
+                    "has passed its probes, and waits for `weft rollout resume {app}`"
+                ));
+            }
+            _ if output == Output::Text => report(&rollout, &mut reported),
+            _ => {}
+        }
+    }
+    done("has all calls")
+}
+
+/// Prints the state of a rollout if it has changed since the `last` report, and its details from time to time.
+fn report(rollout: &Rollout, last: &mut Option<(String, Instant)>) {
+    let (state, revision) = (state(rollout), rollout.revision);
+    match last {
+        None => print_stderr(&format!(
+            "weft: revision {revision}: {state} (Ctrl-C detaches, and the rollout goes on)"
+        )),
+        Some((before, _)) if *before != state => print_stderr(&format!("weft: revision {revision}: {state}")),
+        Some((_, at)) if at.elapsed() < DETAILS_INTERVAL => return,
+        Some(_) => print_stderr(&format!(
+            "weft: revision {revision}: {state}: {}",
+            details(rollout)
+        )),
+    }
+    *last = Some((state, Instant::now()));
+}
+
+/// The phase and the share of a rollout.
+pub(crate) fn state(rollout: &Rollout) -> String {
+    match rollout.phase {
+        _ if rollout.paused => format!("paused at {}%", rollout.percent),
+        Phase::Progressing => format!("at {}%", rollout.percent),
+        phase => phase.to_string(),
+    }
+}
+
+/// Why a rollout was undone, what its hosts wait for, or how its calls have gone.
+pub(crate) fn details(rollout: &Rollout) -> String {
+    if !rollout.phase.is_active() {
+        return text(rollout.reason.as_deref().unwrap_or("-"));
+    }
+    let hosts = || rollout.hosts.iter();
+    let waiting = hosts().filter_map(|host| host.obstacle());
+    match waiting.take(WAITING_MAX).collect::<Vec<_>>().as_slice() {
+        [] if rollout.phase == Phase::Probing => "its probes have passed".to_owned(),
+        [] => {
+            let sum = |of: fn(&weft_api::RolloutHost) -> u64| hosts().map(of).fold(0, u64::saturating_add);
+            format!(
+                "{} calls, {} failed, {} slow",
+                sum(|host| host.calls),
+                sum(|host| host.errors),
+                sum(|host| host.slow)
+            )
+        }
+        waiting => text(&waiting.join("; ")),
+    }
+}

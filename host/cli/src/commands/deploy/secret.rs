@@ -1,0 +1,334 @@
+//! `weft secret`: stores, lists and deletes secrets, and manages root keys. No command returns a value.
+
+use std::fs::File;
+use std::io::IsTerminal as _;
+use std::path::PathBuf;
+
+use http::Method;
+use serde_json::json;
+use weft_api::{DeleteSecret, PutSecret, Secrets};
+use weft_compose::SecretName;
+use weft_compose::name::DEFAULT_NAMESPACE;
+use weft_host::data;
+use weft_runtime::files::make_folder;
+use weft_secrets::{Context, KeyFileError, Keyring, Recipient, Secret};
+
+use super::app::show;
+use crate::client::admin::{AdminClient, Answer, HostArgs};
+use crate::commands::observe::get::{self, Get};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json, print_stderr};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct SecretArgs {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Store a secret, or the next version of one. It takes effect at once, without a restart.
+    ///
+    /// The value is read from stdin or a file, and encrypted before it is sent. A line end at the end of a text is
+    /// removed.
+    #[command(
+        after_help = "Examples:\n  weft secret put shop/db-password < password.txt\n  weft secret put shop/tls-key --from-file key.pem\n  pass show shop/db | weft secret put db-password\n\nName a new secret with its app; for an existing one the short name is enough. A manifest refers to\nit as ${secret:db-password} in a provider's config, or as secret:db-password in an actor's secrets."
+    )]
+    Put(Put),
+    /// List secrets: names, versions and what uses them, never values.
+    List {
+        #[command(flatten)]
+        host: HostArgs,
+    },
+    /// Delete a secret. Actors lose it at once; an open provider keeps the value, and the host reports a condition.
+    Delete {
+        /// Name of the secret; a short name if it is unique.
+        name: String,
+        #[command(flatten)]
+        host: HostArgs,
+    },
+    /// Create and show root keys, which decrypt secrets.
+    Key {
+        #[command(subcommand)]
+        command: KeyCommand,
+    },
+    /// Encrypt all secrets to the newest root key. Run it after `weft secret key new`, once every host has the file.
+    Reseal {
+        #[command(flatten)]
+        host: HostArgs,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Put {
+    /// Name of the secret: APP/NAME or NAMESPACE/APP/NAME; for an existing one also NAME, if it is unique.
+    name: String,
+    /// File to read the value from; by default stdin.
+    #[arg(long, value_name = "FILE")]
+    from_file: Option<PathBuf>,
+    /// Public key to encrypt with, as `weft secret key show` prints it; by default the one that the host returns. For
+    /// networks where someone else could answer in the host's place.
+    #[arg(long, value_name = "KEY", env = "WEFT_PUBLIC_KEY")]
+    public_key: Option<Recipient>,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum KeyCommand {
+    /// Add a new root key to a file, which is created (0600) if it is missing. The newest key encrypts, all decrypt.
+    #[command(
+        after_help = "Examples:\n  weft secret key new --root-key lattice.key      create the first key, or rotate\n\nCopy the file to every host of the lattice (weft host --root-key FILE), and keep a copy apart from\nthe data: whoever has it can read every secret, and without it none can be read."
+    )]
+    New(KeyFile),
+    /// Print the ids of the root keys in a file, and the public half of the newest, which encrypts secrets.
+    Show(KeyFile),
+}
+
+#[derive(Debug, clap::Args)]
+struct KeyFile {
+    /// File of root keys; by default root.key in the data folder.
+    #[arg(long, value_name = "FILE", env = "WEFT_ROOT_KEY_FILE")]
+    root_key: Option<PathBuf>,
+    /// Data folder of the host.
+    #[arg(long, value_name = "DIR", default_value = ".weft", env = "WEFT_DATA")]
+    data: PathBuf,
+}
+
+impl KeyFile {
+    fn path(&self) -> PathBuf {
+        let of_data = || data::root_key(&self.data);
+        self.root_key.clone().unwrap_or_else(of_data)
+    }
+
+    /// Creates the data folder if the key file belongs there: a root key may be created before the host first starts.
+    fn make_folder(&self) -> Result<(), Failure> {
+        match &self.root_key {
+            Some(_) => Ok(()),
+            None => make_folder(&self.data).map_err(|error| {
+                let text = format!(
+                    "failed to create the data folder {}: {error}",
+                    self.data.display()
+                );
+                Failure::text(Exit::Environment, text)
+            }),
+        }
+    }
+}
+
+impl From<KeyFileError> for Failure {
+    fn from(error: KeyFileError) -> Self {
+        Self::new(Exit::Environment, &error)
+    }
+}
+
+pub(crate) fn run(secret: SecretArgs, output: Output) -> Result<(), Failure> {
+    match secret.command {
+        Command::Put(command) => put(&command, output),
+        Command::List { host } => get::run(
+            &Get::all(crate::commands::observe::get::Kind::Secrets, host),
+            output,
+        ),
+        Command::Delete { name, host } => {
+            let body = DeleteSecret { name, by: None };
+            show(
+                &host.client()?.send(Method::DELETE, "/v1/secrets", &body)?,
+                output,
+            )
+        }
+        Command::Key {
+            command: KeyCommand::New(file),
+        } => {
+            file.make_folder()?;
+            key(&Keyring::add(&file.path())?, &file, output)
+        }
+        Command::Key {
+            command: KeyCommand::Show(file),
+        } => key(&Keyring::read(&file.path())?, &file, output),
+        Command::Reseal { host } => {
+            let resealed = host.client()?.send(Method::POST, "/v1/secrets/reseal", &())?;
+            show(&resealed, output)
+        }
+    }
+}
+
+fn put(put: &Put, output: Output) -> Result<(), Failure> {
+    let value = read(put)?;
+    let stored = store(
+        &put.host.client()?,
+        &put.name,
+        &value,
+        put.public_key.as_ref(),
+        None,
+    )?;
+    show(&stored, output)
+}
+
+/// Stores the next version of a secret, sealed to `recipient` or else to the host's key.
+pub(crate) fn store(
+    client: &AdminClient,
+    name: &str,
+    value: &Secret,
+    recipient: Option<&Recipient>,
+    by: Option<&str>,
+) -> Result<Answer<weft_api::Changed>, Failure> {
+    let known: Secrets = client.get("/v1/secrets")?;
+    let (name, version) = next(name, &known)?;
+    let recipient = match recipient {
+        Some(recipient) => recipient.clone(),
+        None => host_recipient(&known)?,
+    };
+    let context = Context {
+        name: name.as_str(),
+        version,
+    };
+    let sealed = recipient
+        .seal(&context, value)
+        .map_err(|error| Failure::new(Exit::Input, &error))?;
+    let body = PutSecret {
+        name,
+        version,
+        key: sealed.key,
+        sealed: sealed.text,
+        by: by.map(str::to_owned),
+    };
+    client.send(Method::PUT, "/v1/secrets", &body)
+}
+
+fn read(put: &Put) -> Result<Secret, Failure> {
+    let failed = |error: std::io::Error| {
+        let from = put.from_file.as_ref();
+        let from = from.map_or("stdin".to_owned(), |path| path.display().to_string());
+        Failure::text(
+            Exit::Input,
+            format!("failed to read the value from {from}: {error}"),
+        )
+    };
+    let value = match &put.from_file {
+        Some(path) => Secret::read(File::open(path).map_err(failed)?),
+        None => {
+            let stdin = std::io::stdin();
+            if stdin.is_terminal() {
+                print_stderr("weft: type the value (it is visible), then press Ctrl-D on a new line");
+            }
+            Secret::read(stdin.lock())
+        }
+    };
+    let value = value.map_err(failed)?;
+    if value.reveal().is_empty() {
+        return Err(Failure::text(
+            Exit::Input,
+            "the value is empty: nothing was stored",
+        ));
+    }
+    Ok(value)
+}
+
+/// The full name of the secret that `text` names, and its next version.
+fn next(text: &str, known: &Secrets) -> Result<(SecretName, u64), Failure> {
+    let name_of = |secret: &weft_api::Secret| secret.name.parse::<SecretName>().ok();
+    let refused = |error: weft_compose::NameError| Failure::new(Exit::Input, &error);
+    let name: SecretName = match text.split('/').collect::<Vec<_>>()[..] {
+        [namespace, app, name] => SecretName::new(namespace, app, name).map_err(refused)?,
+        [app, name] => SecretName::new(DEFAULT_NAMESPACE, app, name).map_err(refused)?,
+        _ => {
+            let mut fitting = known
+                .secrets
+                .iter()
+                .filter_map(name_of)
+                .filter(|known| known.name() == text);
+            match (fitting.next(), fitting.next()) {
+                (Some(name), None) => name,
+                (None, _) => {
+                    return Err(Failure::text(
+                        Exit::Input,
+                        format!("there is no secret `{text}` yet: name its app, as in shop/{text}"),
+                    ));
+                }
+                (Some(one), Some(other)) => {
+                    return Err(Failure::text(
+                        Exit::Input,
+                        format!("`{text}` may be {one} or {other}: name its app, too"),
+                    ));
+                }
+            }
+        }
+    };
+    let current = known
+        .secrets
+        .iter()
+        .find(|secret| name_of(secret).as_ref() == Some(&name));
+    let version = current.map_or(0, |secret| secret.version);
+    Ok((name, version + 1))
+}
+
+/// The public key that the host returns to encrypt values with.
+fn host_recipient(known: &Secrets) -> Result<Recipient, Failure> {
+    let Some(key) = &known.key else {
+        return Err(Failure::text(
+            Exit::Environment,
+            "the host has no root key to encrypt with: create one with `weft secret key new`, and start the hosts of the lattice with --root-key FILE",
+        ));
+    };
+    key.public
+        .parse()
+        .map_err(|error: weft_secrets::RecipientError| Failure::new(Exit::Failed, &error))
+}
+
+fn key(keys: &Keyring, file: &KeyFile, output: Output) -> Result<(), Failure> {
+    let public = keys.newest().map(|key| key.recipient().to_string());
+    let ids: Vec<_> = keys.keys().iter().map(|key| key.id()).collect();
+    let path = file.path();
+    match output {
+        Output::Json => print_json(&json!({ "file": path, "keys": ids, "public": public })),
+        Output::Text => {
+            let public = public.unwrap_or_default();
+            print(&format!(
+                "{}\nkeys, the newest last: {}\npublic half of the newest: {public}",
+                path.display(),
+                ids.join(", ")
+            ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn next_of(text: &str) -> Result<(String, u64), String> {
+        let secret = |name: &str, version| weft_api::Secret {
+            name: name.to_owned(),
+            version,
+            key: String::new(),
+            used_by: Vec::new(),
+            by: String::new(),
+            at: String::new(),
+        };
+        let known = Secrets {
+            index: 1,
+            key: None,
+            secrets: vec![
+                secret("default/shop/db", 4),
+                secret("default/shop/key", 1),
+                secret("default/blog/key", 2),
+            ],
+        };
+        let next = next(text, &known).map(|(name, version)| (name.to_string(), version));
+        next.map_err(|failure| failure.message)
+    }
+
+    #[test]
+    fn put_creates_the_first_or_the_next_version() {
+        assert_eq!(next_of("db"), Ok(("default/shop/db".into(), 5)));
+        assert_eq!(next_of("blog/key"), Ok(("default/blog/key".into(), 3)));
+        assert_eq!(next_of("test/shop/db"), Ok(("test/shop/db".into(), 1)));
+        assert!(
+            next_of("key")
+                .unwrap_err()
+                .contains("may be default/shop/key or default/blog/key")
+        );
+        assert!(next_of("new").unwrap_err().contains("name its app"));
+        assert!(next_of("shop/Db").is_err());
+    }
+}

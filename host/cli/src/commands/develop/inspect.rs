@@ -1,0 +1,150 @@
+//! `weft inspect`: shows what a component imports and exports.
+
+use std::fmt::Write as _;
+use std::path::PathBuf;
+
+use weft_api::{Provider, Providers};
+use weft_compose::Capability;
+use weft_runtime::component::inspect::{Candidate, Import, Inspection, Provision, inspect, only_backend};
+use weft_runtime::component::rewrite::rewrite;
+
+use crate::app::generate;
+use crate::app::source::{self, RegistryArgs};
+use crate::args::show_bytes;
+use crate::client::admin::HostArgs;
+use crate::client::lattice_args::LatticeArgs;
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft inspect hello.wasm\n  weft inspect hello.wasm --output json\n  weft inspect carts.wasm --data .weft                    also list the providers for its imports\n  weft inspect carts.wasm --nats nats://10.0.0.1:4222     the same for a lattice"
+)]
+pub(crate) struct Inspect {
+    /// Component to inspect (.wasm, oci://...).
+    file: PathBuf,
+    /// Data folder of a running host, to list its providers for each import.
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    #[command(flatten)]
+    lattice: LatticeArgs,
+}
+
+pub(crate) fn run(args: &Inspect, output: Output) -> Result<(), Failure> {
+    let registries = RegistryArgs::from_env().registries(args.file.to_str())?;
+    let component = registry::component(&args.file, &registries)?;
+    component.validate()?;
+    let mut inspection = inspect(&component).map_err(|reason| {
+        Failure::text(
+            Exit::Input,
+            format!("failed to read the WIT of {}: {reason}", args.file.display()),
+        )
+    })?;
+    if let Some(host) = HostArgs::named(args.data.as_ref(), &args.lattice) {
+        let known: Providers = host.client()?.get("/v1/providers")?;
+        for import in &mut inspection.imports {
+            let only = only_backend(&import.name);
+            import.providers = import
+                .capability
+                .map(|capability| candidates(&known.providers, capability, only));
+        }
+    }
+    let report = Report {
+        inspection,
+        not_restorable: rewrite(&component.bytes).err().map(|reason| reason.to_string()),
+    };
+    match output {
+        Output::Json => print_json(&report),
+        Output::Text => print(text(&report).trim_end()),
+    }
+}
+
+#[derive(serde::Serialize)]
+struct Report {
+    #[serde(flatten)]
+    inspection: Inspection,
+    /// Why each invocation needs a new instance, if it does.
+    not_restorable: Option<String>,
+}
+
+/// The providers in `known` that serve a capability, and if `only` names a backend, those that use it.
+fn candidates(known: &[Provider], capability: Capability, only: Option<&str>) -> Vec<Candidate> {
+    let fits = |provider: &&Provider| {
+        provider.capability == capability && only.is_none_or(|only| provider.backend == only)
+    };
+    let candidates = known.iter().filter(fits).map(|provider| Candidate {
+        name: provider.name.clone(),
+        backend: provider.backend.clone(),
+        state: provider.state.clone(),
+    });
+    candidates.collect()
+}
+
+/// What serves an import, in one line.
+fn answer(import: &Import) -> String {
+    let mut answer = import.provision.note().to_owned();
+    if let Some(capability) = import.capability {
+        // Writing to a string can't fail.
+        let _ = write!(answer, " of {capability}");
+        if let Some(only) = only_backend(&import.name) {
+            let _ = write!(answer, " on {only}");
+        }
+    }
+    let Some(providers) = &import.providers else {
+        return answer;
+    };
+    let named: Vec<_> = providers
+        .iter()
+        .map(|Candidate { name, backend, state }| match state.as_deref() {
+            Some("down") => format!("{name} ({backend}, down)"),
+            _ => format!("{name} ({backend})"),
+        })
+        .collect();
+    answer += ": ";
+    answer += &match named.is_empty() {
+        true => "there is none".to_owned(),
+        false => named.join(", "),
+    };
+    answer
+}
+
+fn text(report: &Report) -> String {
+    let (inspection, mut text) = (&report.inspection, String::new());
+    let width = inspection
+        .imports
+        .iter()
+        .map(|import| import.name.len())
+        .max()
+        .unwrap_or(0);
+    // Writing to a string can't fail.
+    let _ = writeln!(text, "digest   {}", inspection.digest);
+    let _ = writeln!(text, "size     {}", show_bytes(inspection.len as u64));
+    let _ = match &report.not_restorable {
+        None => writeln!(text, "instance restored after each invocation"),
+        Some(reason) => writeln!(text, "instance new for each invocation, since {reason}"),
+    };
+    let _ = writeln!(text, "exports");
+    for export in &inspection.exports {
+        let _ = writeln!(text, "  {export}");
+    }
+    let _ = writeln!(text, "imports");
+    for import in &inspection.imports {
+        let _ = writeln!(text, "  {:width$}  {}", import.name, answer(import));
+    }
+    let unlinked = inspection.imports.iter().filter(|import| match import.provision {
+        Provision::Actor => true,
+        Provision::Link => !generate::has_default(&import.name),
+        _ => false,
+    });
+    let unlinked: Vec<_> = unlinked.map(|import| import.name.as_str()).collect();
+    let verdict = match (inspection.runs_here, inspection.serves_http) {
+        (true, true) if !unlinked.is_empty() => {
+            format!("can be served with a manifest that links {}", unlinked.join(", "))
+        }
+        (true, true) => "can be served by `weft up`".to_owned(),
+        (true, false) => "can run here, but exports nothing that answers HTTP".to_owned(),
+        (false, _) => "can't run here: some imports are not provided".to_owned(),
+    };
+    let _ = writeln!(text, "verdict  {verdict}");
+    text
+}

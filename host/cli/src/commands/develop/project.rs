@@ -1,0 +1,98 @@
+//! The commands for a project: a folder with a manifest and the sources of its actors.
+//!
+//! `new`, `add` and `wit` write its files, through a [`draft`]. `build` runs its commands. `dev` and `test` also start a
+//! [`host`], and use it through the admin API as any client does.
+
+mod add;
+mod answers;
+mod build;
+mod dev;
+mod draft;
+mod env_file;
+mod fakes;
+mod host;
+mod language;
+mod log;
+mod new;
+mod process;
+mod requests;
+mod sources;
+mod test;
+mod wit;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use crate::failure::{Exit, Failure};
+use crate::output::Output;
+
+const MANIFEST: &str = "app.yaml";
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Create a project: an app with one actor and a test.
+    New(new::New),
+    /// Add an actor to the project.
+    Add(add::Add),
+    /// List the interfaces of stores and services, or add one to an actor.
+    #[command(subcommand)]
+    Wit(wit::Command),
+    /// Build the actors whose sources have changed, and check their links.
+    Build(build::Build),
+    /// Build and serve the project, again at each change.
+    Dev(dev::Dev),
+    /// Run the project's tests against a host with empty stores.
+    Test(test::Test),
+}
+
+pub(crate) fn run(command: &Command, output: Output) -> Result<ExitCode, Failure> {
+    match command {
+        Command::New(new) => new::run(new, output)?,
+        Command::Add(add) => add::run(add, output)?,
+        Command::Wit(wit) => wit::run(wit, output)?,
+        Command::Build(build) => build::run(build, output)?,
+        Command::Dev(dev) => dev::run(dev, output)?,
+        Command::Test(test) => return test::run(test, output),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ProjectArgs {
+    /// Manifest of the project; by default app.yaml in this folder or one above it.
+    #[arg(short, long, value_name = "FILE")]
+    file: Option<PathBuf>,
+}
+
+impl ProjectArgs {
+    fn find(&self) -> Result<Project, Failure> {
+        let depth = std::env::current_dir().map_or(1, |folder| folder.ancestors().count());
+        let mut candidates = (0..depth).map(|up| PathBuf::from("../".repeat(up) + MANIFEST));
+        let found = self
+            .file
+            .clone()
+            .or_else(|| candidates.find(|file| file.is_file()));
+        found.map(|manifest| Project { manifest }).ok_or_else(|| {
+            let text = format!("there is no {MANIFEST} in this folder or above it: go to a project, or create one with `weft new`");
+            Failure::text(Exit::Usage, text)
+        })
+    }
+}
+
+struct Project {
+    manifest: PathBuf,
+}
+
+impl Project {
+    /// A path that is given relative to the manifest.
+    fn path(&self, relative: impl AsRef<Path>) -> PathBuf {
+        let path = self.manifest.parent().unwrap_or(Path::new("")).join(relative);
+        let is_named = |part: &std::path::Component<'_>| *part != std::path::Component::CurDir;
+        let path: PathBuf = path.components().filter(is_named).collect();
+        if path.as_os_str().is_empty() {
+            ".".into()
+        } else {
+            path
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! `weft add`: adds an actor with an interface, and links its callers to it.
+
+use weft_compose::Manifest;
+
+use super::ProjectArgs;
+use super::draft::Draft;
+use super::language::{Language, Values};
+use crate::failure::{Exit, Failure};
+use crate::output::Output;
+
+/// Keywords of WIT and of the templates' languages, and names of a project's own folders and modules.
+const RESERVED: &str = "abstract and arguments as assert async await become bool borrow box break build case catch char class const \
+    constructor continue crate debugger def default del delete do dyn elif else enum eval except export extends extern f32 f64 \
+    false final finally flags fn for from func function future gen global if impl implements import in include instanceof \
+    interface is lambda let lib list loop macro map match migrations mod move mut new none nonlocal not null option or override own \
+    package pass priv private protected pub public raise record ref resource result return s16 s32 s64 s8 self static stream \
+    string struct super switch target tests this throw trait true try tuple type typeof types u16 u32 u64 u8 unsafe unsized use var \
+    variant virtual void where while wit with world yield config database secrets store";
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft add codes --called-by api\n  weft add ranking --called-by api,codes --lang python\n\nWrites its sources and wit/NAME.wit, and gives each caller the import and the link."
+)]
+pub(crate) struct Add {
+    /// Name of the actor and of its interface.
+    #[arg(value_parser = name)]
+    name: String,
+    /// Actors that call it.
+    #[arg(long, value_name = "ACTOR", value_delimiter = ',')]
+    called_by: Vec<String>,
+    /// Its language; by default that of its first caller.
+    #[arg(long, value_enum, ignore_case = true)]
+    lang: Option<Language>,
+    #[command(flatten)]
+    project: ProjectArgs,
+}
+
+fn name(text: &str) -> Result<String, &'static str> {
+    let is_word = |word: &str| {
+        word.starts_with(|c: char| c.is_ascii_lowercase())
+            && word.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit())
+    };
+    if !text.split('-').all(is_word) {
+        return Err(
+            "expected lower-case words that begin with a letter, with hyphens between them, such as short-codes",
+        );
+    }
+    if RESERVED.split(' ').any(|word| word == text) {
+        return Err("it is a keyword or a name that projects use themselves: choose a longer one");
+    }
+    Ok(text.to_owned())
+}
+
+pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
+    let (mut draft, actor) = (Draft::new(add.project.find()?), &add.name);
+    let manifest = draft.manifest()?;
+    if manifest.actors.contains_key(actor) {
+        return Err(Failure::text(
+            Exit::Input,
+            format!("the app has an actor `{actor}` already: choose another name"),
+        ));
+    }
+    let mut others = add.called_by.iter().chain(manifest.actors.keys());
+    let language = add
+        .lang
+        .or_else(|| others.find_map(|other| Language::of_actor(&draft, other)));
+    let language =
+        language.ok_or_else(|| Failure::text(Exit::Usage, "name the actor's language with --lang"))?;
+    let values = Values {
+        app: manifest.app.value.app(),
+        actor,
+        flags: vec!["callee"],
+    };
+    for caller in &add.called_by {
+        check_actor(&manifest, caller)?;
+        draft.add_to_world(caller, &format!("import {actor};"));
+        draft.declare(
+            &["actors", caller, "links"],
+            &format!("app:actors/{actor}: {{ actor: {actor} }}"),
+        )?;
+        let call = Language::of_actor(&draft, caller).map(|language| values.fill(language.call()));
+        draft
+            .hints
+            .extend(call.map(|call| format!("call it in {caller}:\n{call}")));
+    }
+    language.add_actor(&mut draft, values)?;
+    draft.save(output)
+}
+
+/// Refuses the name of an actor that the app does not have.
+pub(super) fn check_actor(manifest: &Manifest, actor: &str) -> Result<(), Failure> {
+    let known: Vec<_> = manifest.actors.keys().map(String::as_str).collect();
+    match known.contains(&actor) {
+        true => Ok(()),
+        false => Err(Failure::text(
+            Exit::Input,
+            format!("the app has no actor `{actor}`: it has {}", known.join(", ")),
+        )),
+    }
+}

@@ -1,0 +1,122 @@
+//! `weft build`: runs the `build` commands of a manifest.
+//!
+//! Beside each component, a file `.stamp` has the digests of the command, the sources and the component of the last build.
+
+use std::collections::HashSet;
+use std::fs;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
+use std::time::Instant;
+
+use weft_compose::Manifest;
+use weft_compose::manifest::{Actor, ComponentRef};
+use weft_runtime::digest::Digest;
+
+use super::language::Language;
+use super::process::{Process, catch_signals};
+use super::sources::Scanner;
+use super::{Project, ProjectArgs};
+use crate::app::files;
+use crate::commands::develop::validate;
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print_stderr};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft build\n  weft build && weft deploy app.yaml\n\nRuns the `build` of each actor whose `sources` have changed, then checks the app as `weft validate` does."
+)]
+pub(crate) struct Build {
+    /// Also build actors whose sources have not changed.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    project: ProjectArgs,
+}
+
+pub(super) fn run(build: &Build, output: Output) -> Result<(), Failure> {
+    let project = build.project.find()?;
+    catch_signals()?;
+    let (manifest, _) = app_files::parsed(&project.manifest)?;
+    build_all(&project, &manifest, &mut Scanner::new(&project), build.force)?;
+    validate::files(&[project.manifest], output)
+}
+
+/// Builds what is out of date, and stops at the first failure. `false` if sources changed while they were built.
+pub(super) fn build_all(
+    project: &Project,
+    manifest: &Manifest,
+    scanner: &mut Scanner<'_>,
+    force: bool,
+) -> Result<bool, Failure> {
+    // One command may build several actors.
+    let (mut ran, mut is_current) = (HashSet::new(), true);
+    for (name, actor) in &manifest.actors {
+        let (Some(command), ComponentRef::Path(file)) = (&actor.build, &actor.component.value) else {
+            continue;
+        };
+        let component = project.path(file);
+        let stamp_file = component.with_added_extension("stamp");
+        let inputs = inputs_digest(project, actor, scanner)?;
+        let stamp = |scanner: &mut Scanner<'_>| {
+            scanner
+                .digest(&component)
+                .map(|built| format!("{inputs} {built}\n"))
+        };
+        if !force && fs::read_to_string(&stamp_file).is_ok_and(|last| Some(last) == stamp(scanner)) {
+            continue;
+        }
+        if ran.insert(inputs) {
+            run_command(project, name, command)?;
+        }
+        let stamp = stamp(scanner).ok_or_else(|| {
+            let text = format!("the build of {name} has not written {file}: correct its `component`; for cargo, `--target-dir` says where it writes");
+            Failure::text(Exit::Input, text)
+        })?;
+        // After a save during the build, it is unknown which version was read.
+        let is_certain = inputs == inputs_digest(project, actor, scanner)?;
+        fs::write(&stamp_file, if is_certain { &stamp } else { "" })
+            .map_err(Failure::io("write", &stamp_file))?;
+        is_current &= is_certain;
+    }
+    Ok(is_current)
+}
+
+fn inputs_digest(project: &Project, actor: &Actor, scanner: &mut Scanner<'_>) -> Result<Digest, Failure> {
+    let (folder, mut text) = (project.path("."), format!("{:?}", actor.build));
+    for (file, digest) in scanner.scan(&scanner.inputs(actor))? {
+        if file != project.manifest {
+            text += &format!("{:?}{digest}", file.strip_prefix(&folder).unwrap_or(&file));
+        }
+    }
+    Ok(Digest::of(text.as_bytes()))
+}
+
+fn run_command(project: &Project, actor: &str, command: &str) -> Result<(), Failure> {
+    print_stderr(&format!("building {actor}"));
+    let (folder, started) = (project.path("."), Instant::now());
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-ec", command]).current_dir(&folder);
+    let status = Process::start(
+        shell
+            .stdin(Stdio::null())
+            .stdout(std::io::stderr())
+            .process_group(0),
+    )?
+    .wait()?;
+    if status.success() {
+        print_stderr(&format!(
+            "built {actor} in {:.1} s",
+            started.elapsed().as_secs_f32()
+        ));
+        return Ok(());
+    }
+    Err(
+        match Language::of_command(command).and_then(|language| language.missing_tool(&folder)) {
+            Some(remedy) => Failure::text(
+                Exit::Environment,
+                format!("the build of {actor} failed: {remedy}"),
+            ),
+            None => Failure::text(Exit::Failed, format!("the build of {actor} failed ({status})")),
+        },
+    )
+}

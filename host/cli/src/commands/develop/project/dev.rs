@@ -1,0 +1,283 @@
+//! `weft dev`: builds, deploys, waits for a change, and begins again.
+//!
+//! A build is never interrupted by a save: what was saved meanwhile is built next.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use weft_api::Apps;
+use weft_compose::capability::is_single_host;
+use weft_host::config::{Deployment, SchemaFiles};
+use weft_host::data::DataDir;
+
+use super::build::build_all;
+use super::host::{ENV_FILE, LocalHost};
+use super::process::{catch_signals, is_stopping};
+use super::sources::{Files, Scanner};
+use super::{Project, ProjectArgs, requests};
+use crate::app::files;
+use crate::app::overrides::Overrides;
+use crate::app::source::RegistryArgs;
+use crate::args::address;
+use crate::commands::observe::console::open_browser;
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_stderr};
+
+/// The shortest pause between two scans. In a large project it is ten times as long as a scan.
+const SCAN_INTERVAL: Duration = Duration::from_millis(100);
+/// A file that only ever changes during builds may be written by them. The next build then waits, ten times as long each
+/// time: a loop dies down, and a save is still served.
+const PAUSE_MIN: Duration = Duration::from_millis(30);
+/// From this pause on, the user is told.
+const PAUSE_NOTICED: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft dev\n  weft dev --fresh --open\n  weft dev --overlay local.yaml --http 127.0.0.1:3000\n\nData stays in the project's folder .weft, where other commands find the host. The value of\nsecret:api-key is API_KEY in .env. If a build or a deploy fails, the previous one is served on."
+)]
+pub(crate) struct Dev {
+    /// Address to serve on; port 0 selects a free one.
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080", env = "WEFT_HTTP", value_parser = address)]
+    http: SocketAddr,
+    /// Open the app in a browser once it is served.
+    #[arg(long)]
+    open: bool,
+    /// First delete the project's folder .weft, with all data in it.
+    #[arg(long)]
+    fresh: bool,
+    #[command(flatten)]
+    project: ProjectArgs,
+    #[command(flatten)]
+    overrides: Overrides,
+}
+
+pub(super) fn run(dev: &Dev, output: Output) -> Result<(), Failure> {
+    let project = dev.project.find()?;
+    catch_signals()?;
+    let data = project.path(".weft");
+    if dev.fresh {
+        let _unused_by_others = DataDir::open(&data)?;
+        std::fs::remove_dir_all(&data).map_err(Failure::io("delete", &data))?;
+    }
+    let mut watcher = Watcher {
+        dev,
+        project: &project,
+        host: LocalHost::start(&project, "development", &data, dev.http)?,
+        scanner: Scanner::new(&project),
+        roots: Vec::new(),
+        seen: Files::new(),
+        is_stale: false,
+        first_migrations: SchemaFiles::new(),
+        output,
+    };
+    print_stderr(&format!(
+        "listening on {}; the app is there after its build",
+        watcher.host.url
+    ));
+    let is_old = AtomicBool::new(true);
+    thread::scope(|scope| {
+        let (_running, ended) = mpsc::channel();
+        scope.spawn(|| requests::follow(&data, &is_old, ended, output));
+        watcher.run(&is_old)
+    })
+}
+
+struct Watcher<'a> {
+    dev: &'a Dev,
+    project: &'a Project,
+    host: LocalHost,
+    scanner: Scanner<'a>,
+    /// What is watched, and its files when the last build began.
+    roots: Vec<PathBuf>,
+    seen: Files,
+    /// Whether the last build may have read a save that was undone since.
+    is_stale: bool,
+    /// The migrations of databases on servers, as they were at the start.
+    first_migrations: SchemaFiles,
+    output: Output,
+}
+
+impl Watcher<'_> {
+    fn run(&mut self, is_old: &AtomicBool) -> Result<(), Failure> {
+        let (mut opens, mut pause, mut edited) = (self.dev.open, PAUSE_MIN, BTreeSet::new());
+        while !is_stopping() {
+            let served = self.update();
+            let (changed, is_stale) = (self.changed()?, std::mem::take(&mut self.is_stale));
+            is_old.store(served.is_err(), Relaxed);
+            match served {
+                Err(_) if is_stopping() => break,
+                Err(failure) => self.report_failure(&failure)?,
+                Ok(time) => {
+                    let (url, ms) = (&self.host.url, time.as_millis() as u64);
+                    self.report(
+                        &format!("serving {url} ({ms} ms after the build)"),
+                        &json!({ "event": "serving", "url": url, "swap_ms": ms }),
+                    )?;
+                    if std::mem::take(&mut opens) && open_browser(url).is_none() {
+                        print_stderr("weft: no browser was opened: that needs a desktop with xdg-open");
+                    }
+                }
+            }
+            let patience = match changed.difference(&edited).next() {
+                Some(file) => {
+                    if pause >= PAUSE_NOTICED {
+                        let (file, seconds) = (file.display(), pause.as_secs());
+                        print_stderr(&format!(
+                            "weft: {file} changes during each build, so the next one waits for a save or {seconds} s: if the build writes it, add it to .gitignore"
+                        ));
+                    }
+                    pause
+                }
+                None if is_stale || !changed.is_empty() => continue,
+                None => Duration::MAX,
+            };
+            let saved = self.wait(patience)?;
+            pause = if saved.is_empty() {
+                pause.saturating_mul(10)
+            } else {
+                PAUSE_MIN
+            };
+            // What git or `rm` does to an output is no edit.
+            if saved.len() == 1 {
+                edited.extend(saved.into_iter().filter(|file| file.exists()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds and deploys. Returns the time from the end of the build until it was served.
+    fn update(&mut self) -> Result<Duration, Failure> {
+        let (project, overrides) = (self.project, &self.dev.overrides);
+        // Each file is scanned before it is read, so that no save is missed.
+        self.roots = [
+            &[project.manifest.clone(), project.path(ENV_FILE)],
+            overrides.files(),
+        ]
+        .concat();
+        self.seen = self.scanner.scan(&self.roots)?;
+        let (manifest, text) = overrides.apply(&project.manifest)?;
+        self.roots.extend(
+            manifest
+                .actors
+                .values()
+                .flat_map(|actor| self.scanner.inputs(actor)),
+        );
+        let mounts = manifest.actors.values().flat_map(|actor| &actor.files);
+        self.roots
+            .extend(mounts.filter_map(|mount| crate::app::packing::root(&project.path("."), &mount.value)));
+        let migrations = manifest
+            .providers
+            .values()
+            .filter_map(|provider| provider.migrations.as_ref());
+        self.roots
+            .extend(migrations.map(|folder| project.path(&folder.value)));
+        self.roots.sort();
+        self.roots.dedup();
+        let first = std::mem::replace(&mut self.seen, self.scanner.scan(&self.roots)?);
+        self.seen.extend(first);
+
+        self.is_stale = !build_all(project, &manifest, &mut self.scanner, false)?;
+        let built = Instant::now();
+        let registries = RegistryArgs::from_env().registries(app_files::references(&manifest))?;
+        let mut deployment = app_files::with_components(manifest, &text, &project.manifest, &registries)?;
+        app_files::check(&deployment, &text)?;
+        self.hold_migrations(&mut deployment);
+        let changed = self.host.deploy(project, deployment, self.output)?;
+        for line in changed
+            .summary
+            .iter()
+            .filter(|line| line.starts_with("+ migration"))
+        {
+            print_stderr(line);
+        }
+        Ok(built.elapsed())
+    }
+
+    /// A file that is saved half-written must not run on a server, which `--fresh` does not reset.
+    fn hold_migrations(
+        &mut self,
+        Deployment {
+            manifest, migrations, ..
+        }: &mut Deployment,
+    ) {
+        let is_on_server = |name: &str| {
+            manifest
+                .providers
+                .get(name)
+                .is_some_and(|provider| !is_single_host(&provider.backend.value))
+        };
+        for (name, files) in migrations.iter_mut().filter(|(name, _)| is_on_server(name)) {
+            let first = self
+                .first_migrations
+                .entry(name.clone())
+                .or_insert_with(|| files.clone());
+            if first != files {
+                print_stderr(&format!(
+                    "weft: the migrations of {name} have changed: start `weft dev` again to run them on its server"
+                ));
+                files.clone_from(first);
+            }
+        }
+    }
+
+    /// The files that have changed since the last scan.
+    fn changed(&mut self) -> Result<BTreeSet<PathBuf>, Failure> {
+        let before = std::mem::replace(&mut self.seen, self.scanner.scan(&self.roots)?);
+        let files = before.keys().chain(self.seen.keys());
+        Ok(files
+            .filter(|file| before.get(*file) != self.seen.get(*file))
+            .cloned()
+            .collect())
+    }
+
+    /// Waits for a change, and returns its files.
+    fn wait(&mut self, patience: Duration) -> Result<BTreeSet<PathBuf>, Failure> {
+        let began = Instant::now();
+        while !is_stopping() && began.elapsed() < patience {
+            let (scan, ended) = (Instant::now(), self.host.process.ended());
+            let changed = self.changed()?;
+            let has_changed = !changed.is_empty();
+            // Also after a change: editors and git write several files, in several steps.
+            thread::sleep(if has_changed {
+                SCAN_INTERVAL
+            } else {
+                SCAN_INTERVAL.max(10 * scan.elapsed())
+            });
+            if let Some(status) = ended.filter(|_| !is_stopping()) {
+                return Err(Failure::text(
+                    Exit::Failed,
+                    format!("the host has ended ({status})"),
+                ));
+            }
+            if has_changed {
+                return Ok(changed);
+            }
+        }
+        Ok(BTreeSet::new())
+    }
+
+    fn report_failure(&self, failure: &Failure) -> Result<(), Failure> {
+        let (message, url) = (&failure.message, &self.host.url);
+        let Apps { apps, .. } = self.host.client.get("/v1/apps")?;
+        let state = match apps.is_empty() {
+            true => "nothing is served yet".to_owned(),
+            false => format!("{url} still has the old build"),
+        };
+        let event = json!({ "event": "failed", "message": message, "has_old_build": !apps.is_empty() });
+        self.report(&format!("{message}\n{state}; waiting for a change"), &event)
+    }
+
+    fn report(&self, text: &str, event: &Value) -> Result<(), Failure> {
+        match self.output {
+            Output::Text => print(text),
+            Output::Json => print(&event.to_string()),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Changes to the files of a project. They are written once all are known, so a command that is refused changes nothing.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+
+use serde_json::json;
+use weft_compose::manifest::edit;
+use weft_compose::{Manifest, parse};
+
+use super::Project;
+use crate::app::files;
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json};
+
+pub(super) struct Draft {
+    project: Project,
+    files: BTreeMap<PathBuf, String>,
+    /// What the user does next.
+    pub(super) hints: Vec<String>,
+}
+
+impl Draft {
+    pub(super) fn new(project: Project) -> Self {
+        Self {
+            project,
+            files: BTreeMap::new(),
+            hints: Vec::new(),
+        }
+    }
+
+    pub(super) fn has(&self, file: &str) -> bool {
+        let path = self.project.path(file);
+        self.files.keys().any(|new| new.starts_with(&path)) || path.exists()
+    }
+
+    /// Adds a file that must not exist.
+    pub(super) fn create(&mut self, file: &str, text: String) -> Result<(), Failure> {
+        if self.has(file) {
+            let text = format!(
+                "{} exists already: choose another name, or remove it",
+                self.project.path(file).display()
+            );
+            return Err(Failure::text(Exit::Input, text));
+        }
+        self.provide(file, text);
+        Ok(())
+    }
+
+    /// Adds a file unless it exists.
+    pub(super) fn provide(&mut self, file: &str, text: String) {
+        if !self.has(file) {
+            self.files.insert(self.project.path(file), text);
+        }
+    }
+
+    /// Edits a file. If that is not possible, the user is told to do it `by_hand`.
+    pub(super) fn edit(&mut self, file: &str, by_hand: String, edit: impl FnOnce(&str) -> Option<String>) {
+        let path = self.project.path(file);
+        let text = self
+            .files
+            .get(&path)
+            .cloned()
+            .or_else(|| fs::read_to_string(&path).ok());
+        match text.and_then(|text| edit(&text)) {
+            Some(edited) => drop(self.files.insert(path, edited)),
+            None => self.hints.push(by_hand),
+        }
+    }
+
+    /// Adds an item to the world of an actor, unless it is there.
+    pub(super) fn add_to_world(&mut self, actor: &str, item: &str) {
+        let by_hand = format!("add `{item}` to the world that {actor} is built with");
+        self.edit(&format!("wit/{actor}.wit"), by_hand, |text| {
+            let world = text.find(&format!("world {actor}-actor"))?;
+            let (head, body) = text.split_at(world + text[world..].find('{')? + 1);
+            Some(match body.lines().any(|line| line.trim() == item) {
+                true => text.to_owned(),
+                false => format!("{head}\n    {item}{body}"),
+            })
+        });
+    }
+
+    fn manifest_text(&self) -> Result<String, Failure> {
+        let file = &self.project.manifest;
+        self.files
+            .get(file)
+            .cloned()
+            .map_or_else(|| app_files::text(file), Ok)
+    }
+
+    pub(super) fn manifest(&self) -> Result<Manifest, Failure> {
+        let text = self.manifest_text()?;
+        parse(&self.project.manifest.to_string_lossy(), &text)
+            .map_err(|faults| Failure::text(Exit::Input, faults.render(&text)))
+    }
+
+    /// Adds an entry to a map of the manifest.
+    pub(super) fn declare(&mut self, path: &[&str], entry: &str) -> Result<(), Failure> {
+        let edited = edit::insert(&self.manifest_text()?, path, entry).ok_or_else(|| {
+            let text = format!(
+                "failed to add to {} in {}: write it as a map of its own, without an alias",
+                path.join("."),
+                self.project.manifest.display()
+            );
+            Failure::text(Exit::Input, text)
+        })?;
+        self.files.insert(self.project.manifest.clone(), edited);
+        Ok(())
+    }
+
+    /// Writes the files, and lists them.
+    pub(super) fn save(self, output: Output) -> Result<(), Failure> {
+        self.manifest()?;
+        let mut lines = Vec::new();
+        for (path, text) in &self.files {
+            let folder = path.parent().unwrap_or(path);
+            let shown = if folder.ends_with("wit/deps") {
+                folder
+            } else {
+                path
+            };
+            lines.push(format!(
+                "{} {}",
+                if path.exists() { '~' } else { '+' },
+                shown.display()
+            ));
+            fs::create_dir_all(folder)
+                .and_then(|()| fs::write(path, text))
+                .map_err(Failure::io("write", path))?;
+        }
+        lines.dedup();
+        match output {
+            Output::Json => {
+                let files: Vec<_> = self.files.keys().map(|path| path.to_string_lossy()).collect();
+                print_json(&json!({ "files": files, "hints": self.hints }))
+            }
+            Output::Text => print(format!("{}\n\n{}", lines.join("\n"), self.hints.join("\n")).trim()),
+        }
+    }
+}

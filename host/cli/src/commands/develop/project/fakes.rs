@@ -1,0 +1,328 @@
+//! What takes the place of servers, other apps and chosen actors in `weft test`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::Method;
+use serde_json::Value;
+use weft_api::{SchemaFile, StoreOperation, StoreRequest, StoreResult};
+use weft_compose::capability::{LATTICE, is_single_host};
+use weft_compose::manifest::{Actor, ComponentRef, Provider};
+use weft_compose::name::label_from;
+use weft_compose::platform::{Need, need};
+use weft_compose::{ActorName, Capability, LinkTarget, Manifest, NameError, ProviderName, Trigger};
+use weft_host::config::Deployment;
+use weft_runtime::component::ComponentBytes;
+use weft_runtime::digest::Digest;
+
+use super::{Project, answers};
+use crate::app::files;
+use crate::app::generate::embedded_provider;
+use crate::app::source::RegistryArgs;
+use crate::client::admin::AdminClient;
+use crate::failure::{Exit, Failure};
+use crate::output::print_stderr;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Fakes {
+    /// Replace an actor by a component or by a file of answers, or fill a store from a file; may be repeated. Those of other
+    /// apps have their full names.
+    #[arg(long = "fake", value_name = "NAME=FILE", value_parser = fake)]
+    fakes: Vec<(String, PathBuf)>,
+    /// Provider that uses its server, with the data that is there, instead of an empty store; may be repeated.
+    #[arg(long, value_name = "PROVIDER")]
+    keep: Vec<String>,
+}
+
+/// What belongs to another app gets a name in this one, made from its full name.
+fn fake(text: &str) -> Result<(String, PathBuf), &'static str> {
+    let (name, file) = text.split_once('=').ok_or("expected NAME=FILE")?;
+    Ok((label_from(name), file.into()))
+}
+
+fn refused(text: String) -> Failure {
+    Failure::text(Exit::Input, text)
+}
+
+impl Fakes {
+    fn has(&self, name: &str) -> bool {
+        self.fakes.iter().any(|(faked, _)| faked == name)
+    }
+
+    /// Changes a manifest so that it needs no server and no other app, and that faked actors are neither built nor read.
+    pub(super) fn isolate(&self, manifest: &mut Manifest) -> Result<(), Failure> {
+        let adopted = adopt(manifest).map_err(|error| Failure::new(Exit::Input, &error))?;
+        if let Some(actor) = adopted
+            .iter()
+            .find(|actor| !self.has(&label_from(actor.as_str())))
+        {
+            return Err(refused(format!(
+                "{actor} belongs to another app: replace it with --fake {actor}=FILE"
+            )));
+        }
+        let of_stores = self
+            .fakes
+            .iter()
+            .map(|(name, _)| name)
+            .filter(|name| !manifest.actors.contains_key(*name));
+        if let Some(name) = of_stores
+            .chain(&self.keep)
+            .find(|name| !manifest.providers.contains_key(*name))
+        {
+            return Err(refused(format!(
+                "`{name}` is no provider of the app, and no actor that can be faked: correct --fake or --keep"
+            )));
+        }
+        if let Some(name) = self.keep.iter().find(|name| self.has(name)) {
+            return Err(refused(format!(
+                "only empty stores are filled: remove --keep or --fake for {name}"
+            )));
+        }
+        for (name, provider) in &mut manifest.providers {
+            // A test's data must not take the place of real backups.
+            provider.backup = None;
+            let backend = provider.backend.value.clone();
+            if !(is_single_host(&backend) || backend == LATTICE || self.keep.contains(name)) {
+                *provider = Provider {
+                    migrations: provider.migrations.take(),
+                    ..embedded_provider(provider.name.value.clone(), provider.capability)
+                };
+                print_stderr(&format!(
+                    "weft: {name} uses {} instead of {backend}; `--keep {name}` leaves it as it is",
+                    provider.backend.value
+                ));
+            }
+        }
+        for (_, actor) in manifest.actors.iter_mut().filter(|(name, _)| self.has(name)) {
+            (actor.component.value, actor.probe) = (no_component(), None);
+        }
+        Ok(())
+    }
+
+    /// Reads and checks an isolated app with its fakes.
+    pub(super) fn deployment(
+        &self,
+        project: &Project,
+        manifest: Manifest,
+        text: &str,
+    ) -> Result<Deployment, Failure> {
+        let registries = RegistryArgs::from_env().registries(app_files::references(&manifest))?;
+        let mut deployment = app_files::with_components(manifest, text, &project.manifest, &registries)?;
+        // Components come first, as a file of answers gets its types from its callers.
+        let mut fakes = Vec::from_iter(&self.fakes);
+        fakes.sort_by_key(|(_, file)| !app_files::is_component(file));
+        for (name, file) in fakes {
+            if deployment.manifest.actors.contains_key(name) {
+                replace_actor(&mut deployment, name, file)?;
+            } else if let Some(database) = deployment
+                .manifest
+                .providers
+                .get_mut(name)
+                .filter(|provider| provider.capability == Capability::Sql)
+            {
+                database.migrations.get_or_insert_with(|| ".".to_owned().into());
+                let sql = app_files::text_of("the fake", file)?;
+                deployment
+                    .migrations
+                    .entry(name.clone())
+                    .or_default()
+                    .push(SchemaFile {
+                        name: file.display().to_string(),
+                        sql,
+                        ..SchemaFile::default()
+                    });
+            }
+        }
+        app_files::check(&deployment, text)?;
+        Ok(deployment)
+    }
+
+    /// Writes keys and objects. Databases are filled as a last migration.
+    pub(super) fn fill_stores(&self, client: &AdminClient, manifest: &Manifest) -> Result<(), Failure> {
+        for (name, file) in self
+            .fakes
+            .iter()
+            .filter(|(name, _)| !manifest.actors.contains_key(name))
+        {
+            let write = |bucket: String, operation| {
+                let request = StoreRequest {
+                    app: manifest.app.value.to_string(),
+                    provider: Some(name.clone()),
+                    bucket: Some(bucket),
+                    operation,
+                };
+                let written = client.send::<_, StoreResult>(Method::POST, "/v1/stores", &request);
+                written
+                    .map(drop)
+                    .map_err(|failure| refused(format!("{}: {}", file.display(), failure.message)))
+            };
+            match manifest.providers.get(name).map(|provider| provider.capability) {
+                Some(Capability::KeyValue) => write_keys(file, write)?,
+                Some(Capability::BlobStore) => write_objects(file, write)?,
+                Some(Capability::Sql) => {}
+                _ => {
+                    return Err(refused(format!(
+                        "{name} stores nothing: fake the actor that answers its messages"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn no_component() -> ComponentRef {
+    ComponentRef::Digest(Digest::of(&[]).to_string())
+}
+
+/// Gives the app providers and actors of its own for those of other apps. Returns the names that the actors had.
+fn adopt(manifest: &mut Manifest) -> Result<Vec<ActorName>, NameError> {
+    let Manifest {
+        app,
+        actors,
+        providers,
+        triggers,
+        ..
+    } = manifest;
+    let (app, mut adopted) = (&app.value, BTreeMap::new());
+    let mut adopt_provider = |name: &mut ProviderName, capability| {
+        if name.app_name() != *app {
+            *name = ProviderName::new(app.namespace(), app.app(), &label_from(name.as_str()))?;
+            providers.insert(
+                name.name().to_owned(),
+                embedded_provider(name.clone(), capability),
+            );
+        }
+        Ok(())
+    };
+    for (key, link) in actors.values_mut().flat_map(|actor| &mut actor.links) {
+        match (&mut link.target.value, need(&key.interface)) {
+            (LinkTarget::Provider { name, .. }, Need::Provider(capability)) => {
+                adopt_provider(name, capability)?
+            }
+            (LinkTarget::Actor { name }, _) if name.app_name() != *app => {
+                let own = ActorName::new(app.namespace(), app.app(), &label_from(name.as_str()))?;
+                adopted.insert(std::mem::replace(name, own.clone()), own);
+            }
+            _ => {}
+        }
+    }
+    for declared in triggers {
+        match &mut declared.trigger {
+            Trigger::Subscription(record) => adopt_provider(&mut record.provider, Capability::Messaging)?,
+            Trigger::Watch(record) => adopt_provider(&mut record.provider, Capability::KeyValue)?,
+            _ => {}
+        }
+    }
+    actors.extend(
+        adopted
+            .values()
+            .map(|own| (own.name().to_owned(), Actor::new(own.clone(), no_component()))),
+    );
+    Ok(adopted.into_keys().collect())
+}
+
+fn replace_actor(deployment: &mut Deployment, name: &str, file: &Path) -> Result<(), Failure> {
+    let Deployment { manifest, files, .. } = deployment;
+    let has_answers = !app_files::is_component(file);
+    let component = if has_answers {
+        let mut interfaces = answers::Interfaces::default();
+        for (caller, component) in files
+            .iter()
+            .filter_map(|(caller, component)| Some((manifest.actors.get(caller)?, component)))
+        {
+            let is_faked = |target: &LinkTarget| matches!(target, LinkTarget::Actor { name: target } if target.name() == name);
+            let is_linked = |import: &str| {
+                caller
+                    .links
+                    .iter()
+                    .any(|(key, link)| key.interface.matches(import) && is_faked(&link.target.value))
+            };
+            interfaces
+                .add_imports(&component.bytes, is_linked)
+                .map_err(refused)?;
+        }
+        let bytes = interfaces
+            .component(&app_files::text_of("the fake", file)?)
+            .map_err(|why| refused(format!("{}:{why}", file.display())))?;
+        manifest
+            .triggers
+            .retain(|declared| declared.trigger.actor().name() != name);
+        ComponentBytes {
+            path: file.to_owned(),
+            digest: Digest::of(&bytes),
+            bytes,
+        }
+    } else {
+        ComponentBytes::read(file)?
+    };
+    if let Some(actor) = manifest.actors.get_mut(name) {
+        let digest = ComponentRef::Digest(component.digest.to_string());
+        match has_answers {
+            true => *actor = Actor::new(actor.name.value.clone(), digest),
+            false => actor.component.value = digest,
+        }
+    }
+    files.insert(name.to_owned(), component);
+    Ok(())
+}
+
+fn write_keys(
+    file: &Path,
+    write: impl Fn(String, StoreOperation) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let text = app_files::text_of("the fake", file)?;
+    let buckets: BTreeMap<String, BTreeMap<String, Value>> =
+        serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
+            refused(format!(
+                r#"{}: {error}: write JSON such as {{"BUCKET": {{"KEY": "VALUE"}}}}"#,
+                file.display()
+            ))
+        })?;
+    for (bucket, keys) in buckets {
+        for (key, value) in keys {
+            let value = STANDARD.encode(value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+            write(bucket.clone(), StoreOperation::Set { key, value })?;
+        }
+    }
+    Ok(())
+}
+
+fn write_objects(
+    folder: &Path,
+    write: impl Fn(String, StoreOperation) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    for entry in ignore::WalkBuilder::new(folder)
+        .standard_filters(false)
+        .hidden(true)
+        .build()
+    {
+        let file = entry
+            .map_err(|error| Failure::new(Exit::Input, &error))?
+            .into_path();
+        if file.is_dir() {
+            continue;
+        }
+        let below = file
+            .strip_prefix(folder)
+            .ok()
+            .and_then(|path| path.to_str()?.split_once('/'));
+        let (container, name) = below.ok_or_else(|| {
+            refused(format!(
+                "{} is in no container: expected FOLDER/CONTAINER/OBJECT",
+                file.display()
+            ))
+        })?;
+        let value = STANDARD.encode(std::fs::read(&file).map_err(Failure::io("read", &file))?);
+        write(
+            container.to_owned(),
+            StoreOperation::PutObject {
+                name: name.to_owned(),
+                value,
+            },
+        )?;
+    }
+    Ok(())
+}

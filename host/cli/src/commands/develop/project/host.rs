@@ -1,0 +1,243 @@
+//! The host of `weft dev` and `weft test`: a child process, and the deploys to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::thread::{self, JoinHandle};
+
+use heck::ToShoutySnakeCase as _;
+use http::Method;
+use weft_api::{Apps, Changed, DeleteSecret, Deploy, Secrets};
+use weft_compose::secret::Template;
+use weft_compose::{Manifest, SecretSource};
+use weft_host::config::Deployment;
+use weft_secrets::Secret;
+
+use super::process::Process;
+use super::{Project, log};
+use crate::app::files;
+use crate::client::admin::AdminClient;
+use crate::commands::deploy::{app, rollout, secret};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print_stderr};
+
+pub(super) const ENV_FILE: &str = ".env";
+/// What the host records as the author of changes.
+const BY: &str = "weft dev";
+
+pub(super) struct LocalHost {
+    pub(super) url: String,
+    pub(super) client: AdminClient,
+    pub(super) process: Process,
+    /// Dropped after the process, with whose log it ends.
+    _log: LogThread,
+    /// The values that it was given, by the full names of the secrets.
+    secrets: BTreeMap<String, String>,
+    last_good: Option<Deploy>,
+}
+
+struct LogThread(Option<JoinHandle<()>>);
+
+impl Drop for LogThread {
+    fn drop(&mut self) {
+        drop(self.0.take().map(JoinHandle::join));
+    }
+}
+
+impl LocalHost {
+    /// Starts `weft up --purpose PURPOSE`, and waits until it serves.
+    pub(super) fn start(
+        project: &Project,
+        purpose: &str,
+        data: &Path,
+        http: SocketAddr,
+    ) -> Result<Self, Failure> {
+        let mut up =
+            Command::new(std::env::current_exe().map_err(|error| Failure::new(Exit::Failed, &error))?);
+        up.args(["up", "--purpose", purpose, "--http", &http.to_string(), "--data"])
+            .arg(data);
+        up.args([
+            "--monitor=127.0.0.1:0",
+            "--output=text",
+            "--log-format=json",
+            "--instances=1000",
+            "--drain-timeout=1s",
+            "--shutdown-delay=0s",
+            "--artifact-bytes=64MiB",
+        ]);
+        up.envs(
+            read_env(project)?
+                .into_iter()
+                .filter(|(name, _)| name.starts_with("WEFT_SECRET_")),
+        );
+        if std::env::var_os("WEFT_LOG").is_none() {
+            up.env("WEFT_LOG", "warn,guest=debug");
+        }
+        let client = AdminClient::new(data)?;
+        let mut process = Process::start(
+            up.env_remove("WEFT_HTTPS")
+                .stdin(Stdio::null())
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped()),
+        )?;
+        let log = LogThread(
+            process
+                .0
+                .stderr
+                .take()
+                .map(|stderr| thread::spawn(|| log::follow(stderr))),
+        );
+        let mut host = Self {
+            url: String::new(),
+            client,
+            process,
+            _log: log,
+            secrets: BTreeMap::new(),
+            last_good: None,
+        };
+        // It prints one line when it is ready, and otherwise its error on stderr.
+        let ready = host
+            .process
+            .0
+            .stdout
+            .take()
+            .and_then(|stdout| BufReader::new(stdout).lines().next());
+        if ready.is_none() {
+            let status = host.process.wait()?;
+            return Err(Failure::text(
+                Exit::Environment,
+                format!("the host did not start ({status})"),
+            ));
+        }
+        host.url = host.client.get::<weft_api::Host>("/v1/host")?.http;
+        Ok(host)
+    }
+
+    /// Deploys an app with its probes, but without the steps of its rollout.
+    pub(super) fn deploy(
+        &mut self,
+        project: &Project,
+        mut deployment: Deployment,
+        output: Output,
+    ) -> Result<Changed, Failure> {
+        let manifest = &mut deployment.manifest;
+        manifest.rollout = None;
+        for actor in manifest.actors.values_mut() {
+            actor.placement = None;
+        }
+        self.put_secrets(project, manifest)?;
+        let (app, text) = (manifest.app.value.clone(), manifest.to_yaml());
+        let mut request = deploy::pushed(&self.client, deployment, text, &project.manifest, output)?;
+        request.by = Some(BY.to_owned());
+        // Under its previous name, the app still has its routes.
+        let Apps { mut apps, .. } = self.client.get("/v1/apps")?;
+        apps.retain(|other| other.by.contains(BY) && other.name != app.as_str());
+        for renamed in &apps {
+            let _: Changed = self
+                .client
+                .send(Method::DELETE, &format!("/v1/apps/{}", renamed.name), &())?;
+        }
+        let send = |request| {
+            self.client
+                .send::<Deploy, Changed>(Method::POST, "/v1/deploy", request)
+        };
+        let sent = send(&request);
+        if let Some(last_good) = self
+            .last_good
+            .as_ref()
+            .filter(|_| sent.is_err() && !apps.is_empty())
+        {
+            send(last_good)?;
+        }
+        let changed = sent?;
+        if let Some(started) = &changed.rollout {
+            rollout::follow(&self.client, started, changed.index, false, Output::Json)?;
+        }
+        for warning in &changed.warnings {
+            print_stderr(&format!("weft: warning: {warning}"));
+        }
+        self.last_good = Some(request);
+        Ok(changed)
+    }
+
+    /// Gives each `secret:NAME` the value that `.env` or else the environment has for it.
+    fn put_secrets(&mut self, project: &Project, manifest: &Manifest) -> Result<(), Failure> {
+        let variables = read_env(project)?;
+        for name in secrets_of(manifest) {
+            let (variable, full) = (
+                name.to_shouty_snake_case(),
+                format!("{}/{name}", manifest.app.value),
+            );
+            let in_file = variables
+                .iter()
+                .find(|(key, _)| key.eq_ignore_ascii_case(&variable));
+            let Some(value) = in_file
+                .map(|(_, value)| value.clone())
+                .or_else(|| std::env::var(&variable).ok())
+            else {
+                print_stderr(&format!(
+                    "weft: warning: secret:{name} has no value: add {variable}=VALUE to {ENV_FILE}"
+                ));
+                self.delete_secret(full)?;
+                continue;
+            };
+            if self.secrets.get(&full) != Some(&value) {
+                let secret = Secret::new(value.clone().into_bytes())
+                    .map_err(|error| Failure::new(Exit::Input, &error))?;
+                secret::store(&self.client, &full, &secret, None, Some(BY))?;
+                self.secrets.insert(full, value);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the value that `.env` had before. One of `weft secret put` stays.
+    fn delete_secret(&mut self, name: String) -> Result<(), Failure> {
+        self.secrets.remove(&name);
+        let Secrets { secrets, .. } = self.client.get("/v1/secrets")?;
+        if secrets
+            .iter()
+            .any(|secret| secret.name == name && secret.by.contains(BY))
+        {
+            let _: Changed =
+                self.client
+                    .send(Method::DELETE, "/v1/secrets", &DeleteSecret { name, by: None })?;
+        }
+        Ok(())
+    }
+}
+
+fn secrets_of(manifest: &Manifest) -> BTreeSet<String> {
+    let options = manifest
+        .providers
+        .values()
+        .flat_map(|provider| provider.config.values())
+        .chain(manifest.actors.values().flat_map(|actor| actor.env.values()));
+    let templates: Vec<Template> = options.filter_map(|text| text.parse().ok()).collect();
+    let of_actors = manifest.actors.values().flat_map(|actor| actor.secrets.values());
+    let sealed = templates
+        .iter()
+        .flat_map(Template::sources)
+        .chain(of_actors)
+        .filter_map(|source| match source {
+            SecretSource::Sealed(name) => Some(name.clone()),
+            _ => None,
+        });
+    sealed.collect()
+}
+
+fn read_env(project: &Project) -> Result<BTreeMap<String, String>, Failure> {
+    let file = project.path(ENV_FILE);
+    if !file.is_file() {
+        return Ok(BTreeMap::new());
+    }
+    let text = app_files::text_of("the file", &file)?;
+    super::env_file::parse(&text, |name| std::env::var(name).ok()).map_err(|error| {
+        Failure::text(
+            Exit::Input,
+            format!("{}:{}: {}", file.display(), error.line, error.expected),
+        )
+    })
+}

@@ -1,0 +1,225 @@
+//! The languages that have templates: their files, how they are built, and the tools that they need.
+//!
+//! In the files of `templates/`, `{{NAME}}` is a name, and the lines between `#if FLAG` and `#end` depend on a flag.
+
+use std::path::Path;
+use std::process::Command;
+
+use heck::{ToLowerCamelCase as _, ToSnakeCase as _, ToUpperCamelCase as _};
+
+use super::draft::Draft;
+use super::wit;
+use crate::failure::Failure;
+
+macro_rules! template {
+    ($name:literal) => {
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/templates/", $name, ".in"))
+    };
+}
+pub(super) use template;
+
+/// A library or build script from `actors/sdk`, which projects get as it is.
+macro_rules! sdk {
+    ($name:literal) => {
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../actors/sdk/", $name))
+    };
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Language {
+    #[value(alias = "rs")]
+    Rust,
+    #[value(alias = "javascript")]
+    Js,
+    #[value(alias = "typescript")]
+    Ts,
+    #[value(alias = "py")]
+    Python,
+}
+
+/// What templates are filled in with.
+pub(super) struct Values<'a> {
+    pub(super) app: &'a str,
+    pub(super) actor: &'a str,
+    /// `http` or `callee`, and capabilities.
+    pub(super) flags: Vec<&'a str>,
+}
+
+impl Values<'_> {
+    pub(super) fn fill(&self, template: &str) -> String {
+        let (mut text, mut is_included) = (String::new(), true);
+        for line in template.lines() {
+            match line.strip_prefix("#if ") {
+                Some(flag) => is_included = self.flags.contains(&flag),
+                None if line == "#end" => is_included = true,
+                None if is_included => text.extend([line, "\n"]),
+                None => {}
+            }
+        }
+        text.replace("{{app}}", self.app)
+            .replace("{{actor}}", self.actor)
+            .replace("{{snake}}", &self.actor.to_snake_case())
+            .replace("{{camel}}", &self.actor.to_lower_camel_case())
+            .replace("{{pascal}}", &self.actor.to_upper_camel_case())
+    }
+}
+
+impl Language {
+    /// That of an actor which was made from a template.
+    pub(super) fn of_actor(draft: &Draft, actor: &str) -> Option<Self> {
+        let files = [
+            ("Cargo.toml", Self::Rust),
+            ("app.ts", Self::Ts),
+            ("app.js", Self::Js),
+            ("app.py", Self::Python),
+        ];
+        files
+            .into_iter()
+            .find_map(|(file, language)| draft.has(&format!("{actor}/{file}")).then_some(language))
+    }
+
+    /// The one whose tools a build command begins with.
+    pub(super) fn of_command(command: &str) -> Option<Self> {
+        match command.split_whitespace().next()? {
+            "cargo" => Some(Self::Rust),
+            "node" | "npm" | "npx" => Some(Self::Js),
+            "python3" => Some(Self::Python),
+            _ => None,
+        }
+    }
+
+    /// Adds the files of an actor, those that all actors in this language share, and its entry in the manifest.
+    pub(super) fn add_actor(self, draft: &mut Draft, mut values: Values<'_>) -> Result<(), Failure> {
+        let (actor, is_http) = (values.actor, values.flags.contains(&"http"));
+        // In Rust, wstd has the export.
+        if is_http && self != Self::Rust {
+            values.flags.push("http-export");
+            wit::provide_http(draft);
+        }
+        values.flags.push(if self == Self::Ts { "ts" } else { "js" });
+        for (file, template) in self.shared_files() {
+            draft.provide(file, values.fill(template));
+        }
+        for (file, template) in self.actor_files(is_http) {
+            draft.create(&format!("{actor}/{file}"), values.fill(template))?;
+        }
+        draft.create(&format!("wit/{actor}.wit"), values.fill(template!("actor.wit")))?;
+        if self == Self::Rust {
+            let by_hand = format!("add {actor} to the members of the workspace in Cargo.toml");
+            draft.edit("Cargo.toml", by_hand, |text| {
+                let (head, rest) = text.split_once("\nmembers = [")?;
+                Some(format!(
+                    "{head}\nmembers = [\"{actor}\"{}{rest}",
+                    if rest.starts_with(']') { "" } else { ", " }
+                ))
+            });
+        }
+        let entry = match self {
+            Self::Rust => template!("rust/entry.yaml"),
+            Self::Js | Self::Ts => template!("js/entry.yaml"),
+            Self::Python => template!("python/entry.yaml"),
+        };
+        draft
+            .hints
+            .extend(self.missing_tool(Path::new(".")).map(str::to_owned));
+        draft.declare(&["actors"], values.fill(entry).trim_end())
+    }
+
+    /// The files that all actors in this language share.
+    pub(super) fn shared_files(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Self::Rust => &[("Cargo.toml", template!("rust/workspace.toml"))],
+            Self::Js | Self::Ts => &[
+                ("package.json", template!("js/package.json")),
+                ("build.mjs", sdk!("js/build.mjs")),
+                ("lib/form-data.js", sdk!("js/form-data.js")),
+            ],
+            Self::Python => &[
+                ("requirements.txt", template!("python/requirements.txt")),
+                ("build.py", sdk!("python/build.py")),
+                ("lib/weft_http.py", sdk!("python/weft_http.py")),
+            ],
+        }
+    }
+
+    fn actor_files(self, is_http: bool) -> Vec<(&'static str, &'static str)> {
+        let package = ("Cargo.toml", template!("rust/actor.toml"));
+        let script = if is_http {
+            template!("js/http.js")
+        } else {
+            template!("js/callee.js")
+        };
+        match self {
+            Self::Rust if is_http => vec![package, ("src/main.rs", template!("rust/http.rs"))],
+            Self::Rust => vec![package, ("src/lib.rs", template!("rust/callee.rs"))],
+            Self::Js => vec![("app.js", script)],
+            Self::Ts => vec![
+                ("app.ts", script),
+                ("tsconfig.json", template!("js/tsconfig.json")),
+            ],
+            Self::Python if is_http => vec![("app.py", template!("python/http.py"))],
+            Self::Python => vec![("app.py", template!("python/callee.py"))],
+        }
+    }
+
+    /// The file and the text of a project's first test.
+    pub(super) fn test(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Rust => ("tests/api.rs", template!("rust/test.rs")),
+            Self::Js | Self::Ts => ("tests/api.test.js", template!("js/test.js")),
+            Self::Python => ("tests/test_api.py", template!("python/test.py")),
+        }
+    }
+
+    /// A template of the lines that call a new actor.
+    pub(super) fn call(self) -> &'static str {
+        match self {
+            Self::Rust => "    let text = app::actors::{{snake}}::greet(\"you\");",
+            Self::Js | Self::Ts => {
+                "    import { greet } from 'app:actors/{{actor}}';\n    const text = greet('you');"
+            }
+            Self::Python => {
+                "    from wit_world.imports import {{snake}}\n    text = {{snake}}.greet(\"you\")"
+            }
+        }
+    }
+
+    /// The first tool that a build in `folder` lacks, with the command that installs it.
+    pub(super) fn missing_tool(self, folder: &Path) -> Option<&'static str> {
+        let checks: &[(&str, &str)] = match self {
+            Self::Rust => &[
+                (
+                    "cargo --version",
+                    "Rust is missing: install it with `curl -sSf https://sh.rustup.rs | sh`",
+                ),
+                (
+                    "cc --version",
+                    "a linker is missing: install one, on Debian with `apt-get install gcc`",
+                ),
+                (
+                    r#"test -d "$(${RUSTC:-rustc} $RUSTFLAGS --print target-libdir --target wasm32-wasip2)""#,
+                    "Rust's target for components is missing: install it with `rustup target add wasm32-wasip2`",
+                ),
+            ],
+            Self::Js | Self::Ts => &[(
+                "command -v npm && node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'",
+                "Node.js 20 or newer with npm is missing: install it, on Debian 13 with `apt-get install nodejs npm`, or from https://nodejs.org",
+            )],
+            Self::Python => &[(
+                "python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 10))'",
+                "Python 3.10 or newer with venv is missing: install it, on Debian with `apt-get install python3-venv`",
+            )],
+        };
+        let passes = |check: &str| {
+            Command::new("/bin/sh")
+                .args(["-c", check])
+                .current_dir(folder)
+                .output()
+                .is_ok_and(|ran| ran.status.success())
+        };
+        checks
+            .iter()
+            .find(|(check, _)| !passes(check))
+            .map(|(_, remedy)| *remedy)
+    }
+}

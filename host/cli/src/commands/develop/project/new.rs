@@ -1,0 +1,70 @@
+//! `weft new`: creates a project from the templates in this binary.
+
+use std::path::PathBuf;
+
+use weft_compose::Capability;
+use weft_compose::name::label_from;
+use weft_compose::schema::json_schema;
+
+use super::draft::Draft;
+use super::language::{Language, Values, template};
+use super::{MANIFEST, Project, wit};
+use crate::failure::Failure;
+use crate::output::Output;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft new shop --lang rust\n  weft new shop --lang python --with key-value,sql\n  weft new . --lang ts\n\nNeeds no network, and overwrites no file. The first build downloads the language's packages."
+)]
+pub(crate) struct New {
+    /// Folder of the project, which also gives the app its name.
+    folder: PathBuf,
+    /// Language of its first actor.
+    #[arg(long, value_enum, ignore_case = true)]
+    lang: Language,
+    /// Capabilities that the actor uses.
+    #[arg(long, value_name = "CAPABILITY", value_delimiter = ',', value_parser = Capability::NAMES.to_vec())]
+    with: Vec<String>,
+}
+
+pub(super) fn run(new: &New, output: Output) -> Result<(), Failure> {
+    let folder = new.folder.canonicalize().unwrap_or_else(|_| new.folder.clone());
+    let app = label_from(&folder.file_name().unwrap_or_default().to_string_lossy());
+    let flags = new.with.iter().map(String::as_str).chain(["http"]).collect();
+    let values = Values {
+        app: &app,
+        actor: "api",
+        flags,
+    };
+    // In the form that the paths of all other files have.
+    let manifest = Project {
+        manifest: new.folder.join(MANIFEST),
+    }
+    .path(MANIFEST);
+    let mut draft = Draft::new(Project { manifest });
+    for (file, template) in [(MANIFEST, template!("app.yaml")), new.lang.test()]
+        .iter()
+        .chain(new.lang.shared_files())
+    {
+        draft.create(file, values.fill(template))?;
+    }
+    draft.create("app.schema.json", format!("{:#}\n", json_schema()))?;
+    draft.provide("README.md", values.fill(template!("README.md")));
+    draft.provide(".gitignore", String::new());
+    draft.edit(
+        ".gitignore",
+        "add .env and .weft to .gitignore".to_owned(),
+        |text| Some(format!("{}{text}", template!("gitignore"))),
+    );
+    if values.flags.contains(&"sql") {
+        draft.create("migrations/0001_visits.sql", values.fill(template!("visits.sql")))?;
+    }
+    new.lang.add_actor(&mut draft, values)?;
+    for capability in &new.with {
+        wit::find(capability)?.add(&mut draft, "api")?;
+    }
+    draft
+        .hints
+        .push(format!("next, in {}: weft dev", new.folder.display()));
+    draft.save(output)
+}

@@ -1,0 +1,139 @@
+//! The line that `weft dev` prints for each request, from the spans that its host has.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use weft_api::{Span, Traces};
+
+use super::log;
+use crate::client::admin::AdminClient;
+use crate::commands::observe::trace::{first_failures, gather, name};
+use crate::failure::Failure;
+use crate::output::{Output, print, print_stderr};
+use crate::table::{micros, text};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Requests of one poll: more than anybody reads, and little work for a host under a load test.
+const REQUESTS_MAX: usize = 50;
+/// The different calls of an invocation that fit on a line.
+const CALLS_MAX: usize = 8;
+
+/// Prints requests until the sender of `ended` is dropped.
+pub(super) fn follow(
+    data: &Path,
+    is_old: &AtomicBool,
+    ended: Receiver<()>,
+    output: Output,
+) -> Result<(), Failure> {
+    let (client, mut printed) = (AdminClient::new(data)?, HashSet::new());
+    while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        // The caller notices if the host has ended.
+        let Ok(Traces { traces, .. }) = client.get(&format!("/v1/traces?limit={REQUESTS_MAX}")) else {
+            continue;
+        };
+        let new: Vec<_> = traces
+            .iter()
+            .rev()
+            .filter(|entry| !printed.contains(&entry.span_id))
+            .collect();
+        if new.len() == REQUESTS_MAX {
+            print_stderr("weft: some requests are not shown");
+        }
+        for entry in new {
+            let (spans, is_old) = (
+                gather(&client, &entry.root_id).unwrap_or_default().spans,
+                is_old.load(Relaxed),
+            );
+            print(&match output {
+                Output::Text => {
+                    line(entry, &spans)
+                        + &cause(&client, &spans).unwrap_or_default()
+                        + if is_old { "  [old build]" } else { "" }
+                }
+                Output::Json => {
+                    json!({ "event": "request", "spans": spans, "is_old_build": is_old }).to_string()
+                }
+            })?;
+        }
+        printed = traces.into_iter().map(|entry| entry.span_id).collect();
+    }
+    Ok(())
+}
+
+fn line(entry: &Span, spans: &[Span]) -> String {
+    let status = entry
+        .attributes
+        .get("http.response.status_code")
+        .unwrap_or(&entry.outcome);
+    let time = micros(entry.duration_us as f64);
+    text(&format!(
+        "{} {status}  {} {time}{}",
+        name(entry),
+        actor(entry),
+        calls(entry, spans)
+    ))
+}
+
+/// Where a failure began, and why. A trap or a status says less than what the guest has printed.
+fn cause(client: &AdminClient, spans: &[Span]) -> Option<String> {
+    let (span, mut stderr) = (first_failures(spans).last()?, Vec::new());
+    if span.kind != "client" && (span.outcome == "trap" || span.cause.is_none()) {
+        let path = format!("/v1/logs?invocation={}&actor={}", span.root_id, span.actor);
+        let read = client.lines(&path, |line| {
+            let line: Value = serde_json::from_str(line).unwrap_or_default();
+            stderr.extend(
+                line["message"]
+                    .as_str()
+                    .filter(|_| line["source"] == "stderr")
+                    .map(str::to_owned),
+            );
+            Ok(())
+        });
+        read.ok()?;
+    }
+    let cause = log::reason(&stderr).or_else(|| span.cause.clone())?;
+    Some(text(&format!("  cause in {}: {cause}", actor(span))))
+}
+
+fn actor(span: &Span) -> &str {
+    span.actor.rsplit('/').next().unwrap_or_default()
+}
+
+/// What `parent` called, in parentheses. Calls of the same function in a row are added up.
+fn calls(parent: &Span, spans: &[Span]) -> String {
+    let children: Vec<_> = spans
+        .iter()
+        .filter(|span| span.parent_id.as_ref() == Some(&parent.span_id))
+        .collect();
+    // A call and its callee's invocation are shown as one.
+    if let ([callee], "client") = (&children[..], parent.kind.as_str()) {
+        return calls(callee, spans);
+    }
+    let mut groups = children.chunk_by(|a, b| (&a.name, a.is_error) == (&b.name, b.is_error));
+    let mut shown: Vec<_> = groups
+        .by_ref()
+        .take(CALLS_MAX)
+        .map(|group| {
+            let first = group[0];
+            let count = if group.len() > 1 {
+                format!("{} × ", group.len())
+            } else {
+                String::new()
+            };
+            let time = micros(group.iter().map(|span| span.duration_us as f64).sum());
+            let failed = if first.is_error { " failed" } else { "" };
+            format!("{count}{} {time}{failed}{}", name(first), calls(first, spans))
+        })
+        .collect();
+    shown.extend(groups.next().map(|_| "…".to_owned()));
+    if shown.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", shown.join(", "))
+    }
+}

@@ -1,0 +1,157 @@
+//! Finds the files that a build reads, and their digests.
+//!
+//! Changes are found by comparing two scans. Unlike notifications, that also works on network drives and in volumes of
+//! containers.
+
+use std::collections::{BTreeMap, HashMap};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use ignore::WalkBuilder;
+use ignore::gitignore::GitignoreBuilder;
+use weft_compose::manifest::{Actor, ComponentRef};
+use weft_runtime::digest::Digest;
+
+use super::Project;
+use crate::failure::{Exit, Failure};
+
+/// Ignored besides hidden files, also without a `.gitignore`: what builds write, and the temporary files of editors.
+const IGNORED: [&str; 12] = [
+    "/target/",
+    "node_modules/",
+    "__pycache__/",
+    "*.wasm",
+    "*.stamp",
+    "*.log",
+    "nohup.out",
+    "*~",
+    r"\#*#",
+    "4913",
+    "*___jb_*",
+    "*.tmp",
+];
+/// A scan of this many takes about a second.
+const FILES_MAX: usize = 200_000;
+/// A larger file is compared by its size and times.
+const HASHED_LEN_MAX: u64 = 64 << 20;
+/// The coarsest clock of file systems: within it, a file can change and keep its times.
+const CLOCK_STEP: Duration = Duration::from_secs(2);
+
+pub(super) type Files = BTreeMap<PathBuf, Digest>;
+
+/// Reads a file again only if its size or its times have changed.
+pub(super) struct Scanner<'p> {
+    project: &'p Project,
+    known: HashMap<PathBuf, (Version, Digest)>,
+}
+
+type Version = (u64, SystemTime, i64, i64);
+
+impl<'p> Scanner<'p> {
+    pub(super) fn new(project: &'p Project) -> Self {
+        Self {
+            project,
+            known: HashMap::new(),
+        }
+    }
+
+    /// The files and folders that decide what the component of an actor is.
+    pub(super) fn inputs(&self, actor: &Actor) -> Vec<PathBuf> {
+        match (&actor.component.value, &actor.build) {
+            (ComponentRef::Path(file), None) => vec![self.project.path(file)],
+            (ComponentRef::Path(_), Some(_)) if actor.sources.is_empty() => vec![self.project.path(".")],
+            (ComponentRef::Path(_), Some(_)) => {
+                actor.sources.iter().map(|path| self.project.path(path)).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Those of `roots` that are files, and the files below the others that are not ignored.
+    pub(super) fn scan(&mut self, roots: &[PathBuf]) -> Result<Files, Failure> {
+        let mut ignored = GitignoreBuilder::new(self.project.path("."));
+        for line in IGNORED {
+            ignored
+                .add_line(None, line)
+                .map_err(|error| Failure::new(Exit::Failed, &error))?;
+        }
+        ignored.add(self.project.path(".gitignore"));
+        let ignored = ignored
+            .build()
+            .map_err(|error| Failure::new(Exit::Input, &error))?;
+        let mut files = Files::new();
+        for root in roots {
+            let (mut walk, ignored) = (WalkBuilder::new(root), ignored.clone());
+            // The project may be in a folder that a repository around it ignores.
+            walk.parents(false)
+                .git_global(false)
+                .require_git(false)
+                .follow_links(true);
+            walk.filter_entry(move |entry| {
+                !ignored
+                    .matched(entry.path(), entry.file_type().is_some_and(|kind| kind.is_dir()))
+                    .is_ignore()
+            });
+            // What is missing or can't be read is for the build to report.
+            for entry in walk.build().flatten() {
+                let path = entry.path().strip_prefix(".").unwrap_or(entry.path());
+                files.extend(self.digest(path).map(|digest| (path.to_owned(), digest)));
+                if files.len() > FILES_MAX {
+                    let text = format!(
+                        "{} has more than {FILES_MAX} files: name fewer in `sources`, or more in .gitignore",
+                        root.display()
+                    );
+                    return Err(Failure::text(Exit::Input, text));
+                }
+            }
+        }
+        Ok(files)
+    }
+
+    /// `None` unless it is a file that can be read.
+    pub(super) fn digest(&mut self, file: &Path) -> Option<Digest> {
+        let about = file.metadata().ok().filter(|about| about.is_file())?;
+        let modified = about.modified().ok()?;
+        let version = (about.len(), modified, about.ctime(), about.ctime_nsec());
+        if let Some((_, digest)) = self.known.get(file).filter(|(known, _)| *known == version) {
+            return Some(*digest);
+        }
+        let digest = match about.len() {
+            ..=HASHED_LEN_MAX => Digest::of(&std::fs::read(file).ok()?),
+            _ => Digest::of(format!("{version:?}").as_bytes()),
+        };
+        if self.known.len() > 2 * FILES_MAX {
+            self.known.clear();
+        }
+        if !modified.elapsed().is_ok_and(|age| age < CLOCK_STEP) {
+            self.known.insert(file.to_owned(), (version, digest));
+        }
+        Some(digest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outputs_and_files_of_editors_are_no_sources() {
+        let folder = tempfile::tempdir().unwrap();
+        let project = Project {
+            manifest: folder.path().join("app.yaml"),
+        };
+        let all = "api/app.py api/.app.py.swp api/app.py~ api/#app.py# api/4913 api/__pycache__/a api/x.gen .weft/a target/a out/a a.wasm";
+        for file in all.split(' ').map(|file| project.path(file)) {
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, "").unwrap();
+        }
+        std::fs::write(project.path(".gitignore"), "/out/\r\n*.gen\r\n").unwrap();
+        for (root, found) in [(".", "api/app.py"), ("api", "api/app.py"), ("a.wasm", "a.wasm")] {
+            let files = Scanner::new(&project)
+                .scan(&[project.path(root), project.path("missing")])
+                .unwrap();
+            assert_eq!(files.into_keys().collect::<Vec<_>>(), [project.path(found)]);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! `weft test`: runs a command against a host of its own, in a temporary folder.
+
+use std::env;
+use std::ffi::OsString;
+use std::io::IsTerminal as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Command, ExitCode};
+use std::time::Instant;
+
+use super::build::build_all;
+use super::fakes::Fakes;
+use super::host::LocalHost;
+use super::process::{Process, catch_signals};
+use super::sources::Scanner;
+use super::{Project, ProjectArgs};
+use crate::app::overrides::Overrides;
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print_stderr};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft test\n  weft test -- pytest -k orders\n  weft test --fake pricing=tests/pricing.wave --fake key-value=tests/carts.json\n\nBuilds the project, and serves it on a free port. The command gets the address as WEFT_URL, and\nWEFT_DATA for other commands of weft. The exit code is the command's."
+)]
+pub(crate) struct Test {
+    /// Command that runs the tests; by default `pytest`, `cargo test` or `npm test`, whichever fits the project.
+    #[arg(trailing_var_arg = true)]
+    command: Vec<OsString>,
+    #[command(flatten)]
+    fakes: Fakes,
+    #[command(flatten)]
+    project: ProjectArgs,
+    #[command(flatten)]
+    overrides: Overrides,
+}
+
+pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
+    let (project, started) = (test.project.find()?, Instant::now());
+    let mut command = command(&project, &test.command)?;
+    catch_signals()?;
+    let (mut manifest, text) = test.overrides.apply(&project.manifest)?;
+    test.fakes.isolate(&mut manifest)?;
+    build_all(&project, &manifest, &mut Scanner::new(&project), false)?;
+    let deployment = test.fakes.deployment(&project, manifest.clone(), &text)?;
+
+    let data = tempfile::Builder::new()
+        .prefix("weft-test-")
+        .tempdir()
+        .map_err(Failure::io("write to", &env::temp_dir()))?;
+    let mut host = LocalHost::start(&project, "test", data.path(), ([127, 0, 0, 1], 0).into())?;
+    host.deploy(&project, deployment, output)?;
+    test.fakes.fill_stores(&host.client, &manifest)?;
+    print_stderr(&format!(
+        "testing {} (ready after {} ms)",
+        host.url,
+        started.elapsed().as_millis()
+    ));
+
+    set_environment(&mut command, &project, &host.url, data.path());
+    // Only the group in the foreground may read a terminal, and there Ctrl-C reaches all of it.
+    if !std::io::stdin().is_terminal() {
+        command.process_group(0);
+    }
+    let status = Process::start(&mut command)?.wait()?;
+    Ok(status
+        .code()
+        .and_then(|code| u8::try_from(code).ok())
+        .map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+fn command(project: &Project, given: &[OsString]) -> Result<Command, Failure> {
+    const RUNNERS: [(&str, &str, [&str; 2]); 3] = [
+        ("rs", "Cargo.toml", ["cargo", "test"]),
+        ("js", "package.json", ["npm", "test"]),
+        ("py", "requirements.txt", ["pytest", "--quiet"]),
+    ];
+    if let Some((program, args)) = given.split_first() {
+        let mut command = Command::new(program);
+        command.args(args);
+        return Ok(command);
+    }
+    let tests: Vec<_> = project
+        .path("tests")
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .collect();
+    let by_tests = RUNNERS.iter().find(|(extension, ..)| {
+        tests
+            .iter()
+            .any(|file| file.extension().is_some_and(|own| own == *extension))
+    });
+    let runner = by_tests.or_else(|| RUNNERS.iter().find(|(_, file, _)| project.path(file).exists()));
+    let (.., [program, arg]) = runner.ok_or_else(|| {
+        Failure::text(
+            Exit::Usage,
+            "no tests were found: name their command, as in `weft test -- ./check.sh`",
+        )
+    })?;
+    let mut command = Command::new(program);
+    command.arg(arg).current_dir(project.path("."));
+    Ok(command)
+}
+
+fn set_environment(command: &mut Command, project: &Project, url: &str, data: &Path) {
+    command.env("WEFT_URL", url).env("WEFT_DATA", data);
+    // Commands of weft in a test must not reach the user's lattice.
+    for name in ["WEFT_NATS", "WEFT_SERVER", "WEFT_NAMESPACE"] {
+        command.env_remove(name);
+    }
+    let direct = match env::var("no_proxy")
+        .or_else(|_| env::var("NO_PROXY"))
+        .unwrap_or_default()
+    {
+        all if all == "*" => all,
+        some => format!("127.0.0.1,localhost,{some}")
+            .trim_end_matches(',')
+            .to_owned(),
+    };
+    command.env("NO_PROXY", &direct).env("no_proxy", &direct);
+    let path = env::var_os("PATH").unwrap_or_default();
+    let folders = project
+        .path(".venv/bin")
+        .canonicalize()
+        .into_iter()
+        .chain(env::split_paths(&path));
+    command.env("PATH", env::join_paths(folders).as_ref().unwrap_or(&path));
+}

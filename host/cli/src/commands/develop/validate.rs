@@ -1,0 +1,108 @@
+//! `weft validate` and `weft schema`: check manifests and print their schema, without a host.
+
+use std::collections::HashSet;
+use std::iter;
+use std::path::PathBuf;
+
+use serde_json::json;
+use weft_capabilities::error_chain;
+use weft_compose::schema::json_schema;
+
+use crate::app::files;
+use crate::app::source::RegistryArgs;
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json, print_stderr};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft validate app.yaml\n  weft validate apps/*/app.yaml\n\nChecks manifests and the components that they name, interface types included, without a host. To\ncheck them against what is deployed, use `weft deploy --dry-run`. If anything is wrong, the command\nlists all faults and exits with 3."
+)]
+pub(crate) struct Validate {
+    /// Manifests to check.
+    #[arg(value_name = "FILE", required = true)]
+    pub(crate) files: Vec<PathBuf>,
+}
+
+pub(crate) fn files(files: &[PathBuf], output: Output) -> Result<(), Failure> {
+    let manifests: Vec<_> = files.iter().map(|file| app_files::parsed(file)).collect();
+    let references = manifests
+        .iter()
+        .flatten()
+        .flat_map(|(manifest, _)| app_files::references(manifest));
+    let registries = RegistryArgs::from_env().registries(references)?;
+    let mut faults = Vec::new();
+    let mut sound = Vec::new();
+    for (file, manifest) in iter::zip(files, manifests) {
+        let read = manifest.and_then(|(manifest, text)| {
+            let deployment = app_files::with_components(manifest, &text, file, &registries)?;
+            Ok((deployment, text))
+        });
+        let (deployment, text) = match read {
+            Ok(read) => read,
+            Err(failure) => {
+                faults.push(failure.message);
+                continue;
+            }
+        };
+        let before = faults.len();
+        // Whether these refuse a deploy depends on the database, which may have run the files already.
+        for problem in deployment
+            .migrations
+            .values()
+            .flatten()
+            .filter_map(|file| file.problem.as_ref())
+        {
+            print_stderr(&format!("weft: warning: {problem}"));
+        }
+        // Several actors may run the same component.
+        let mut valid = HashSet::new();
+        for (actor, component) in &deployment.files {
+            if valid.contains(&component.digest) {
+                continue;
+            }
+            match component.validate().and_then(|()| component.check_imports()) {
+                Ok(()) => drop(valid.insert(component.digest)),
+                Err(error) => faults.push(format!(
+                    "{}: actor `{actor}`: {}",
+                    file.display(),
+                    error_chain(&error)
+                )),
+            }
+        }
+        if faults.len() == before
+            && let Err(failure) = app_files::check(&deployment, &text)
+        {
+            faults.push(failure.message);
+        }
+        if faults.len() == before {
+            let manifest = &deployment.manifest;
+            let (app, actors, providers) = (
+                &manifest.app.value,
+                manifest.actors.len(),
+                manifest.providers.len(),
+            );
+            sound.push(match output {
+                Output::Json => {
+                    json!({ "file": file, "app": app, "actors": actors, "providers": providers }).to_string()
+                }
+                Output::Text => format!(
+                    "{}: {app} is valid: actors {actors}, providers {providers}, routes {}",
+                    file.display(),
+                    manifest.routes().count()
+                ),
+            });
+        }
+    }
+    if !sound.is_empty() {
+        print(&sound.join("\n"))?;
+    }
+    match faults.as_slice() {
+        [] => Ok(()),
+        faults => Err(Failure::text(Exit::Input, faults.join("\n"))),
+    }
+}
+
+/// `weft schema`.
+pub(crate) fn schema() -> Result<(), Failure> {
+    print_json(&json_schema())
+}

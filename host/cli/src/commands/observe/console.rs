@@ -1,0 +1,130 @@
+//! `weft console`: serves the page of `observability/console/`, and passes its requests on to the admin API.
+//!
+//! The page has the rights of this command. [`access`] decides which browsers get them.
+
+mod access;
+mod files;
+
+use std::net::SocketAddr;
+use std::process::Stdio;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
+use axum::middleware::from_fn_with_state;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{Method, Request, StatusCode, Uri};
+use tokio::net::TcpListener;
+use tokio::process::{Child, Command};
+use tokio::sync::OnceCell;
+use weft_host::admin::problem::Problem;
+use weft_host::admin::server::serve_until;
+use weft_host::shutdown::Signals;
+
+use self::access::Access;
+use crate::client::admin::{AdminClient, Endpoint, HostArgs, read_body};
+use crate::client::lattice::LatticeConnection;
+use crate::failure::{Exit, Failure};
+use crate::output::Output;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft console\n  weft console --nats nats://10.0.0.1:4222\n  weft console --no-open --allow-host console.example.com    behind a proxy with TLS\n\nEach printed link signs in one browser, which gets the rights of this command."
+)]
+pub(crate) struct ConsoleArgs {
+    /// Address of the page, which has no TLS; port 0 selects a free one.
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8070")]
+    listen: SocketAddr,
+    /// Host name by which browsers may reach the page, besides addresses and localhost; may be repeated.
+    #[arg(long, value_name = "NAME")]
+    allow_host: Vec<http::uri::Authority>,
+    /// Only print the link, and don't open it in a browser.
+    #[arg(long)]
+    no_open: bool,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+/// Where requests are passed on to.
+struct Upstream {
+    endpoint: Endpoint,
+    /// A page reads a dozen lists for each refresh.
+    for_reads: OnceCell<LatticeConnection>,
+}
+
+pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
+    let client = args.host.client()?;
+    // A wrong address or token fails here, not in the browser.
+    client.get::<serde::de::IgnoredAny>("/v1/conditions")?;
+    let AdminClient { endpoint, runtime } = client;
+    runtime.block_on(async {
+        let unavailable = |error| {
+            let text = format!(
+                "failed to listen on {} ({error}): choose another address with --listen",
+                args.listen
+            );
+            Failure::text(Exit::Environment, text)
+        };
+        let mut signals = Signals::new().map_err(|error| Failure::new(Exit::Failed, &error))?;
+        let listener = TcpListener::bind(args.listen).await.map_err(unavailable)?;
+        let address = listener.local_addr().map_err(unavailable)?;
+        let access = Arc::new(Access::new(address, args.allow_host, output));
+        let link = access.print_link()?;
+        let _opener = (!args.no_open).then(|| open_browser(&link));
+        let upstream = Upstream {
+            endpoint,
+            for_reads: OnceCell::new(),
+        };
+        let router = Router::new()
+            .route(
+                "/v1/{*path}",
+                get(pass_on).post(pass_on).with_state(Arc::new(upstream)),
+            )
+            .route_layer(from_fn_with_state(access.clone(), access::require_session))
+            .route("/session", post(access::sign_in).with_state(access.clone()))
+            .fallback(get(files::serve))
+            .layer(from_fn_with_state(access, access::require_own_site));
+        serve_until(listener, router, signals.next()).await;
+        Ok(())
+    })
+}
+
+/// Without a desktop, the printed link has to do.
+pub(crate) fn open_browser(link: &str) -> Option<Child> {
+    std::env::var_os("DISPLAY").or_else(|| std::env::var_os("WAYLAND_DISPLAY"))?;
+    let mut command = Command::new("xdg-open");
+    // Ctrl-C must not end the browser.
+    command.arg(link).process_group(0);
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .ok()
+}
+
+/// No header of the browser is passed on.
+async fn pass_on(
+    State(upstream): State<Arc<Upstream>>,
+    method: Method,
+    uri: Uri,
+    body: Bytes,
+) -> Result<Response, Problem> {
+    // NATS reports a refused change as an error of the whole connection, so each change has its own.
+    let shared = method.is_safe().then_some(&upstream.for_reads);
+    let request = Request::builder().method(method).uri(uri);
+    let answered = upstream
+        .endpoint
+        .exchange(request, body, shared, for_browser)
+        .await;
+    answered.map_err(|failure| Problem::new(StatusCode::BAD_GATEWAY, "unreachable", failure.message))
+}
+
+async fn for_browser(response: Response<Body>) -> Result<Response, Failure> {
+    let kind = [(CONTENT_TYPE, "application/json")];
+    Ok((response.status(), kind, read_body(response).await?).into_response())
+}

@@ -1,0 +1,104 @@
+//! `weft doctor`: shows which settings of this machine limit a host, and what is about to break in a lattice.
+
+use serde_json::json;
+use weft_api::Diagnostics;
+use weft_runtime::engine::Engine;
+use weft_runtime::system::{SystemFacts, raise_open_files};
+
+use crate::args::ProfileArg;
+use crate::client::admin::HostArgs;
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json};
+use crate::table::text;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft doctor\n  weft doctor --profile dense --output json\n  weft doctor --nats nats://10.0.0.1:4222\n\nIf a host answers, all hosts of its lattice are checked too."
+)]
+pub(crate) struct Doctor {
+    /// Engine profile that the host would use.
+    #[arg(long, value_enum, default_value_t = ProfileArg::Fast)]
+    profile: ProfileArg,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
+    // A host does the same, so the report shows its limit and not that of the shell.
+    raise_open_files();
+    let facts = SystemFacts::read();
+    let engine =
+        Engine::new(args.profile.into(), None, &facts).map_err(|error| Failure::new(Exit::Failed, &error))?;
+    let report = engine.report();
+    // The machine is checked in any case: this command is also run before there is a host.
+    let lattice = args
+        .host
+        .client()
+        .and_then(|client| client.get::<Diagnostics>("/v1/diagnostics"))
+        .map_err(|failure| failure.message);
+    if output == Output::Json {
+        let (lattice, error) = (lattice.as_ref().ok(), lattice.as_ref().err());
+        return print_json(
+            &json!({ "system": facts, "engine": report, "lattice": lattice, "lattice_error": error }),
+        );
+    }
+    let number = |fact: Option<u64>| fact.map_or("unknown".to_owned(), |fact| fact.to_string());
+    let yes_no = |fact: bool| if fact { "yes" } else { "no" };
+    let mut lines = vec![
+        format!(
+            "kernel               {}",
+            facts.kernel.as_deref().unwrap_or("unknown")
+        ),
+        format!("processors           {}", facts.cpus),
+        format!("vm.max_map_count     {}", number(facts.max_map_count)),
+        format!("vm.overcommit_memory {}", number(facts.overcommit_memory)),
+        format!(
+            "open files           {}",
+            facts
+                .open_files
+                .map_or("unlimited".to_owned(), |limit| limit.to_string())
+        ),
+        format!(
+            "memory               {}",
+            facts
+                .memory
+                .map_or("unknown".to_owned(), |bytes| format!("{} MiB", bytes >> 20))
+        ),
+        format!(
+            "memory may swap      {}",
+            facts.may_swap.map_or("unknown", yes_no)
+        ),
+        format!("lists dirty pages    {}", yes_no(facts.pagemap_scan)),
+        format!("profile              {}", report.profile.as_str()),
+        format!(
+            "live instances       {}",
+            report
+                .slots
+                .map_or("no pool".to_owned(), |slots| slots.to_string())
+        ),
+        format!("fast resets          {}", yes_no(report.pagemap_scan)),
+    ];
+    if report.advice.is_empty() {
+        lines.push("nothing to improve".to_owned());
+    } else {
+        lines.push("recommendations:".to_owned());
+        lines.extend(report.advice.iter().map(|advice| format!("  - {advice}")));
+    }
+    match lattice {
+        Err(error) => lines.push(format!("\nno lattice was checked: {error}")),
+        Ok(Diagnostics { hosts, findings }) => {
+            lines.push(format!("\nhosts checked        {}", hosts.len()));
+            lines.push(format!("findings             {}", findings.len()));
+            for finding in findings {
+                lines.push(text(&format!(
+                    "  - {} of {}: {}",
+                    finding.check,
+                    finding.hosts.join(", "),
+                    finding.problem
+                )));
+                lines.push(text(&format!("    {}", finding.remedy)));
+            }
+        }
+    }
+    print(&lines.join("\n"))
+}

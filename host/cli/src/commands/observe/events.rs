@@ -1,0 +1,68 @@
+//! `weft events`: who changed what, and what the lattice did by itself.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use weft_api::{Event, Events};
+
+use crate::client::admin::{HostArgs, percent_encoded};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print_stderr};
+use crate::table::{moment, or_dash, text};
+
+/// The interval at which new events are asked for.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft events\n  weft events shop -f\n  weft events --tail 5000 --output json      all that are retained, one on each line\n\nA line has the time, the app, who did it, and what. `weft` is the lattice itself."
+)]
+pub(crate) struct EventsArgs {
+    /// Only events of the app with this name.
+    app: Option<String>,
+    /// Continue with new events.
+    #[arg(short, long)]
+    follow: bool,
+    /// Number of past events.
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    tail: usize,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+pub(crate) fn run(args: &EventsArgs, output: Output) -> Result<(), Failure> {
+    let client = args.host.client()?;
+    let name = args
+        .app
+        .as_ref()
+        .map(|app| format!("&name={}", percent_encoded(app)))
+        .unwrap_or_default();
+    let mut known: Events = client.get(&format!("/v1/events?tail={}{name}", args.tail))?;
+    if known.events.is_empty() && !args.follow && output == Output::Text {
+        print_stderr("no events");
+    }
+    loop {
+        let mut lines = known.events.iter().map(|event| line(event, output));
+        match lines.try_for_each(|line| writeln!(std::io::stdout(), "{line}")) {
+            Ok(()) if args.follow => std::thread::sleep(POLL_INTERVAL),
+            Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+                return Err(Failure::new(Exit::Failed, &error));
+            }
+            _ => return Ok(()),
+        }
+        known = client.get_patiently(&format!("/v1/events?after={}{name}", known.index))?;
+    }
+}
+
+fn line(event: &Event, output: Output) -> String {
+    match output {
+        Output::Json => serde_json::json!(event).to_string(),
+        Output::Text => [
+            or_dash(moment(event.at)),
+            or_dash(event.app.as_ref()),
+            text(&event.by),
+            text(&event.message),
+        ]
+        .join("  "),
+    }
+}

@@ -1,0 +1,721 @@
+//! `weft get`: lists what is deployed, and its state.
+
+mod lifecycle;
+
+use std::collections::BTreeMap;
+
+use clap::ValueEnum;
+use serde::de::DeserializeOwned;
+use weft_api::{
+    Actor, Actors, App, Apps, Artifact, Artifacts, Capacity, Condition, Conditions, Controller, Controllers,
+    DeadMessageQuery, DeployedManifest, Host, Hosts, Link, Links, Provider, Providers, Quota, Quotas,
+    Rollouts, Schedules, Secret, Secrets, Seen, Subscription, Subscriptions, Tokens, TracesQuery, Watch,
+    Watches,
+};
+use weft_compose::LinkTarget;
+
+use crate::args::show_bytes;
+use crate::client::admin::{Answer, HostArgs, percent_encoded};
+use crate::commands::operate::provider::progress;
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json, print_stderr};
+use crate::table::{Column, joined, moment, or_dash, print_table, print_unanswered, text};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft get actors\n  weft get links catalog          links of one actor; DRIFT marks those changed at run time\n  weft get conditions             what could not be applied, or does not work\n  weft get traces --failed --actor pricing --over 100ms\n  weft get messages --dead\n  weft get apps --output json\n\nA name may be short (catalog, shop/catalog) if it is unique. docs/api.md describes the JSON output."
+)]
+pub(crate) struct Get {
+    /// Kind of objects to list.
+    #[arg(value_enum)]
+    kind: Kind,
+    /// Name of the object to show. For links, subscriptions and watches: the name of their actor; for artifacts: an
+    /// actor or a digest; for conditions: their subject.
+    name: Option<String>,
+    /// With `apps` and a name: print the manifest of what is deployed, with `***` for secrets.
+    #[arg(long, requires = "name")]
+    manifest: bool,
+    /// With --manifest: of this revision, which `weft history` lists.
+    #[arg(long, value_name = "NUMBER", requires = "manifest")]
+    revision: Option<u64>,
+    /// With `capacity`: utilization of hosts to plan for, such as 70%. Default: the host's --capacity-target.
+    #[arg(long, value_name = "PERCENT", value_parser = crate::args::utilization)]
+    target: Option<u8>,
+    /// With `traces` and `messages`: only those of this actor.
+    #[arg(long, value_name = "NAME", conflicts_with = "name")]
+    actor: Option<String>,
+    /// With `traces`: only those that failed.
+    #[arg(long)]
+    failed: bool,
+    /// With `traces`: only those that took longer, such as 100ms.
+    #[arg(long, value_name = "DURATION", value_parser = crate::args::duration)]
+    over: Option<std::time::Duration>,
+    /// With `messages`: the dead ones. Others can't be listed.
+    #[arg(long)]
+    dead: bool,
+    /// With `messages` of an actor: show their bodies. This is recorded as an event.
+    #[arg(long)]
+    payloads: bool,
+    /// With `traces` and `messages`: how many to list, up to 1000. Default: 50.
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Kind {
+    /// Apps, with their revisions and who deployed them.
+    #[value(alias = "app")]
+    Apps,
+    /// Actors, with the revision that this host runs.
+    #[value(alias = "actor")]
+    Actors,
+    /// Providers, with their state and the actors that are linked to them.
+    #[value(alias = "provider")]
+    Providers,
+    /// Targets of the actors' imports, and whether they were changed at run time.
+    #[value(alias = "link")]
+    Links,
+    /// Subscriptions: which messages go to which actor.
+    #[value(alias = "subscription")]
+    Subscriptions,
+    /// Watches: which actor is notified of changes of which keys.
+    #[value(alias = "watch")]
+    Watches,
+    /// Hosts of the lattice.
+    #[value(alias = "host")]
+    Hosts,
+    /// Controllers: the hosts that share the control store, and whether they may be stopped.
+    #[value(alias = "controller")]
+    Controllers,
+    /// Secrets: names, versions and what uses them, never values.
+    #[value(alias = "secret")]
+    Secrets,
+    /// Quotas of namespaces on each host, and what this host has refused.
+    #[value(alias = "quota")]
+    Quotas,
+    /// Components that hosts store, which hosts have them, and what pins them.
+    #[value(alias = "artifact")]
+    Artifacts,
+    /// Conditions: what could not be applied or does not work, with reasons.
+    #[value(alias = "condition")]
+    Conditions,
+    /// The last rollout of each app: how far it is, or why it was undone.
+    #[value(alias = "rollout")]
+    Rollouts,
+    /// Schedules, with their last results and next ticks.
+    #[value(alias = "schedule")]
+    Schedules,
+    /// Hosts that each region has and needs.
+    Capacity,
+    /// Tokens of the admin API, with their roles.
+    #[value(alias = "token")]
+    Tokens,
+    /// Recent requests, and older ones that failed or were slow.
+    #[value(alias = "trace")]
+    Traces,
+    /// Messages that their handlers have failed at too often.
+    #[value(alias = "message")]
+    Messages,
+}
+
+impl Get {
+    /// The arguments of `weft get KIND`.
+    pub(crate) fn all(kind: Kind, host: HostArgs) -> Self {
+        Self {
+            kind,
+            target: None,
+            actor: None,
+            failed: false,
+            over: None,
+            dead: false,
+            payloads: false,
+            limit: None,
+            name: None,
+            manifest: false,
+            revision: None,
+            host,
+        }
+    }
+}
+
+pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
+    if get.manifest {
+        return manifest(get, output);
+    }
+    let (traces, messages) = (get.kind == Kind::Traces, get.kind == Kind::Messages);
+    for (is_given, fits, flags) in [
+        (
+            get.failed || get.over.is_some(),
+            traces,
+            "--failed and --over are for traces",
+        ),
+        (
+            get.dead || get.payloads,
+            messages,
+            "--dead and --payloads are for messages",
+        ),
+        (
+            get.actor.is_some() || get.limit.is_some(),
+            traces || messages,
+            "--actor and --limit are for traces and messages",
+        ),
+    ] {
+        if is_given && !fits {
+            return Err(Failure::text(Exit::Usage, flags));
+        }
+    }
+    let (actor, limit) = (get.actor.clone().or(get.name.clone()), get.limit);
+    match get.kind {
+        Kind::Traces => {
+            let over_us = get
+                .over
+                .map(|over| u64::try_from(over.as_micros()).unwrap_or(u64::MAX));
+            super::trace::list(
+                &get.host,
+                &TracesQuery {
+                    actor,
+                    failed: get.failed,
+                    over_us,
+                    limit,
+                    local: false,
+                },
+                output,
+            )
+        }
+        Kind::Messages => crate::commands::operate::messages::list(
+            &get.host,
+            &DeadMessageQuery {
+                name: actor,
+                after: None,
+                limit,
+                payloads: get.payloads,
+            },
+            output,
+        ),
+        Kind::Apps => list(get, output, "apps", APPS, |list: Apps| list.apps),
+        Kind::Actors => list(get, output, "actors", ACTORS, |list: Actors| list.actors),
+        Kind::Providers => list(get, output, "providers", PROVIDERS, |list: Providers| {
+            list.providers
+        }),
+        Kind::Links => list(get, output, "links", LINKS, |list: Links| list.links),
+        Kind::Subscriptions => list(
+            get,
+            output,
+            "subscriptions",
+            SUBSCRIPTIONS,
+            |list: Subscriptions| list.subscriptions,
+        ),
+        Kind::Watches => list(get, output, "watches", WATCHES, |list: Watches| list.watches),
+        Kind::Hosts => list(get, output, "hosts", HOSTS, |list: Hosts| {
+            list.hosts.iter().for_each(print_fault);
+            list.hosts
+                .into_iter()
+                .chain(list.gone.into_iter().map(lifecycle::gone_host))
+                .collect()
+        }),
+        Kind::Controllers => list(get, output, "controllers", CONTROLLERS, |list: Controllers| {
+            let faults = list
+                .controllers
+                .iter()
+                .filter_map(|controller| controller.fault.as_deref());
+            faults.for_each(print_stderr);
+            match &list.leader {
+                Some(_) if list.may_fail == 1 => print_stderr("1 more voter may fail"),
+                Some(_) => print_stderr(&format!("{} more voters may fail", list.may_fail)),
+                None => print_stderr(
+                    "no majority of the controllers can be reached: nothing can be changed until they are started again, or \
+                     see `weft controller recover --help`",
+                ),
+            }
+            list.controllers
+        }),
+        Kind::Secrets => list(get, output, "secrets", SECRETS, |list: Secrets| list.secrets),
+        Kind::Quotas => list(get, output, "quotas", QUOTAS, |list: Quotas| list.quotas),
+        Kind::Rollouts => list(get, output, "rollouts", lifecycle::ROLLOUTS, |list: Rollouts| {
+            list.rollouts
+        }),
+        Kind::Schedules => list(
+            get,
+            output,
+            "schedules",
+            lifecycle::SCHEDULES,
+            |list: Schedules| list.schedules,
+        ),
+        Kind::Tokens => list(get, output, "tokens", lifecycle::TOKENS, |list: Tokens| {
+            list.tokens
+        }),
+        Kind::Capacity => list(get, output, "capacity", lifecycle::REGIONS, |list: Capacity| {
+            let regions = list.regions.into_iter();
+            regions
+                .filter(|(region, _)| get.name.as_ref().is_none_or(|name| name == region))
+                .collect()
+        }),
+        Kind::Artifacts => list(get, output, "artifacts", ARTIFACTS, |list: Artifacts| {
+            print_unanswered(&list.unanswered, "components");
+            list.artifacts
+        }),
+        Kind::Conditions => list(get, output, "conditions", CONDITIONS, |list: Conditions| {
+            print_unanswered(&list.unanswered, "conditions");
+            list.conditions
+        }),
+    }
+}
+
+/// Prints the manifest of an app.
+fn manifest(get: &Get, output: Output) -> Result<(), Failure> {
+    let (Kind::Apps, Some(name)) = (get.kind, &get.name) else {
+        let text = "--manifest is for an app: `weft get app NAME --manifest`";
+        return Err(Failure::text(Exit::Usage, text));
+    };
+    let revision = get
+        .revision
+        .map_or_else(String::new, |revision| format!("&revision={revision}"));
+    let path = format!("/v1/manifest?name={}{revision}", percent_encoded(name));
+    let answer: Answer<DeployedManifest> = get.host.client()?.get(&path)?;
+    match output {
+        Output::Json => print_json(&answer.json),
+        Output::Text => print(answer.read()?.manifest.trim_end()),
+    }
+}
+
+/// Prints the list that the host returns for `kind`, as JSON or as a table of its items.
+fn list<L: DeserializeOwned, T>(
+    get: &Get,
+    output: Output,
+    kind: &str,
+    columns: &[Column<T>],
+    items: impl FnOnce(L) -> Vec<T>,
+) -> Result<(), Failure> {
+    let mut query = Vec::new();
+    let of_hosts = matches!(get.kind, Kind::Artifacts | Kind::Conditions | Kind::Rollouts);
+    query.extend(of_hosts.then(|| "hosts=true".to_owned()));
+    query.extend(get.target.map(|target| format!("target={target}")));
+    query.extend(
+        get.name
+            .as_ref()
+            .map(|name| format!("name={}", percent_encoded(name))),
+    );
+    let query = match query.as_slice() {
+        [] => String::new(),
+        parts => format!("?{}", parts.join("&")),
+    };
+    let answer: Answer<L> = get.host.client()?.get(&format!("/v1/{kind}{query}"))?;
+    if output == Output::Json {
+        return print_json(&answer.json);
+    }
+    print_table(kind, columns, &items(answer.read()?))
+}
+
+/// Prints why a host has no connection to its lattice.
+fn print_fault(host: &Host) {
+    let fault = host.lattice.as_ref().and_then(|lattice| lattice.fault.as_ref());
+    if let Some(fault) = fault {
+        print_stderr(&format!("{}: {}", text(&host.host), text(fault)));
+    }
+}
+
+const APPS: &[Column<App>] = &[
+    ("NAME", |app| text(&app.name)),
+    ("REVISION", |app| app.revision.to_string()),
+    ("VERSION", |app| or_dash(app.version.as_ref())),
+    ("ACTORS", |app| app.actors.len().to_string()),
+    ("PROVIDERS", |app| app.providers.len().to_string()),
+    ("ROUTES", |app| app.routes.len().to_string()),
+    ("CONDITIONS", |app| app.conditions.to_string()),
+    ("BY", |app| text(&app.by)),
+    ("AT", |app| text(&app.at)),
+];
+
+const ACTORS: &[Column<Actor>] = &[
+    ("NAME", |actor| text(&actor.name)),
+    ("REVISION", |actor| actor.revision.to_string()),
+    ("RUNS", |actor| or_dash(actor.applied_revision)),
+    ("PLACED ON", |actor| match &actor.placed_on {
+        Some(hosts) => joined(hosts),
+        None => "all".to_owned(),
+    }),
+    // Enough digits to distinguish components.
+    ("COMPONENT", |actor| {
+        text(&actor.component)
+            .chars()
+            .take("sha256:".len() + 12)
+            .collect()
+    }),
+    ("LINKS", |actor| actor.links.len().to_string()),
+    ("WAITING", |actor| or_dash(actor.waiting)),
+];
+
+const PROVIDERS: &[Column<Provider>] = &[
+    ("NAME", |provider| text(&provider.name)),
+    ("REVISION", |provider| provider.revision.to_string()),
+    ("CAPABILITY", |provider| provider.capability.to_string()),
+    ("BACKEND", |provider| text(&provider.backend)),
+    ("OPEN", |provider| provider.open.to_string()),
+    ("STATE", state),
+    ("LINKED BY", |provider| joined(&provider.linked_by)),
+    ("MOVE", migration),
+    ("HOST", |provider| or_dash(provider.host.as_ref())),
+    ("BACKUP", |provider| {
+        or_dash(provider.backup.as_ref().map(last_backup))
+    }),
+];
+
+const LINKS: &[Column<Link>] = &[
+    ("ACTOR", |link| text(&link.actor)),
+    ("INTERFACE", |link| text(&link.interface)),
+    ("TARGET", |link| target(&link.target)),
+    ("REVISION", |link| link.revision.to_string()),
+    ("SERVED", |link| link.served.to_string()),
+    ("CONDITION", |link| or_dash(link.condition.as_ref())),
+    ("DRIFT", |link| match (link.drift, &link.declared) {
+        (true, Some(declared)) => format!("declared: {}", target(declared)),
+        (true, None) => "declared: nothing".to_owned(),
+        (false, _) => "-".to_owned(),
+    }),
+    ("BY", |link| text(&link.by)),
+];
+
+const SUBSCRIPTIONS: &[Column<Subscription>] = &[
+    ("ACTOR", |one| text(&one.actor)),
+    ("SUBJECT", |one| text(&one.subject)),
+    ("PROVIDER", |one| text(&one.provider)),
+    ("GROUP", |one| text(&one.group)),
+    ("SHARED", |one| one.shared.to_string()),
+    ("SERVED", |one| one.served.to_string()),
+    ("REASON", |one| or_dash(one.reason.as_ref())),
+];
+
+const WATCHES: &[Column<Watch>] = &[
+    ("ACTOR", |one| text(&one.actor)),
+    ("PROVIDER", |one| text(&one.provider)),
+    ("BUCKET", |one| text(&one.bucket)),
+    ("KEYS", |one| match one.keys.as_str() {
+        "" => "all".to_owned(),
+        keys => text(&format!("{keys}*")),
+    }),
+    ("SHARED", |one| one.shared.to_string()),
+    ("SERVED", |one| one.served.to_string()),
+    ("REASON", |one| or_dash(one.reason.as_ref())),
+];
+
+const CONTROLLERS: &[Column<Controller>] = &[
+    ("HOST", |controller| controller.name.clone()),
+    ("ROLE", |controller| controller.role.clone()),
+    ("STATE", |controller| match controller.active {
+        Some(true) => "active".to_owned(),
+        Some(false) => "silent".to_owned(),
+        None => "-".to_owned(),
+    }),
+    ("BEHIND", |controller| or_dash(controller.behind)),
+    ("VERSION", |controller| or_dash(controller.version.as_ref())),
+    ("MAY STOP", |controller| match &controller.needed {
+        None if controller.active == Some(false) => "-".to_owned(),
+        None => "yes".to_owned(),
+        Some(reason) => format!("no: {reason}"),
+    }),
+];
+
+const HOSTS: &[Column<Host>] = &[
+    ("HOST", |host| text(&host.host)),
+    // The commit is written as build metadata, so that the other columns keep their places.
+    ("VERSION", |host| match &host.commit {
+        Some(commit) => text(&format!("{}+{commit}", host.version)),
+        None => text(&host.version),
+    }),
+    ("STATE", |host| match &host.seen {
+        Some(Seen { standing, .. }) if standing != "alive" => text(standing),
+        Some(Seen { cordoned: true, .. }) if host.state == "ready" => "cordoned".to_owned(),
+        _ => text(&host.state),
+    }),
+    ("CONTROLLER", |host| {
+        let is_controller = host.seen.as_ref().and_then(|seen| seen.controller);
+        or_dash((is_controller == Some(true)).then_some("yes"))
+    }),
+    ("LABELS", |host| {
+        labels(host.seen.as_ref().and_then(|seen| seen.labels.as_ref()))
+    }),
+    ("APPLIED", |host| {
+        or_dash(host.seen.as_ref().map(|seen| seen.applied_index))
+    }),
+    ("HTTP", |host| text(&host.http)),
+    ("CONDITIONS", |host| {
+        or_dash(host.seen.as_ref().map(|seen| seen.conditions))
+    }),
+];
+
+const SECRETS: &[Column<Secret>] = &[
+    ("NAME", |secret| text(&secret.name)),
+    ("VERSION", |secret| secret.version.to_string()),
+    ("KEY", |secret| text(&secret.key)),
+    ("USED BY", |secret| joined(&secret.used_by)),
+    ("BY", |secret| text(&secret.by)),
+    ("AT", |secret| text(&secret.at)),
+];
+
+const QUOTAS: &[Column<Quota>] = &[
+    ("NAMESPACE", |quota| text(&quota.namespace)),
+    ("MESSAGES/S", |quota| or_dash(quota.messages_per_s)),
+    ("OBJECT BYTES/S", |quota| or_dash(quota.object_bytes_per_s)),
+    ("CONNECTIONS", |quota| or_dash(quota.connections)),
+    ("REFUSED", |quota| {
+        let refused = &quota.refused;
+        format!("{} messages, {} objects", refused.messages, refused.object_bytes)
+    }),
+    ("BY", |quota| text(&quota.by)),
+];
+
+const ARTIFACTS: &[Column<Artifact>] = &[
+    ("DIGEST", |artifact| text(&artifact.digest)),
+    ("SIZE", |artifact| show_bytes(artifact.bytes)),
+    ("HOSTS", |artifact| joined(&artifact.hosts)),
+    ("PINNED BY", pins),
+];
+
+const CONDITIONS: &[Column<Condition>] = &[
+    ("SINCE", |condition| or_dash(moment(condition.since))),
+    ("HOSTS", |condition| joined(&condition.hosts)),
+    ("SUBJECT", |condition| text(&condition.subject)),
+    ("REASON", |condition| text(&condition.reason)),
+];
+
+/// Formats labels as `key=value`, separated by commas.
+fn labels(labels: Option<&BTreeMap<String, String>>) -> String {
+    let labels = labels.into_iter().flatten();
+    let labels: Vec<_> = labels.map(|(key, value)| format!("{key}={value}")).collect();
+    or_dash((!labels.is_empty()).then(|| labels.join(",")))
+}
+
+/// Why a host keeps an artifact: what pins it, or that it is in use.
+pub(crate) fn pins(artifact: &Artifact) -> String {
+    match artifact.pinned_by.is_empty() && artifact.in_use {
+        true => "(in use)".to_owned(),
+        false => joined(&artifact.pinned_by),
+    }
+}
+
+/// The state of a provider, since when it has it, and the reason.
+fn state(provider: &Provider) -> String {
+    let since = provider.since.and_then(moment);
+    let since = since.map(|since| format!(" since {since}"));
+    let reason = provider.reason.as_ref();
+    let reason = reason.map(|reason| format!(": {}", text(reason)));
+    format!(
+        "{}{}{}",
+        or_dash(provider.state.as_ref()),
+        since.unwrap_or_default(),
+        reason.unwrap_or_default()
+    )
+}
+
+/// The age of the last scheduled backup, and whether backups fail or are overdue.
+fn last_backup(backup: &weft_api::BackupStatus) -> String {
+    let now = jiff::Timestamp::now().as_second().unsigned_abs();
+    let age = backup
+        .last
+        .map(|at| std::time::Duration::from_secs(now.saturating_sub(at)));
+    let age = age.map_or_else(
+        || "none yet".to_owned(),
+        |age| format!("{} ago", weft_compose::units::age_text(age)),
+    );
+    match (&backup.error, backup.overdue) {
+        (Some(_), _) => format!("{age}, failing"),
+        (None, true) => format!("{age}, overdue"),
+        (None, false) => age,
+    }
+}
+
+/// The progress of the migration of a provider's data, or why it failed.
+fn migration(provider: &Provider) -> String {
+    let progress = provider.moving.as_ref().map(|moving| match &moving.reason {
+        Some(reason) => format!("{}: {reason}", moving.step),
+        None => progress(provider.capability, moving),
+    });
+    or_dash(progress)
+}
+
+/// The target of a link in one line.
+fn target(target: &LinkTarget) -> String {
+    match target {
+        LinkTarget::Provider { name, bucket, shared } => {
+            let bucket = bucket.as_ref().map(|bucket| format!("bucket {}", text(bucket)));
+            let more: Vec<_> = bucket
+                .into_iter()
+                .chain(shared.then(|| "shared".to_owned()))
+                .collect();
+            match more.is_empty() {
+                true => name.to_string(),
+                false => format!("{name} ({})", more.join(", ")),
+            }
+        }
+        LinkTarget::Actor { name } => name.to_string(),
+        // An allow-list without an entry allows nothing.
+        LinkTarget::Http { allow } => {
+            let allow: Vec<_> = allow.iter().map(ToString::to_string).collect();
+            joined(&allow)
+        }
+        LinkTarget::Removed => "removed".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn link_rows_show_current_and_declared_targets() {
+        let link = |interface: &str, target: Value, declared: Value, drift: bool| -> Link {
+            let link = json!({
+                "actor": "default/shop/catalog", "interface": interface, "revision": 3, "served": true,
+                "target": target, "declared": declared, "drift": drift, "by": "uid:0",
+            });
+            from_value(link).unwrap()
+        };
+        let goods =
+            json!({ "kind": "provider", "name": "default/shop/goods", "bucket": "items", "shared": true });
+        let table = table(
+            LINKS,
+            &[
+                link("wasi:keyvalue", json!({ "kind": "removed" }), goods.clone(), true),
+                link(
+                    "a:b/c",
+                    json!({ "kind": "actor", "name": "default/shop/pricing" }),
+                    Value::Null,
+                    true,
+                ),
+                link(
+                    "wasi:http",
+                    json!({ "kind": "http", "allow": ["https://a", "http://b"] }),
+                    Value::Null,
+                    false,
+                ),
+            ],
+        );
+        let columns = |line: &str| -> Vec<String> {
+            line.split("  ")
+                .map(str::trim)
+                .filter(|cell| !cell.is_empty())
+                .map(str::to_owned)
+                .collect()
+        };
+        let rows: Vec<_> = table.lines().map(columns).collect();
+        let actor = "default/shop/catalog";
+        let declared = "declared: default/shop/goods (bucket items, shared)";
+        assert_eq!(
+            rows,
+            [
+                [
+                    "ACTOR",
+                    "INTERFACE",
+                    "TARGET",
+                    "REVISION",
+                    "SERVED",
+                    "CONDITION",
+                    "DRIFT",
+                    "BY"
+                ],
+                [
+                    actor,
+                    "wasi:keyvalue",
+                    "removed",
+                    "3",
+                    "true",
+                    "-",
+                    declared,
+                    "uid:0"
+                ],
+                [
+                    actor,
+                    "a:b/c",
+                    "default/shop/pricing",
+                    "3",
+                    "true",
+                    "-",
+                    "declared: nothing",
+                    "uid:0"
+                ],
+                [
+                    actor,
+                    "wasi:http",
+                    "https://a, http://b",
+                    "3",
+                    "true",
+                    "-",
+                    "-",
+                    "uid:0"
+                ],
+            ]
+        );
+        let starts: Vec<_> = table
+            .lines()
+            .map(|line| line.find("uid:0").or(line.find("BY")))
+            .collect();
+        assert!(starts.iter().all(|start| *start == starts[0]), "{table}");
+    }
+
+    #[test]
+    fn replaces_control_characters_in_output() {
+        assert_eq!(text("a\u{1b}[2Jb\n"), "a [2Jb ");
+        assert_eq!(or_dash(Some("a\tb")), "a b");
+    }
+
+    #[test]
+    fn a_migration_is_shown_with_its_progress_or_the_reason_of_its_failure() {
+        let shown = |migration: Value| {
+            let provider = json!({
+                "name": "default/shop/carts", "revision": 1, "capability": "sql", "backend": "sqlite",
+                "allow_from": [], "config": {}, "open": true, "linked_by": [], "move": migration,
+            });
+            super::migration(&from_value(provider).unwrap())
+        };
+        let migration = |step: &str, reason: Option<&str>| {
+            json!({
+                "step": step, "to": "postgres", "pass": 1, "reason": reason, "waiting": "h2", "keys": 3,
+                "by": "uid:0", "at": "2026-11-21T18:04:11Z",
+            })
+        };
+        assert_eq!(shown(Value::Null), "-");
+        assert_eq!(
+            shown(migration("copying", None)),
+            "migrates to postgres: copying, 3 rows, waits: h2"
+        );
+        assert_eq!(
+            shown(migration("failed", Some("it is full"))),
+            "failed: it is full"
+        );
+    }
+
+    #[test]
+    fn host_row_shows_the_state_that_other_hosts_report() {
+        let row = |host: Value| table(HOSTS, &[from_value(host).unwrap()]);
+        let seen = row(json!({
+            "host": "eu-2", "name": "eu-2", "version": "0.1.0", "state": "ready", "standing": "suspect",
+            "address": "a", "controller": true, "labels": { "zone": "a", "region": "eu" }, "http": "http://h",
+            "applied_index": 7, "conditions": 2,
+        }));
+        let cells: Vec<_> = seen.lines().last().unwrap().split_whitespace().collect();
+        assert_eq!(
+            cells,
+            [
+                "eu-2",
+                "0.1.0",
+                "suspect",
+                "yes",
+                "region=eu,zone=a",
+                "7",
+                "http://h",
+                "2"
+            ]
+        );
+        let single = row(json!({
+            "host": "h1", "name": "h1", "version": "0.1.0", "state": "draining", "standing": "alive",
+            "address": null, "controller": null, "labels": null, "http": "http://h", "applied_index": 7,
+            "conditions": 0, "lattice": null,
+        }));
+        let cells: Vec<_> = single.lines().last().unwrap().split_whitespace().collect();
+        assert_eq!(cells, ["h1", "0.1.0", "draining", "-", "-", "7", "http://h", "0"]);
+    }
+}

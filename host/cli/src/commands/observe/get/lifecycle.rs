@@ -1,0 +1,76 @@
+//! The tables of rollouts, schedules, capacity and tokens, and the rows of hosts that are gone.
+
+use weft_api::{GoneHost, Host, RegionCapacity, Rollout, Schedule, Token};
+
+use super::labels;
+use crate::commands::deploy::rollout;
+use crate::output::print_stderr;
+use crate::table::{Column, joined, moment, or_dash, text};
+
+pub(super) const ROLLOUTS: &[Column<Rollout>] = &[
+    ("APP", |one| text(&one.app)),
+    ("REVISION", |one| one.revision.to_string()),
+    ("STATE", rollout::state),
+    ("BY", |one| text(&one.by)),
+    ("DETAILS", rollout::details),
+];
+
+pub(super) const SCHEDULES: &[Column<Schedule>] = &[
+    ("NAME", |one| text(&one.name)),
+    ("EVERY", |one| text(&one.every)),
+    ("TIMEZONE", |one| text(&one.timezone)),
+    ("CALL", |one| text(&one.call)),
+    ("NEXT", |one| time(one.next)),
+    ("LAST", |one| time(one.last.as_ref().map(|run| run.at))),
+    ("RESULT", |one| {
+        or_dash(one.last.as_ref().map(|run| match run.detail.as_str() {
+            "" => run.outcome.clone(),
+            detail => format!("{}: {detail}", run.outcome),
+        }))
+    }),
+];
+
+pub(super) const REGIONS: &[Column<(String, RegionCapacity)>] = &[
+    ("REGION", |(name, _)| text(name)),
+    ("HOSTS", |(_, region)| region.hosts.to_string()),
+    ("UTILIZATION", |(_, region)| {
+        format!("{}%", region.utilization_percent)
+    }),
+    ("MINIMUM", |(_, region)| region.minimum.to_string()),
+    ("WANTED", |(_, region)| region.wanted.to_string()),
+];
+
+pub(super) const TOKENS: &[Column<Token>] = &[
+    ("NAME", |token| text(&token.name)),
+    ("ROLE", |token| text(&token.role)),
+    ("STORES", |token| {
+        if token.stores { "yes" } else { "no" }.to_owned()
+    }),
+    ("PAYLOADS", |token| {
+        if token.payloads { "yes" } else { "no" }.to_owned()
+    }),
+    ("BY", |token| text(&token.by)),
+    ("AT", |token| text(&token.at)),
+];
+
+fn time(seconds: Option<i64>) -> String {
+    or_dash(seconds.and_then(|seconds| moment(u64::try_from(seconds).ok()?)))
+}
+
+/// The row of a host that is gone. Prints what the table has no columns for.
+pub(super) fn gone_host(gone: GoneHost) -> Host {
+    print_stderr(&format!(
+        "{} is gone since {}; labels: {}; placed there: {}",
+        text(&gone.host),
+        or_dash(moment(gone.since)),
+        labels(Some(&gone.labels)),
+        joined(&gone.actors)
+    ));
+    Host {
+        host: gone.host,
+        version: gone.version,
+        state: "gone".to_owned(),
+        http: "-".to_owned(),
+        ..Host::default()
+    }
+}

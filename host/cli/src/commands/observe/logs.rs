@@ -1,0 +1,137 @@
+//! `weft logs`: prints the log of the running host, or of all hosts of a lattice.
+
+use std::io::IsTerminal as _;
+
+use serde_json::Value;
+use weft_api::LogQuery;
+use weft_host::admin::with_query;
+
+use super::trace;
+use crate::client::admin::HostArgs;
+use crate::failure::Failure;
+use crate::output::{Output, print, print_stderr};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft logs -f\n  weft logs --invocation 5d0c3c1a9f0e\n  weft logs --tail 20 --actor default/hello/hello --output json\n  weft logs -f --actor catalog --nats nats://10.0.0.1:4222      on all hosts\n  weft logs --host eu-2 --nats nats://10.0.0.1:4222\n\nWith --nats the command prints the lines of all hosts, with the host's name and in each host's\norder; with --namespace only those of the namespace's actors. A reader that is too slow misses\nlines, and a line reports how many."
+)]
+pub(crate) struct Logs {
+    /// Print new lines as they arrive.
+    #[arg(short, long)]
+    follow: bool,
+    /// Actor whose lines are printed; a short name if it is unique. By default all lines.
+    #[arg(long, value_name = "NAME")]
+    actor: Option<String>,
+    /// Id in an error or a log line: prints the calls of that request, its cause, and its lines of all hosts.
+    #[arg(long, value_name = "ID")]
+    invocation: Option<String>,
+    /// Maximum number of past lines of each host; by default all that it still has.
+    #[arg(long, value_name = "N")]
+    tail: Option<usize>,
+    /// Host of the lattice whose lines are printed.
+    #[arg(long, value_name = "NAME")]
+    host: Option<String>,
+    #[command(flatten)]
+    asked: HostArgs,
+}
+
+pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
+    let query = LogQuery {
+        follow: args.follow,
+        actor: args.actor.clone(),
+        invocation: args.invocation.clone(),
+        tail: args.tail,
+        host: args.host.clone(),
+        hosts: args.host.is_none() && (args.asked.is_over_nats() || args.invocation.is_some()),
+    };
+    let (client, path, is_terminal) = (
+        args.asked.client()?,
+        with_query("/v1/logs", &query),
+        std::io::stdout().is_terminal(),
+    );
+    let show = |line: &str| match output {
+        Output::Json => print(line),
+        Output::Text if is_terminal => print(&readable(&shortened(line))),
+        Output::Text => print(&readable(line)),
+    };
+    let Some(id) = args.invocation.as_ref().filter(|_| !args.follow) else {
+        return client.lines(&path, show);
+    };
+    let (trace, mut lines) = (trace::gather(&client, id)?, Vec::new());
+    client.lines(&path, |line| {
+        let fields: Value = serde_json::from_str(line).unwrap_or_default();
+        // A host of an older version sends all its lines. Those with the target `weft` say which logs are missing.
+        if fields["root_id"].is_string() || fields["target"] == "weft" {
+            lines.push((
+                fields["timestamp"]
+                    .as_str()
+                    .and_then(|time| time.parse::<jiff::Timestamp>().ok()),
+                line.to_owned(),
+            ));
+        }
+        Ok(())
+    })?;
+    lines.sort_by_key(|(time, _)| *time);
+    match output {
+        Output::Text if !trace.spans.is_empty() => print(&format!("{}\n", trace::waterfall(&trace)))?,
+        Output::Text if lines.is_empty() => print_stderr("no host has a line or a span with this id"),
+        _ => {}
+    }
+    lines.iter().try_for_each(|(_, line)| show(line))
+}
+
+/// A JSON line with the start of its request's id in place of all ids.
+fn shortened(line: &str) -> String {
+    let Ok(Value::Object(mut fields)) = serde_json::from_str(line) else {
+        return line.to_owned();
+    };
+    if let Some(Value::String(root)) = fields.remove("root_id") {
+        fields.retain(|key, value| key != "invocation" && key != "trace_id" && value != "");
+        fields.insert("id".to_owned(), format!("{root:.12}").into());
+    }
+    Value::Object(fields).to_string()
+}
+
+/// Formats a JSON line as `12:00:00 INFO h1 default/hello/hello stdout: text key=value`.
+fn readable(line: &str) -> String {
+    let Ok(Value::Object(mut fields)) = serde_json::from_str(line) else {
+        return line.to_owned();
+    };
+    let mut take = |key: &str| match fields.remove(key) {
+        Some(Value::String(text)) => text,
+        Some(value) => value.to_string(),
+        None => String::new(),
+    };
+    let (timestamp, level, message) = (take("timestamp"), take("level"), take("message"));
+    let (target, actor, source) = (take("target"), take("actor"), take("source"));
+    let host = take("logged_by");
+    let from = if actor.is_empty() {
+        target
+    } else {
+        format!("{actor} {source}")
+    };
+    let from = format!("{host} {from}");
+    let mut text = format!("{timestamp} {level:5} {}: {message}", from.trim());
+    for (key, value) in fields {
+        text.push_str(&format!(
+            " {key}={}",
+            value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+        ));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_line_is_formatted_with_all_fields() {
+        let line = r#"{"timestamp":"t","level":"INFO","target":"guest","actor":"a/b/c","source":"stdout","message":"hi","n":1}"#;
+        assert_eq!(readable(line), "t INFO  a/b/c stdout: hi n=1");
+        let line =
+            r#"{"timestamp":"t","level":"INFO","target":"weft","logged_by":"h1","message":"hi","host":"h2"}"#;
+        assert_eq!(readable(line), "t INFO  h1 weft: hi host=h2");
+        assert_eq!(readable("no json"), "no json");
+    }
+}

@@ -1,0 +1,121 @@
+//! `weft top`: rates, errors and durations of all hosts. Requests run on a thread of their own, so that keys work while
+//! a host does not answer.
+
+mod screen;
+mod table;
+
+use std::io::{self, IsTerminal as _};
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::time::{Duration, Instant};
+
+use ratatui::DefaultTerminal;
+use ratatui::crossterm::event;
+use weft_api::{Stats, StatsQuery};
+use weft_host::admin::with_query;
+
+use self::screen::Screen;
+use self::table::{Sort, View};
+use crate::client::admin::HostArgs;
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json};
+use crate::table::{aligned, print_unanswered};
+
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+/// How long an answer may wait to be drawn.
+const DRAW_INTERVAL: Duration = Duration::from_millis(200);
+/// The most rows of a table: more than a host has series of actors.
+const ROWS_MAX: usize = 5_000;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft top\n  weft top calls --sort p99 --window 10m\n  weft top routes --once\n\nWithout a terminal, and with --output json, it prints once."
+)]
+pub(crate) struct Top {
+    /// What the rows are.
+    #[arg(value_enum, ignore_case = true, default_value_t = View::Actors)]
+    view: View,
+    /// Time over which calls are counted, at most 1h.
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = crate::args::duration)]
+    window: Duration,
+    /// Column by which rows are sorted.
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Sort::Errors)]
+    sort: Sort,
+    /// Only rows whose name has this text.
+    #[arg(long, value_name = "TEXT")]
+    filter: Option<String>,
+    /// Print the table once.
+    #[arg(long)]
+    once: bool,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+type Answer = (StatsQuery, Result<Stats, Failure>);
+
+pub(crate) fn run(args: &Top, output: Output) -> Result<(), Failure> {
+    let is_live = !args.once && output == Output::Text && io::stdout().is_terminal();
+    let (client, filter) = (args.host.client()?, args.filter.clone().unwrap_or_default());
+    let query = StatsQuery {
+        window_s: Some(args.window.as_secs()),
+        limit: Some(ROWS_MAX),
+        history: is_live,
+        ..StatsQuery::default()
+    };
+    let fetch = move |query: &StatsQuery| client.get::<Stats>(&with_query("/v1/stats", query));
+    let stats = fetch(&query)?;
+    if output == Output::Json {
+        return print_json(&stats);
+    }
+    if !is_live {
+        print_unanswered(&stats.unanswered, "calls");
+        let rows = args
+            .view
+            .rows(&stats, args.sort, &filter)
+            .into_iter()
+            .map(|row| args.view.cells(row));
+        return print(&aligned(
+            &[args.view.header(None)]
+                .into_iter()
+                .chain(rows)
+                .collect::<Vec<_>>(),
+        ));
+    }
+    let ((ask, asked), (answer, answers)) = (mpsc::sync_channel::<StatsQuery>(0), mpsc::sync_channel(1));
+    // It ends with the process, which does not wait for a request that hangs.
+    std::thread::spawn(move || {
+        asked
+            .iter()
+            .try_for_each(|query| answer.send((query.clone(), fetch(&query))).ok())
+    });
+    let screen = Screen::new(query, stats, (args.view, args.sort, filter));
+    let shown = ratatui::try_init().and_then(|terminal| show(terminal, screen, &ask, &answers));
+    ratatui::restore();
+    shown.map_err(|error| Failure::new(Exit::Environment, &error))
+}
+
+fn show(
+    mut terminal: DefaultTerminal,
+    mut screen: Screen,
+    ask: &SyncSender<StatsQuery>,
+    answers: &Receiver<Answer>,
+) -> io::Result<()> {
+    let mut asked = (Instant::now(), screen.query.clone());
+    loop {
+        let is_due = asked.0.elapsed() >= REFRESH_INTERVAL || asked.1 != screen.query;
+        if is_due && ask.try_send(screen.query.clone()).is_ok() {
+            asked = (Instant::now(), screen.query.clone());
+        }
+        if let Ok((query, stats)) = answers.try_recv()
+            && query == screen.query
+        {
+            screen.update(stats.map_err(|failure| failure.message));
+        }
+        terminal.draw(|frame| screen.draw(frame, Instant::now()))?;
+        if event::poll(DRAW_INTERVAL)?
+            && let Some(key) = event::read()?.as_key_press_event()
+            && screen.press(key).is_break()
+        {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The tables of `weft top`: their rows, order and cells.
+
+use clap::ValueEnum;
+use weft_api::{Stats, StatsRow};
+use weft_observability::trace::service_name;
+
+use crate::table::{micros, or_dash, text};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum View {
+    Apps,
+    Actors,
+    Routes,
+    Calls,
+    Providers,
+    Hosts,
+}
+
+/// The columns, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Sort {
+    Name,
+    Calls,
+    Rate,
+    Errors,
+    P50,
+    P95,
+    P99,
+    InFlight,
+    Queued,
+    Shed,
+    Instances,
+}
+
+/// The word for `value` on the command line.
+pub(super) fn word(value: &impl ValueEnum) -> String {
+    value
+        .to_possible_value()
+        .map(|value| value.get_name().to_owned())
+        .unwrap_or_default()
+}
+
+impl Sort {
+    fn number(self, row: &StatsRow) -> Option<f64> {
+        Some(match self {
+            Self::Name => return None,
+            Self::Calls => row.calls as f64,
+            Self::Rate => row.rate,
+            Self::Errors => row.errors as f64 * 100.0 / row.calls.max(1) as f64,
+            Self::P50 => row.p50_ms?,
+            Self::P95 => row.p95_ms?,
+            Self::P99 => row.p99_ms?,
+            Self::InFlight => row.load?.in_flight as f64,
+            Self::Queued => row.load?.queued as f64,
+            Self::Shed => row.shed as f64,
+            Self::Instances => row.load?.instances as f64,
+        })
+    }
+}
+
+impl View {
+    pub(super) fn rows<'a>(self, stats: &'a Stats, sort: Sort, filter: &str) -> Vec<&'a StatsRow> {
+        let all = match self {
+            Self::Apps => &stats.apps,
+            Self::Actors => &stats.actors,
+            Self::Routes => &stats.routes,
+            Self::Calls => &stats.calls,
+            Self::Providers => &stats.providers,
+            Self::Hosts => &stats.hosts,
+        };
+        let filter = service_name(filter).to_lowercase();
+        let mut rows: Vec<_> = all
+            .iter()
+            .filter(|row| self.name(row).to_lowercase().contains(&filter))
+            .collect();
+        // Equal rows keep their places from one refresh to the next.
+        rows.sort_by_cached_key(|row| self.name(row));
+        rows.sort_by(|a, b| {
+            sort.number(b)
+                .unwrap_or(-1.0)
+                .total_cmp(&sort.number(a).unwrap_or(-1.0))
+        });
+        rows
+    }
+
+    pub(super) fn columns(self) -> &'static [Sort] {
+        match self {
+            Self::Apps | Self::Actors | Self::Hosts => Sort::value_variants(),
+            Self::Routes | Self::Calls | Self::Providers => &Sort::value_variants()[..=Sort::P99 as usize],
+        }
+    }
+
+    pub(super) fn header(self, sorted: Option<Sort>) -> Vec<String> {
+        let title =
+            |column: &Sort| word(column).to_uppercase() + if sorted == Some(*column) { "▼" } else { "" };
+        self.columns().iter().map(title).collect()
+    }
+
+    pub(super) fn cells(self, row: &StatsRow) -> Vec<String> {
+        let cell = |column: &Sort| match (column, column.number(row)) {
+            (Sort::Name, _) => self.name(row),
+            (Sort::Rate, Some(rate)) => format!("{rate:.1}/s"),
+            (Sort::Errors, Some(percent)) if row.errors > 0 => format!("{} ({percent:.1}%)", row.errors),
+            (Sort::P50 | Sort::P95 | Sort::P99, Some(millis)) => micros(millis * 1e3),
+            (_, number) => or_dash(number),
+        };
+        self.columns().iter().map(cell).collect()
+    }
+
+    pub(super) fn name(self, row: &StatsRow) -> String {
+        let name = service_name(&row.name);
+        text(&match (self, &row.target) {
+            (Self::Routes, Some(route)) => format!("{route} → {name}"),
+            (_, Some(callee)) => format!("{name} → {}", service_name(callee)),
+            (_, None) => name.to_owned(),
+        })
+    }
+}

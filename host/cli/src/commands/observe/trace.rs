@@ -1,0 +1,221 @@
+//! `weft trace` and `weft get traces`: what requests did, from the memory of all hosts.
+
+use weft_api::{Span, Trace, TraceQuery, Traces, TracesQuery};
+use weft_host::admin::with_query;
+use weft_observability::trace::service_name;
+
+use crate::client::admin::{AdminClient, HostArgs};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json, print_stderr};
+use crate::table::{Column, aligned, micros, moment, or_dash, print_table, print_unanswered, text};
+
+/// Characters of the bar of a whole trace.
+const BAR_LEN: usize = 24;
+/// Deeper spans are not indented further.
+const INDENT_MAX: usize = 20;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft trace 5d0c3c1a9f0e\n  weft get traces --failed      lists ids\n\nHosts have the spans of their last requests in memory, and for longer those that failed or were\nslow. `→` marks a call or an operation as its caller saw it."
+)]
+pub(crate) struct TraceArgs {
+    /// Id of a trace, or the `invocation` of an error or a log line. The first 8 digits are enough.
+    id: String,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+pub(crate) fn run(args: &TraceArgs, output: Output) -> Result<(), Failure> {
+    let trace = gather(&args.host.client()?, &args.id)?;
+    if output == Output::Text {
+        print_unanswered(&trace.unanswered, "spans");
+    }
+    match output {
+        _ if trace.spans.is_empty() => Err(Failure::text(
+            Exit::Input,
+            "no host has a span with this id: newer requests may have replaced it; `weft get traces` lists what is there",
+        )),
+        Output::Json => print_json(&trace),
+        Output::Text => print(&waterfall(&trace)),
+    }
+}
+
+pub(crate) fn gather(client: &AdminClient, id: &str) -> Result<Trace, Failure> {
+    client.get(&with_query(
+        "/v1/trace",
+        &TraceQuery {
+            id: id.to_owned(),
+            local: false,
+        },
+    ))
+}
+
+pub(crate) fn list(host: &HostArgs, query: &TracesQuery, output: Output) -> Result<(), Failure> {
+    const COLUMNS: &[Column<Span>] = &[
+        ("ID", |span| text(&span.root_id)),
+        ("AT", started),
+        ("HOST", |span| text(&span.host)),
+        ("ACTOR", |span| text(service_name(&span.actor))),
+        ("CALL", name),
+        ("TOOK", |span| micros(span.duration_us as f64)),
+        ("OUTCOME", |span| text(&span.outcome)),
+    ];
+    let listed: Traces = host.client()?.get(&with_query("/v1/traces", query))?;
+    if output == Output::Json {
+        return print_json(&listed);
+    }
+    print_unanswered(&listed.unanswered, "traces");
+    if listed.traces.len() == query.limit.unwrap_or(50) {
+        print_stderr("these are the newest ones: --limit lists more");
+    }
+    print_table("traces", COLUMNS, &listed.traces)
+}
+
+/// The spans as a tree with a bar for each, and where failures began.
+pub(crate) fn waterfall(trace: &Trace) -> String {
+    let spans = &trace.spans;
+    let Some(first) = spans.iter().min_by_key(|span| span.start_us) else {
+        return String::new();
+    };
+    let offset = |span: &Span| span.start_us as f64 - first.start_us as f64;
+    let total = spans
+        .iter()
+        .map(|span| offset(span) + span.duration_us as f64)
+        .fold(1.0, f64::max);
+    let column = |time: f64| (time / total * BAR_LEN as f64).round() as usize;
+    let mut rows = vec![
+        ["SPAN", "HOST", "TOOK", "", "OUTCOME"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
+    rows.extend(spans.iter().map(|span| {
+        let start = column(offset(span)).min(BAR_LEN - 1);
+        let end = column(offset(span) + span.duration_us as f64).clamp(start + 1, BAR_LEN);
+        let (who, block) = match span.kind.as_str() {
+            "client" | "producer" => ("→", "░"),
+            _ => (service_name(&span.actor), "█"),
+        };
+        vec![
+            format!(
+                "{}{} {}",
+                "  ".repeat(span.depth.min(INDENT_MAX)),
+                text(who),
+                name(span)
+            ),
+            text(&span.host),
+            micros(span.duration_us as f64),
+            " ".repeat(start) + &block.repeat(end - start),
+            text(&span.outcome),
+        ]
+    }));
+    let mut lines = vec![
+        format!(
+            "trace {}  {}  {}",
+            text(&first.trace_id),
+            started(first),
+            micros(total)
+        ),
+        aligned(&rows),
+    ];
+    lines.extend(first_failures(spans).map(|span| {
+        let cause = span.cause.as_ref().unwrap_or(&span.outcome);
+        text(&format!(
+            "cause: {} {} on {}: {cause}",
+            service_name(&span.actor),
+            name(span),
+            span.host
+        ))
+    }));
+    lines.dedup();
+    lines.extend(trace.corrections.iter().map(|correction| {
+        let (host, by) = (
+            text(&correction.host),
+            micros(correction.shift_us.unsigned_abs() as f64),
+        );
+        let way = if correction.shift_us < 0 {
+            "ahead"
+        } else {
+            "behind"
+        };
+        format!("corrected: the clock of {host} is about {by} {way}")
+    }));
+    lines.extend(trace.is_truncated.then(|| "more spans are not shown".to_owned()));
+    lines.join("\n")
+}
+
+/// The spans where failures began.
+pub(crate) fn first_failures(spans: &[Span]) -> impl Iterator<Item = &Span> {
+    let has_failed_child = |span: &Span| {
+        spans
+            .iter()
+            .any(|child| child.is_error && child.parent_id.as_ref() == Some(&span.span_id))
+    };
+    spans
+        .iter()
+        .filter(move |span| span.is_error && !has_failed_child(span))
+}
+
+fn started(span: &Span) -> String {
+    or_dash(moment(span.start_us.unsigned_abs() / 1_000_000))
+}
+
+/// A function without the package and version of its interface, or a request with its path.
+pub(crate) fn name(span: &Span) -> String {
+    text(
+        &match ["rpc.service", "rpc.method", "url.path"].map(|key| span.attributes.get(key)) {
+            [Some(interface), Some(function), _] => format!(
+                "{}.{function}",
+                interface.split(['/', '@']).nth(1).unwrap_or(interface)
+            ),
+            [.., Some(path)] => format!("{} {path}", span.name),
+            _ => span.name.clone(),
+        },
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use weft_api::ClockCorrection;
+
+    use super::*;
+
+    #[test]
+    fn waterfall_names_the_first_cause_and_corrected_clocks() {
+        let span = |depth: usize, kind: &str, actor: &str, start_us, duration_us| Span {
+            trace_id: "0af7".into(),
+            span_id: (depth + 1).to_string(),
+            parent_id: Some(depth.to_string()),
+            depth,
+            kind: kind.into(),
+            host: format!("h{}", depth.max(1)),
+            actor: format!("default/shop/{actor}"),
+            name: "get".into(),
+            start_us,
+            duration_us,
+            outcome: "trap".into(),
+            is_error: true,
+            cause: Some("no\x1bprice".into()),
+            ..Span::default()
+        };
+        let trace = Trace {
+            spans: vec![
+                span(0, "server", "web", 0, 2_400),
+                span(1, "client", "web", 600, 1_200),
+                span(2, "server", "pricing", 900, 10),
+            ],
+            corrections: vec![ClockCorrection {
+                host: "h2".into(),
+                shift_us: -3_000_000,
+            }],
+            ..Trace::default()
+        };
+        let expected = "\
+SPAN                  HOST  TOOK                              OUTCOME
+shop/web get          h1    2.4 ms  ████████████████████████  trap
+  → get               h1    1.2 ms        ░░░░░░░░░░░░        trap
+    shop/pricing get  h2    10 us            █                trap
+cause: shop/pricing get on h2: no price
+corrected: the clock of h2 is about 3.00 s ahead";
+        assert_eq!(waterfall(&trace).split_once('\n').unwrap().1, expected);
+    }
+}

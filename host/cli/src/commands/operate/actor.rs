@@ -1,0 +1,54 @@
+//! `weft actor`: places actors on hosts.
+
+use http::Method;
+use weft_compose::HostName;
+
+use crate::client::admin::HostArgs;
+use crate::commands::deploy::app::show;
+use crate::failure::Failure;
+use crate::output::Output;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Actor {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Place an actor on a host. An actor runs on every host until it is placed, then only where it is placed.
+    #[command(
+        after_help = "Examples:\n  weft actor place catalog --host eu-1\n  weft actor place shop/catalog --host eu-2"
+    )]
+    Place(Placement),
+    /// Remove an actor's placement on a host. Without its last placement an actor runs on every host again.
+    #[command(after_help = "Examples:\n  weft actor unplace catalog --host eu-1")]
+    Unplace(Placement),
+}
+
+#[derive(Debug, clap::Args)]
+struct Placement {
+    /// Name of the actor; a short name if it is unique.
+    actor: String,
+    /// Name of the host, as `weft get hosts` shows it. The host may be offline.
+    #[arg(long = "host", value_name = "NAME")]
+    name: HostName,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+pub(crate) fn run(actor: &Actor, output: Output) -> Result<(), Failure> {
+    let (method, placement) = match &actor.command {
+        Command::Place(placement) => (Method::PUT, placement),
+        Command::Unplace(placement) => (Method::DELETE, placement),
+    };
+    let body = weft_api::Placement {
+        actor: placement.actor.clone(),
+        host: placement.name.clone(),
+        by: None,
+    };
+    show(
+        &placement.host.client()?.send(method, "/v1/placements", &body)?,
+        output,
+    )
+}

@@ -1,0 +1,468 @@
+//! `weft controller export` and `import`: everything that is deployed, to a file and back.
+//!
+//! Owns the order of the steps, and what is said of things that an archive does not have: the data of providers, and root
+//! keys. [`super::archive`] has the file's format. The controller decides whether it takes the records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+
+use http::Method;
+use serde::Serialize;
+use serde_json::json;
+use weft_api::{Artifacts, Import, Imported, MissingKey, StoredRecord, StoredRecords};
+use weft_capabilities::error_chain;
+use weft_compose::capability::is_single_host;
+use weft_compose::key::{self, Key};
+use weft_compose::record::{ActorRecord, AppRecord, ProviderRecord, decode};
+use weft_compose::revision::RevisionRecord;
+use weft_runtime::digest::Digest;
+
+use super::archive::{Archive, Writer};
+use crate::args::show_bytes;
+use crate::client::admin::{AdminClient, HostArgs, percent_encoded};
+use crate::commands::deploy::push;
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json, with_progress};
+
+/// The route that returns records.
+const RECORDS: &str = "/v1/controller/records";
+/// The route that replaces them.
+const IMPORT: &str = "/v1/controller/import";
+/// How often all records are read again because one was changed meanwhile. Each time takes a few requests.
+const READ_TRIES_MAX: usize = 16;
+
+/// What the records of a lattice refer to.
+#[derive(Default)]
+struct Needs {
+    /// The users of each component, by the text of its digest.
+    components: BTreeMap<String, Vec<String>>,
+    stores: Vec<HostStore>,
+}
+
+/// A provider whose data is on one host.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct HostStore {
+    provider: String,
+    backend: String,
+    /// The host that had the data; `None` if that was the first controller.
+    host: Option<String>,
+}
+
+/// A component that the lattice lacks.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct MissingComponent {
+    component: String,
+    used_by: Vec<String>,
+    /// Why the controller refuses it; `None` if the archive lacks it.
+    refused: Option<String>,
+}
+
+/// What has to be brought separately after an import.
+#[derive(Debug, Default, Serialize)]
+struct Missing {
+    components: Vec<MissingComponent>,
+    stores: Vec<HostStore>,
+    root_keys: Vec<MissingKey>,
+}
+
+impl Needs {
+    /// Records that this build can't decode are left out; hosts report them.
+    fn of(records: &[StoredRecord]) -> Self {
+        let mut needs = Self::default();
+        for StoredRecord { key, value, .. } in records {
+            let value = value.as_bytes();
+            match key::parse(key) {
+                Some(Key::Actor(name)) => {
+                    if let Ok(actor) = decode::<ActorRecord>(key, value) {
+                        for artifact in actor.artifacts() {
+                            needs.component(artifact.clone(), name.to_string());
+                        }
+                    }
+                }
+                Some(Key::App(app)) => {
+                    let record = decode::<AppRecord>(key, value).ok();
+                    let Some(before) = record.and_then(|record| record.before) else {
+                        continue;
+                    };
+                    for (actor, component) in before.components {
+                        needs.component(component, format!("{app}/{actor} (revision {})", before.revision));
+                    }
+                }
+                Some(Key::Provider(name)) => {
+                    let record = decode::<ProviderRecord>(key, value).ok();
+                    let record = record.filter(|record| is_single_host(&record.backend));
+                    needs.stores.extend(record.map(|record| HostStore {
+                        provider: name.to_string(),
+                        backend: record.backend,
+                        host: record.host.map(|host| host.to_string()),
+                    }));
+                }
+                Some(Key::Revision(..) | Key::Canary(..)) => {
+                    let Ok(RevisionRecord {
+                        app,
+                        revision,
+                        components,
+                        ..
+                    }) = decode(key, value)
+                    else {
+                        continue;
+                    };
+                    for component in components {
+                        needs.component(component, format!("{app} (revision {revision})"));
+                    }
+                }
+                _ => {}
+            }
+        }
+        needs
+    }
+
+    fn component(&mut self, component: String, user: String) {
+        if component.parse::<Digest>().is_ok() {
+            self.components.entry(component).or_default().push(user);
+        }
+    }
+
+    /// The components that are not among `found`.
+    fn missing(&self, found: impl Fn(&str) -> bool) -> Vec<MissingComponent> {
+        let missing = self.components.iter().filter(|(digest, _)| !found(digest));
+        let missing = missing.map(|(digest, users)| MissingComponent {
+            component: digest.clone(),
+            used_by: users.clone(),
+            refused: None,
+        });
+        missing.collect()
+    }
+}
+
+/// Writes everything that is deployed to `file`.
+pub(super) fn export(file: &Path, host: &HostArgs, output: Output) -> Result<(), Failure> {
+    check_name(file)?;
+    let client = host.client()?;
+    let failed = |error: io::Error| {
+        let text = format!("failed to write {}: {error}", file.display());
+        Failure::text(Exit::Environment, text)
+    };
+    let (all, components, missing, len) = with_progress("exporting", output, || {
+        let all = records(&client)?;
+        let (needs, stored) = (Needs::of(&all.records), stored(&client)?);
+        let missing = needs.missing(|digest| stored.contains(digest));
+        let found = needs.components.keys().filter(|digest| stored.contains(*digest));
+        let found: Vec<Digest> = found.filter_map(|digest| digest.parse().ok()).collect();
+        let mut writer = Writer::create(file, &all, found.len()).map_err(failed)?;
+        for digest in &found {
+            let bytes = client.component(&format!("/v1/artifacts/{digest}"))?;
+            if Digest::of(&bytes) != *digest {
+                let text = format!("the host sent other bytes than those of {digest}: try again");
+                return Err(Failure::text(Exit::Failed, text));
+            }
+            writer.add(*digest, &bytes).map_err(failed)?;
+        }
+        let len = writer.finish().map_err(failed)?;
+        Ok((all, found.len(), missing, len))
+    })?;
+    let count = all.records.len();
+    if output == Output::Json {
+        return print_json(&json!({
+            "file": file,
+            "bytes": len,
+            "store": all.store,
+            "index": all.index,
+            "records": count,
+            "components": components,
+            "missing": { "components": missing },
+        }));
+    }
+    let done = format!(
+        "exported {count} records and {components} components to {} ({}), as of commit {}",
+        file.display(),
+        show_bytes(len),
+        all.index
+    );
+    let missing = Missing {
+        components: missing,
+        ..Missing::default()
+    };
+    print(&[vec![done], missing.lines()].concat().join("\n"))
+}
+
+/// Replaces what is deployed with the content of `file`.
+pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output) -> Result<(), Failure> {
+    check_name(file)?;
+    let archive = with_progress("checking the archive", output, || Archive::open(file));
+    let archive = archive.map_err(|error| {
+        let text = format!("failed to import {}: {}", file.display(), error_chain(&error));
+        Failure::text(Exit::Input, text)
+    })?;
+    let client = host.client()?;
+    let mut request = Import {
+        store: archive.about.store.clone(),
+        index: archive.about.index,
+        records: Vec::new(),
+        replace,
+        dry_run: true,
+    };
+    // An import that is refused sends no components.
+    let _: Imported = client.send(Method::POST, IMPORT, &request)?;
+    let refused = push_all(&client, &archive, archive.components(), output)?;
+    request.dry_run = false;
+    request.records.clone_from(&archive.records);
+    let imported: Imported = with_progress("importing the records", output, || {
+        client.send(Method::POST, IMPORT, &request)
+    })?;
+    let needs = Needs::of(&archive.records);
+    let components = complete(&client, &archive, &needs, refused, output).map_err(|failure| {
+        let text = format!(
+            "the records were imported, but maybe not all components: {}; repeat the command with --replace",
+            failure.message
+        );
+        Failure::text(failure.exit, text)
+    })?;
+    let Imported {
+        records,
+        replaced,
+        index,
+        missing_keys: root_keys,
+        notes,
+    } = imported;
+    let missing = Missing {
+        components,
+        stores: needs.stores,
+        root_keys,
+    };
+    let components = archive.components().count();
+    if output == Output::Json {
+        return print_json(&json!({
+            "records": records,
+            "replaced": replaced,
+            "components": components,
+            "index": index,
+            "missing": missing,
+            "notes": notes,
+        }));
+    }
+    let mut lines = vec![format!(
+        "imported {records} records and {components} components: the control store is at commit {index}"
+    )];
+    if replaced > 0 {
+        lines.push(format!(
+            "the {replaced} records that it had are in control.redb.before in the controller's data folder"
+        ));
+    }
+    lines.extend(notes);
+    lines.extend(missing.lines());
+    print(&lines.join("\n"))
+}
+
+/// Refuses the name by which other programs mean stdin and stdout: an archive is written beside its place, and read twice.
+fn check_name(file: &Path) -> Result<(), Failure> {
+    match file == Path::new("-") {
+        true => Err(Failure::text(Exit::Usage, "`-` is no archive: name a file")),
+        false => Ok(()),
+    }
+}
+
+/// Reads all records at one index.
+fn records(client: &AdminClient) -> Result<StoredRecords, Failure> {
+    for _ in 0..READ_TRIES_MAX {
+        let Some(all) = try_records(client)? else {
+            continue;
+        };
+        if all.records.is_empty() {
+            let text = "the host has no records, so there is nothing to export: `weft get conditions` shows whether it lacks those \
+                        of its lattice";
+            return Err(Failure::text(Exit::Failed, text));
+        }
+        return Ok(all);
+    }
+    let text = format!(
+        "the records changed {READ_TRIES_MAX} times while they were read: try again when fewer changes are made"
+    );
+    Err(Failure::text(Exit::Failed, text))
+}
+
+/// Reads all records; `None` if they were changed meanwhile.
+fn try_records(client: &AdminClient) -> Result<Option<StoredRecords>, Failure> {
+    let mut all: StoredRecords = client.get(RECORDS)?;
+    while all.more {
+        let last = all.records.last().map_or("", |record| &record.key);
+        let page: StoredRecords = client.get(&format!("{RECORDS}?after={}", percent_encoded(last)))?;
+        if (&page.store, page.index) != (&all.store, all.index) {
+            return Ok(None);
+        }
+        all.more = page.more && !page.records.is_empty();
+        all.records.extend(page.records);
+    }
+    Ok(Some(all))
+}
+
+/// The components that any host stores.
+fn stored(client: &AdminClient) -> Result<BTreeSet<String>, Failure> {
+    let listed: Artifacts = client.get("/v1/artifacts?hosts=true")?;
+    let digests = listed.artifacts.into_iter().map(|artifact| artifact.digest);
+    Ok(digests.collect())
+}
+
+/// Pushes components of the archive, unless the controller has them. Returns those that it refuses, with its reasons: it
+/// may be of another version than the host for which they were built.
+fn push_all<'a>(
+    client: &AdminClient,
+    archive: &Archive,
+    digests: impl Iterator<Item = &'a str>,
+    output: Output,
+) -> Result<BTreeMap<String, String>, Failure> {
+    let mut refused = BTreeMap::new();
+    for digest in digests {
+        let component = archive.component(digest);
+        let component = component.map_err(|error| Failure::new(Exit::Environment, &error))?;
+        let Some(component) = component else { continue };
+        match push::send(client, component, output) {
+            Err(failure) if failure.exit == Exit::Input => {
+                refused.insert(digest.to_owned(), failure.message);
+            }
+            sent => sent?,
+        }
+    }
+    Ok(refused)
+}
+
+/// Pushes again what hosts have deleted because no record named it yet. Returns the components that are missing then.
+fn complete(
+    client: &AdminClient,
+    archive: &Archive,
+    needs: &Needs,
+    mut refused: BTreeMap<String, String>,
+    output: Output,
+) -> Result<Vec<MissingComponent>, Failure> {
+    let stored = stored(client)?;
+    let deleted = archive
+        .components()
+        .filter(|digest| !stored.contains(*digest) && !refused.contains_key(*digest));
+    let deleted: Vec<&str> = deleted.collect();
+    refused.extend(push_all(client, archive, deleted.into_iter(), output)?);
+    let is_there =
+        |digest: &str| stored.contains(digest) || archive.has(digest) && !refused.contains_key(digest);
+    let mut missing = needs.missing(is_there);
+    for component in &mut missing {
+        component.refused = refused.remove(&component.component);
+    }
+    Ok(missing)
+}
+
+impl Missing {
+    /// The text for people: for each kind what to do, and below that what is missing.
+    fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        if !self.components.is_empty() {
+            lines.push("components are missing; `weft push` them:".to_owned());
+        }
+        lines.extend(self.components.iter().map(|missing| {
+            let refused = missing.refused.as_ref().map(|reason| format!(" ({reason})"));
+            format!(
+                "  {} of {}{}",
+                missing.component,
+                missing.used_by.join(", "),
+                refused.unwrap_or_default()
+            )
+        }));
+        if !self.stores.is_empty() {
+            lines.push(
+                "the archive has no data of providers; if `weft get conditions` says that a store is missing, `weft provider \
+                 restore NAME --from FILE --to HOST` brings it back from a backup:"
+                    .to_owned(),
+            );
+        }
+        lines.extend(self.stores.iter().map(|store| {
+            let host = store.host.as_deref().unwrap_or("the first controller");
+            format!("  {} ({}, was on {host})", store.provider, store.backend)
+        }));
+        if !self.root_keys.is_empty() {
+            lines.push(
+                "root keys are missing; add the lines of the old controller's root.key to the key file of each host:"
+                    .to_owned(),
+            );
+        }
+        let keys = self.root_keys.iter();
+        lines.extend(keys.map(|key| format!("  {} of {}", key.id, key.secrets.join(", "))));
+        lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(key: &str, value: &serde_json::Value) -> StoredRecord {
+        StoredRecord {
+            key: key.to_owned(),
+            value: value.to_string(),
+            base64: false,
+            modified: 1,
+        }
+    }
+
+    #[test]
+    fn components_of_this_and_the_previous_revision_and_data_on_one_host_are_needed() {
+        let [now, before] = [b"now", b"was"].map(|bytes| Digest::of(bytes).to_string());
+        let provider = |name: &str, backend: &str| {
+            let value = json!({
+                "v": 1, "name": name, "revision": 1, "capability": "key-value", "backend": backend, "config": {},
+            });
+            record(&format!("provider/{name}"), &value)
+        };
+        let app = json!({
+            "v": 1, "namespace": "a", "name": "b", "revision": 3, "manifest": "", "by": "", "at": "",
+            "before": { "revision": 2, "components": { "c": before, "d": now, "e": "no digest" } },
+        });
+        let actor = json!({
+            "v": 1, "name": "a/b/c", "revision": 1, "component": now, "config": {}, "limits": {},
+        });
+        let needs = Needs::of(&[
+            record("actor/a/b/c", &actor),
+            record("app/a/b", &app),
+            record("of-a-later-version/a", &json!({})),
+            provider("a/b/files", "redb"),
+            provider("a/b/server", "redis"),
+        ]);
+        let expected = [
+            (now.clone(), vec!["a/b/c", "a/b/d (revision 2)"]),
+            (before.clone(), vec!["a/b/c (revision 2)"]),
+        ];
+        let expected = expected
+            .map(|(digest, users)| (digest, users.into_iter().map(str::to_owned).collect::<Vec<_>>()));
+        assert_eq!(needs.components, BTreeMap::from(expected));
+        let stores: Vec<_> = needs.stores.iter().map(|store| &*store.provider).collect();
+        assert_eq!(stores, ["a/b/files"]);
+        let missing = needs.missing(|digest| digest == now);
+        assert_eq!((missing.len(), &missing[0].component), (1, &before));
+    }
+
+    #[test]
+    fn what_is_missing_is_listed_below_its_remedy() {
+        assert!(Missing::default().lines().is_empty());
+        let missing = Missing {
+            components: vec![MissingComponent {
+                component: "sha256:1f".to_owned(),
+                used_by: vec!["a/b/c".to_owned(), "a/b/d".to_owned()],
+                refused: Some("too large".to_owned()),
+            }],
+            stores: vec![HostStore {
+                provider: "a/b/files".to_owned(),
+                backend: "redb".to_owned(),
+                host: None,
+            }],
+            root_keys: vec![MissingKey {
+                id: "3f".to_owned(),
+                secrets: vec!["a/b/password".to_owned()],
+            }],
+        };
+        let lines = missing.lines();
+        assert!(lines[0].contains("weft push"));
+        assert_eq!(lines[1], "  sha256:1f of a/b/c, a/b/d (too large)");
+        assert!(lines[2].contains("weft provider restore"));
+        assert_eq!(lines[3], "  a/b/files (redb, was on the first controller)");
+        assert!(lines[4].contains("root.key"));
+        assert_eq!(lines[5..], ["  3f of a/b/password"]);
+    }
+}

@@ -1,0 +1,364 @@
+//! `weft drain`: makes a host safe to stop.
+//!
+//! Owns the order: what runs or is stored nowhere else gets another host first, and leaves this one once it is served
+//! there. Each step is a change of its own, so an interrupted command can be run again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use http::Method;
+use serde::Serialize;
+use weft_api::{
+    Actor, Actors, Changed, Conditions, ControllerName, Controllers, Cordon, Hosts, MoveToHost, Placement,
+    Providers,
+};
+use weft_compose::HostName;
+
+use super::provider;
+use crate::client::admin::{AdminClient, Answer, HostArgs, percent_encoded};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json, print_stderr};
+
+/// How long an actor may take to run on its new host: its component may come from another region.
+const START_MAX: Duration = Duration::from_secs(120);
+/// Longer than the controllers take to miss one that was killed, a new leader to hear the others, or the planner
+/// to see a cordon.
+const NOTICED_AFTER: Duration = Duration::from_secs(3);
+/// The interval at which the host is asked whether it does.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft drain eu-2                  what runs only there gets another host\n  weft drain eu-2 --move-data      the same for data that only this host has\n\nThe exit code is 0 once the host can be stopped without a loss: no actor is placed there any more, it\nhas no data of providers, and the other controllers have a majority. Actors that run on every host\ncontinue on this one until it is stopped. The host stays cordoned, also after a restart, until\n`weft uncordon`. The command can be interrupted and run again."
+)]
+pub(crate) struct Drain {
+    /// Name of the host, as `weft get hosts` shows it.
+    #[arg(value_name = "HOST")]
+    name: HostName,
+    /// Also move the data of providers that is stored on this host, while actors use it.
+    #[arg(long)]
+    move_data: bool,
+    /// Leave that data on the host, for a short restart. Calls that need it fail while the host is away.
+    #[arg(long, conflicts_with = "move_data")]
+    keep_data: bool,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+/// What was done, and what is left.
+#[derive(Debug, Default, Serialize)]
+struct Drained {
+    /// The host.
+    host: String,
+    /// The new hosts of actors that were placed there.
+    actors: BTreeMap<String, Vec<String>>,
+    /// The new hosts of providers' data.
+    providers: BTreeMap<String, String>,
+    /// Whether the host can be stopped.
+    may_stop: bool,
+    /// Why it can't.
+    reasons: Vec<String>,
+}
+
+/// The other hosts that are there, with what they were given.
+struct Others(BTreeMap<String, usize>);
+
+impl Others {
+    /// The host with the fewest placed actors and stores.
+    fn choose(&mut self) -> String {
+        let least = self.0.iter_mut().min_by_key(|(_, given)| **given);
+        least.map_or_else(String::new, |(name, given)| {
+            *given += 1;
+            name.clone()
+        })
+    }
+}
+
+pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
+    let client = drain.host.client()?;
+    let own = drain.name.as_str();
+    let mut others = others(&client, own)?;
+    let mut drained = Drained {
+        host: own.to_owned(),
+        ..Drained::default()
+    };
+    // Nothing is moved if the host can't be stopped anyway.
+    drained.reasons.extend(needed_by_controllers(&client, own)?);
+    let stores = stores(&client, drain, &mut drained)?;
+    if drained.reasons.is_empty() {
+        move_planned_actors(&client, &drain.name, &mut drained)?;
+    }
+    if drained.reasons.is_empty() {
+        move_actors(&client, own, &mut others, &mut drained)?;
+        for name in stores {
+            let to = others.choose();
+            let wanted = MoveToHost {
+                provider: name.clone(),
+                to: to.clone(),
+                no_copy: false,
+                replace: false,
+                force: false,
+                by: Some("weft drain".to_owned()),
+            };
+            provider::move_data(&client, &wanted)?;
+            drained.providers.insert(name, to);
+        }
+        if hand_over_lead(&client, own)? {
+            drained.reasons.extend(needed_by_controllers(&client, own)?);
+        }
+    }
+    drained.may_stop = drained.reasons.is_empty();
+    if output == Output::Json {
+        print_json(&drained)?;
+    }
+    if !drained.may_stop {
+        let text = format!("{own} should not be stopped yet: {}", drained.reasons.join("; "));
+        return Err(Failure::text(Exit::Failed, text));
+    }
+    match output {
+        Output::Json => Ok(()),
+        Output::Text => print(&format!("{own} can be stopped")),
+    }
+}
+
+fn others(client: &AdminClient, own: &str) -> Result<Others, Failure> {
+    let Hosts { hosts, .. } = client.get("/v1/hosts")?;
+    if !hosts.iter().any(|host| host.host == own) {
+        let names: Vec<_> = hosts.iter().map(|host| host.host.as_str()).collect();
+        let text = format!("no host `{own}` is there; there are {}", names.join(", "));
+        return Err(Failure::text(Exit::Input, text));
+    }
+    let alive = hosts.iter().filter(|host| {
+        let standing = host
+            .seen
+            .as_ref()
+            .filter(|seen| !seen.cordoned)
+            .map(|seen| seen.standing.as_str());
+        host.host != own && host.state != "draining" && standing == Some("alive")
+    });
+    let others: BTreeMap<_, _> = alive.map(|host| (host.host.clone(), 0)).collect();
+    if others.is_empty() {
+        let text = format!(
+            "{own} is the only host that is there and not cordoned: start or uncordon another one first"
+        );
+        return Err(Failure::text(Exit::Input, text));
+    }
+    Ok(Others(others))
+}
+
+/// Cordons the host, and waits until the actors that the planner had placed there run elsewhere.
+fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drained) -> Result<(), Failure> {
+    let is_there =
+        |actor: &Actor| actor.planned && actor.placed_on.iter().flatten().any(|host| host == own.as_str());
+    let Actors { actors, .. } = client.get("/v1/actors")?;
+    let mut left: BTreeSet<String> = actors
+        .into_iter()
+        .filter(is_there)
+        .map(|actor| actor.name)
+        .collect();
+    let cordon = Cordon {
+        host: own.clone(),
+        drain: true,
+        by: Some("weft drain".to_owned()),
+    };
+    let Changed { index, .. } = client.send(Method::PUT, "/v1/cordons", &cordon)?;
+    let started = Instant::now();
+    loop {
+        let known: Actors = client.get_patiently("/v1/actors")?;
+        let Conditions { conditions, .. } = client.get_patiently("/v1/conditions?hosts=true")?;
+        let reason = |subject: String| {
+            conditions
+                .iter()
+                .find(|one| one.subject == subject)
+                .map(|one| one.reason.as_str())
+        };
+        let (mut waiting, mut is_final) = (Vec::new(), true);
+        for actor in known.actors {
+            let (name, stays) = (actor.name.clone(), is_there(&actor));
+            if stays {
+                // The planner leaves an actor on a drained host if no other one fits.
+                let stuck = reason(format!("placement of {name}")).filter(|reason| reason.starts_with("0 "));
+                is_final &= stuck.is_some() && started.elapsed() >= NOTICED_AFTER;
+                waiting.push(format!(
+                    "{name} has no other host: {}",
+                    stuck.unwrap_or("none was chosen yet")
+                ));
+                left.insert(name);
+            } else if let Some(reason) = reason(format!("actor {name}")).filter(|_| left.contains(&name)) {
+                is_final = false;
+                waiting.push(format!("{name}: {reason}"));
+            } else if left.remove(&name) {
+                let hosts = actor.placed_on.unwrap_or_default();
+                print_stderr(&format!("weft: {name} runs on {}", hosts.join(", ")));
+                drained.actors.insert(name, hosts);
+            }
+        }
+        if is_final && known.index >= index || started.elapsed() >= START_MAX {
+            print_stderr(&format!("weft: {own} is cordoned until `weft uncordon {own}`"));
+            drained.reasons.extend(waiting);
+            return Ok(());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Gives each actor that an operator placed on the host another one, unless it has one, and removes it from there.
+fn move_actors(
+    client: &AdminClient,
+    own: &str,
+    others: &mut Others,
+    drained: &mut Drained,
+) -> Result<(), Failure> {
+    let Actors { actors, .. } = client.get("/v1/actors")?;
+    let placed = actors
+        .into_iter()
+        .filter(|actor| !actor.planned)
+        .filter_map(|actor| Some((actor.name, actor.placed_on?)));
+    let placed: BTreeMap<String, Vec<String>> = placed.collect();
+    for host in placed.values().flatten() {
+        if let Some(given) = others.0.get_mut(host) {
+            *given += 1;
+        }
+    }
+    for (actor, hosts) in placed
+        .into_iter()
+        .filter(|(_, hosts)| hosts.iter().any(|host| host == own))
+    {
+        let mut left: BTreeSet<String> = hosts
+            .into_iter()
+            .filter(|host| others.0.contains_key(host))
+            .collect();
+        if left.is_empty() {
+            let to = others.choose();
+            place(client, Method::PUT, &actor, &to)?;
+            left.insert(to);
+        }
+        wait_until_it_runs(client, &actor)?;
+        place(client, Method::DELETE, &actor, own)?;
+        let left: Vec<_> = left.into_iter().collect();
+        print_stderr(&format!("weft: {actor} runs on {}", left.join(", ")));
+        drained.actors.insert(actor, left);
+    }
+    Ok(())
+}
+
+fn place(client: &AdminClient, method: Method, actor: &str, host: &str) -> Result<(), Failure> {
+    let host = host.parse::<HostName>();
+    let body = Placement {
+        actor: actor.to_owned(),
+        host: host.map_err(|error| Failure::new(Exit::Failed, &error))?,
+        by: Some("weft drain".to_owned()),
+    };
+    let placed: Answer<Changed> = client.send(method, "/v1/placements", &body)?;
+    placed.read().map(drop)
+}
+
+fn wait_until_it_runs(client: &AdminClient, actor: &str) -> Result<(), Failure> {
+    let subject = format!("actor {actor}");
+    let path = format!("/v1/conditions?name={}", percent_encoded(actor));
+    let until = Instant::now() + START_MAX;
+    loop {
+        let Conditions { conditions, .. } = client.get(&path)?;
+        let Some(condition) = conditions.iter().find(|condition| condition.subject == subject) else {
+            return Ok(());
+        };
+        if Instant::now() >= until {
+            let text = format!(
+                "{actor} does not run on all its other hosts yet, and stays where it was as well: {}",
+                condition.reason
+            );
+            return Err(Failure::text(Exit::Failed, text));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// The providers whose data has to move. Says why the host can't be stopped if it should stay, or for processes that only
+/// this host starts.
+fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<Vec<String>, Failure> {
+    let own = drain.name.as_str();
+    let Providers { providers, .. } = client.get("/v1/providers")?;
+    for provider in &providers {
+        let started_by = provider
+            .command
+            .as_ref()
+            .and_then(|command| command.host.as_ref());
+        if started_by == Some(&drain.name) {
+            drained.reasons.push(format!(
+                "it alone starts the process of {}: name another `host` in the manifest",
+                provider.name
+            ));
+        }
+    }
+    let stored = providers
+        .into_iter()
+        .filter(|provider| !drain.keep_data && provider.host.as_deref() == Some(own));
+    let names: Vec<_> = stored.map(|provider| provider.name).collect();
+    if !drain.move_data && !names.is_empty() {
+        drained.reasons.push(format!(
+            "it has the data of {}: `weft drain {own} --move-data` moves it, `--keep-data` leaves it",
+            names.join(", ")
+        ));
+    }
+    Ok(names)
+}
+
+/// Why the controllers need this host, if so. Waits until they must have noticed one that has just stopped.
+fn needed_by_controllers(client: &AdminClient, own: &str) -> Result<Option<String>, Failure> {
+    let votes = |known: &Controllers| {
+        let mut voters = known
+            .controllers
+            .iter()
+            .filter(|controller| controller.role != "learner");
+        voters.any(|voter| voter.name == own && voter.active != Some(false))
+    };
+    let mut known: Controllers = client.get("/v1/controllers")?;
+    if !votes(&known) {
+        return Ok(None);
+    }
+    std::thread::sleep(NOTICED_AFTER);
+    known = client.get("/v1/controllers")?;
+    if !votes(&known) || known.may_fail > 0 {
+        return Ok(None);
+    }
+    let mut away = known
+        .controllers
+        .iter()
+        .filter_map(|controller| controller.fault.clone());
+    let remedy = away.next().unwrap_or_else(|| {
+        let missing = 3_usize.saturating_sub(known.controllers.len()).max(1);
+        format!("start {missing} more with --controller before")
+    });
+    Ok(Some(format!(
+        "without it the controllers have no majority, and nothing can be changed: {remedy}"
+    )))
+}
+
+/// Has another controller lead if this host does. Returns whether it did.
+fn hand_over_lead(client: &AdminClient, own: &str) -> Result<bool, Failure> {
+    let mut known: Controllers = client.get("/v1/controllers")?;
+    if known.leader.as_deref() != Some(own) {
+        return Ok(false);
+    }
+    let mut voters = known
+        .controllers
+        .iter()
+        .filter(|controller| controller.role == "voter");
+    let Some(next) = voters.find(|controller| controller.active == Some(true)) else {
+        return Ok(false);
+    };
+    let next = ControllerName {
+        name: next.name.clone(),
+    };
+    known = client.send(Method::POST, "/v1/controllers/transfer", &next)?;
+    let until = Instant::now() + START_MAX;
+    while known.leader.as_deref().is_none_or(|leader| leader == own) {
+        if Instant::now() >= until {
+            let text = format!("{own} still leads the controllers: try again");
+            return Err(Failure::text(Exit::Failed, text));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+        known = client.get("/v1/controllers")?;
+    }
+    Ok(true)
+}

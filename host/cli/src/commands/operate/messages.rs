@@ -1,0 +1,143 @@
+//! `weft get messages --dead` and `weft messages retry`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use http::Method;
+use weft_api::{DeadMessage, DeadMessageQuery, DeadMessages, Retried, RetryMessages};
+use weft_host::admin::with_query;
+
+use crate::client::admin::{AdminClient, HostArgs};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json, print_stderr};
+use crate::table::{Column, or_dash, print_table, text};
+
+/// Messages of one request.
+const PAGE_LEN: usize = 200;
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Deliver dead messages of an actor again. Other actors with the same subject don't get them.
+    #[command(
+        after_help = "Examples:\n  weft get messages --dead\n  weft messages retry mailer 7 8\n  weft messages retry mailer --all"
+    )]
+    Retry {
+        /// The actor; a short name if it is unique.
+        actor: String,
+        /// Ids of the messages.
+        #[arg(required_unless_present = "all", value_delimiter = ',')]
+        ids: Vec<u64>,
+        /// Provider of these ids, if the actor has several.
+        #[arg(long, value_name = "NAME", conflicts_with = "all")]
+        provider: Option<String>,
+        /// All of its dead messages.
+        #[arg(long, conflicts_with = "ids")]
+        all: bool,
+        #[command(flatten)]
+        host: HostArgs,
+    },
+}
+
+pub(crate) fn run(command: &Command, output: Output) -> Result<(), Failure> {
+    let Command::Retry {
+        actor,
+        ids,
+        provider,
+        all,
+        host,
+    } = command;
+    let client = host.client()?;
+    // All are listed first: those that fail again get new ids.
+    let ids = match all {
+        true => all_ids(&client, actor)?,
+        false => [(provider.clone(), ids.iter().copied().collect())].into(),
+    };
+    let mut total = Retried::default();
+    for (provider, ids) in ids {
+        for page in Vec::from_iter(ids).chunks(PAGE_LEN) {
+            let request = RetryMessages {
+                actor: actor.clone(),
+                provider: provider.clone(),
+                ids: page.to_vec(),
+            };
+            let Retried { retried, unknown } = client.send(Method::POST, "/v1/messages/retry", &request)?;
+            total.retried.extend(retried);
+            total.unknown.extend(unknown);
+        }
+    }
+    match output {
+        Output::Json => print_json(&total)?,
+        Output::Text => print(&format!("delivered again: {}", total.retried.len()))?,
+    }
+    match total.unknown.first().filter(|_| !all) {
+        Some(id) => Err(Failure::text(
+            Exit::Input,
+            format!("{actor} has no dead message {id}: `weft get messages --dead` lists them"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// By provider.
+fn all_ids(client: &AdminClient, actor: &str) -> Result<BTreeMap<Option<String>, BTreeSet<u64>>, Failure> {
+    let (mut ids, mut after) = (BTreeMap::<_, BTreeSet<_>>::new(), None);
+    loop {
+        let query = DeadMessageQuery {
+            name: Some(actor.to_owned()),
+            after,
+            limit: Some(PAGE_LEN),
+            payloads: false,
+        };
+        let page: DeadMessages = client.get(&with_query("/v1/messages/dead", &query))?;
+        check(&page)?;
+        // Another provider may have the last id too.
+        let next = page.messages.last().map(|last| last.id.saturating_sub(1));
+        after = next.max(after.map(|after| after + 1));
+        for message in page.messages {
+            ids.entry(Some(message.provider)).or_default().insert(message.id);
+        }
+        if !page.is_truncated {
+            return Ok(ids);
+        }
+    }
+}
+
+pub(crate) fn list(host: &HostArgs, query: &DeadMessageQuery, output: Output) -> Result<(), Failure> {
+    const COLUMNS: &[Column<DeadMessage>] = &[
+        ("ID", |message| message.id.to_string()),
+        ("ACTOR", |message| text(&message.actor)),
+        ("PROVIDER", |message| text(&message.provider)),
+        ("SUBJECT", |message| text(&message.subject)),
+        ("AT", |message| text(&format!("{:.19}Z", message.at))),
+        ("ATTEMPTS", |message| message.attempts.to_string()),
+        ("TRACE", |message| {
+            format!("{:.12}", or_dash(message.root_id.as_ref()))
+        }),
+        ("REASON", |message| text(&message.reason)),
+        ("BODY", |message| {
+            message.body.as_ref().map_or_else(
+                || format!("({} bytes)", message.bytes),
+                |body| text(&body.to_string()),
+            )
+        }),
+    ];
+    let listed: DeadMessages = host.client()?.get(&with_query("/v1/messages/dead", query))?;
+    match output {
+        Output::Json => print_json(&listed)?,
+        Output::Text if listed.messages.is_empty() && !listed.errors.is_empty() => {}
+        Output::Text => print_table("dead messages", COLUMNS, &listed.messages)?,
+    }
+    if listed.is_truncated && output == Output::Text {
+        print_stderr("these are the oldest ones: --limit lists more");
+    }
+    check(&listed)
+}
+
+fn check(listed: &DeadMessages) -> Result<(), Failure> {
+    match listed.errors.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::text(
+            Exit::Failed,
+            text(&format!("failed to read {}", listed.errors.join("; "))),
+        )),
+    }
+}

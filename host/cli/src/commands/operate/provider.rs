@@ -1,0 +1,277 @@
+//! `weft provider`: moves a provider's data to another host, and cancels migrations. Also starts and follows migrations for
+//! `weft deploy --copy`. [`backup`] has the subcommands for backups.
+
+mod backup;
+
+use std::time::Duration;
+
+use http::Method;
+use weft_api::{
+    BeginMoves, BegunMove, CancelMove, CancelledMove, Deploy, Move, MoveToHost, Moves, PlannedDeploy,
+    Providers,
+};
+use weft_compose::Capability;
+use weft_compose::migration::Step;
+
+use crate::client::admin::{AdminClient, Answer, HostArgs, percent_encoded};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json, print_stderr, with_progress};
+
+/// The interval at which the host is asked for a migration's progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Provider {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Write a backup of a provider with the backend `redb`, `sqlite` or `fs` to a file.
+    ///
+    /// Actors can use the provider meanwhile. The backup is of one moment, and contains every write that was acknowledged
+    /// before it began. Only its owner can read the file.
+    #[command(
+        after_help = "Examples:\n  weft provider backup carts --to carts.tar\n  weft provider backup shop/carts --to carts.tar --nats nats://10.0.0.1:4222\n\nAn earlier backup of the same provider in that file is replaced once the new one is complete and verified."
+    )]
+    Backup(backup::Backup),
+    /// List the scheduled backups of a provider that its blob store contains.
+    #[command(after_help = "Examples:\n  weft provider backups carts")]
+    Backups(backup::List),
+    /// Replace the data of a provider by a backup.
+    ///
+    /// Nothing is replaced until the whole backup is verified. The host keeps the replaced data, in a file that this command
+    /// names and also accepts as --from. Writes that actors made after the backup are only in that file.
+    #[command(
+        after_help = "Examples:\n  weft provider restore carts --from carts.tar\n  weft provider restore carts --backup 20260301T120000Z\n\nIf the host with the data is lost permanently:\n  weft provider restore carts --from carts.tar --to eu-2"
+    )]
+    Restore(backup::Restore),
+    /// Cancel the migration of a provider's data. The provider keeps its old backend, or its old host.
+    #[command(
+        after_help = "Examples:\n  weft provider cancel carts\n\n`weft get providers` shows migrations and their progress."
+    )]
+    Cancel(Cancel),
+    /// Move the data of a provider to another host while actors use it.
+    ///
+    /// For backends that store data on one host: `redb`, `sqlite`, `fs` and `memory`. `weft get providers` shows that host.
+    #[command(
+        after_help = "Examples:\n  weft provider move carts --to eu-2\n\nIf the host with the data is lost permanently, use `weft provider restore`. Without a backup, continue\nwith the file that another host has, or with an empty store:\n  weft provider move carts --to eu-2 --no-copy"
+    )]
+    Move(MoveArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct MoveArgs {
+    /// Name of the provider; a short name if it is unique.
+    provider: String,
+    /// Name of the host that gets the data.
+    #[arg(long, value_name = "HOST")]
+    to: String,
+    /// Copy nothing: use what the host has of the data, or an empty store.
+    #[arg(long, conflicts_with = "replace")]
+    no_copy: bool,
+    /// Overwrite and delete data that the host already has.
+    #[arg(long)]
+    replace: bool,
+    /// With --no-copy: leave the data behind on a host that is there.
+    #[arg(long, requires = "no_copy")]
+    force: bool,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+#[derive(Debug, clap::Args)]
+struct Cancel {
+    /// Name of the provider; a short name if it is unique.
+    provider: String,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+pub(crate) fn run(provider: &Provider, output: Output) -> Result<(), Failure> {
+    let cancel = match &provider.command {
+        Command::Backup(wanted) => return backup::back_up(wanted, output).map_err(if_host_is_older),
+        Command::Backups(wanted) => return backup::list(wanted, output).map_err(if_host_is_older),
+        Command::Restore(wanted) => return backup::restore(wanted, output).map_err(if_host_is_older),
+        Command::Cancel(cancel) => cancel,
+        Command::Move(wanted) => return move_to_host(wanted, output),
+    };
+    let body = CancelMove {
+        provider: cancel.provider.clone(),
+        by: None,
+    };
+    let client = cancel.host.client()?;
+    let cancelled: Answer<CancelledMove> = client.send(Method::DELETE, "/v1/moves", &body)?;
+    match output {
+        Output::Json => print_json(&cancelled.json),
+        Output::Text => print(&format!("{} keeps its old backend", cancelled.read()?.provider)),
+    }
+}
+
+/// Explains the answer of a host that lacks the routes for backups.
+fn if_host_is_older(failure: Failure) -> Failure {
+    if !failure.message.contains("there is nothing here") {
+        return failure;
+    }
+    let text = "the host that answered runs a version that knows no backups: update it, or reach a newer host with --data or --server";
+    Failure::text(failure.exit, text)
+}
+
+/// Moves the data of a provider to another host, and waits until that is done.
+pub(crate) fn move_data(client: &AdminClient, wanted: &MoveToHost) -> Result<Answer<Moves>, Failure> {
+    let begun: Answer<Moves> = client.send(Method::POST, "/v1/providers/move", wanted)?;
+    let Moves { moves, .. } = begun.read()?;
+    moves.iter().try_for_each(|begun| follow(client, begun))?;
+    Ok(begun)
+}
+
+fn move_to_host(wanted: &MoveArgs, output: Output) -> Result<(), Failure> {
+    let body = MoveToHost {
+        provider: wanted.provider.clone(),
+        to: wanted.to.clone(),
+        no_copy: wanted.no_copy,
+        replace: wanted.replace,
+        force: wanted.force,
+        by: None,
+    };
+    let begun = move_data(&wanted.host.client()?, &body)?;
+    match output {
+        Output::Json => print_json(&begun.json),
+        Output::Text => print(&format!("the data of {} is on {}", wanted.provider, wanted.to)),
+    }
+}
+
+/// Options of a migration.
+pub(crate) struct MigrationOptions {
+    pub(crate) replace: bool,
+    pub(crate) force: bool,
+    pub(crate) leave_behind: bool,
+}
+
+/// Has the host migrate the data of each provider whose store `deploy` changes, and waits until that is done.
+pub(crate) fn migrate_data(
+    client: &AdminClient,
+    deploy: &Deploy,
+    options: &MigrationOptions,
+    output: Output,
+) -> Result<(), Failure> {
+    let mut body = BeginMoves {
+        manifest: deploy.manifest.clone(),
+        file: deploy.file.clone(),
+        replace: options.replace,
+        force: options.force,
+        leave_behind: options.leave_behind,
+        deploy: Some(PlannedDeploy {
+            digests: deploy.digests.clone(),
+            migrations: deploy.migrations.clone(),
+            skipped_migrations: deploy.skipped_migrations,
+            immediate: deploy.immediate,
+            paused: deploy.paused,
+        }),
+        by: None,
+    };
+    let begun = with_progress("checking the stores", output, || {
+        client.send(Method::POST, "/v1/moves", &body)
+    });
+    let Moves {
+        moves,
+        unchanged,
+        notes,
+    } = match begun {
+        Err(failure)
+            if failure.message.contains("unknown field `deploy`")
+                || failure.message.contains("unknown field `leave_behind`") =>
+        {
+            let older =
+                "the leading controller runs an older version, which does not check the stores before a copy";
+            if options.replace {
+                let text = format!(
+                    "{older}: update it first, because --replace would empty a store that is copied into itself"
+                );
+                return Err(Failure::text(Exit::Failed, text));
+            }
+            print_stderr(&format!("weft: warning: {older}"));
+            (body.deploy, body.leave_behind) = (None, false);
+            client.send(Method::POST, "/v1/moves", &body)?
+        }
+        begun => begun?,
+    };
+    for note in notes {
+        print_stderr(&format!("weft: {note}"));
+    }
+    for name in unchanged {
+        print_stderr(&format!(
+            "weft: the new settings of {name} name the same store, so nothing is copied"
+        ));
+    }
+    moves.iter().try_for_each(|begun| follow(client, begun))
+}
+
+/// Waits until a migration is over, and reports its progress.
+fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
+    let (name, mut told) = (&begun.provider, String::new());
+    let path = format!("/v1/providers?name={}", percent_encoded(name));
+    loop {
+        let Providers { providers, .. } = client.get(&path)?;
+        let Some(provider) = providers.first() else {
+            let text = format!("{name} was not migrated, as it was deleted meanwhile");
+            return Err(Failure::text(Exit::Failed, text));
+        };
+        match &provider.moving {
+            // The host that answers may not know of the migration yet: only a newer revision means that it is over.
+            None if provider.revision > begun.revision => {
+                let is_there = begun.to_host.is_none() || provider.host == begun.to_host;
+                if provider.backend != begun.to || !is_there {
+                    let text =
+                        format!("{name} was not migrated, as it was changed meanwhile: see `weft logs`");
+                    return Err(Failure::text(Exit::Failed, text));
+                }
+                print_stderr(&format!("weft: {name} is migrated"));
+                return Ok(());
+            }
+            None => {}
+            Some(moving) if moving.step == Step::Failed => {
+                let reason = moving.reason.as_deref().unwrap_or_default();
+                return Err(Failure::text(
+                    Exit::Input,
+                    format!("{name} was not migrated: {reason}"),
+                ));
+            }
+            Some(moving) => {
+                let line = format!("weft: {name} {}", progress(provider.capability, moving));
+                if line != told {
+                    print_stderr(&line);
+                    told = line;
+                }
+            }
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// The progress of a provider's migration in one line, such as `migrates to redis: copying, 12 keys`, or `migrates to redb on
+/// eu-2: copying`.
+pub(crate) fn progress(capability: Capability, moving: &Move) -> String {
+    let unit = match capability {
+        Capability::Sql => "rows",
+        Capability::BlobStore => "objects",
+        Capability::KeyValue | Capability::Messaging => "keys",
+    };
+    let keys = match (moving.keys, moving.bytes) {
+        // A file is being copied.
+        (Some(0), Some(bytes @ 1..)) => Some(format!(", {}", crate::args::show_bytes(bytes))),
+        (keys, _) => keys.map(|keys| format!(", {keys} {unit}")),
+    };
+    let waiting = moving.waiting.as_ref();
+    let waiting = waiting.map(|waiting| format!(", waits: {waiting}"));
+    let host = moving.to_host.as_ref().map(|host| format!(" on {host}"));
+    format!(
+        "migrates to {}{}: {}{}{}",
+        moving.to,
+        host.unwrap_or_default(),
+        moving.step,
+        keys.unwrap_or_default(),
+        waiting.unwrap_or_default()
+    )
+}

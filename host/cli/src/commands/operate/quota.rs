@@ -1,0 +1,75 @@
+//! `weft quota`: sets what a namespace may use of each host.
+
+use http::Method;
+use weft_api::{DeleteQuota, PutQuota};
+
+use crate::args::bytes;
+use crate::client::admin::HostArgs;
+use crate::commands::deploy::app::show;
+use crate::failure::Failure;
+use crate::output::Output;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct QuotaArgs {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Set the quota of a namespace, replacing the one that it has. What no option limits is unlimited.
+    #[command(
+        after_help = "Examples:\n  weft quota put press --messages-per-s 500 --connections 20\n  weft quota put press --object-bytes-per-s 10MiB\n  weft get quotas                list quotas and what was refused\n\nEach host counts for itself. What exceeds a quota is refused, never queued."
+    )]
+    Put(Put),
+    /// Delete the quota of a namespace.
+    Delete {
+        /// Name of the namespace.
+        #[arg(id = "of", value_name = "NAMESPACE")]
+        namespace: String,
+        #[command(flatten)]
+        host: HostArgs,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Put {
+    /// Name of the namespace.
+    #[arg(id = "of", value_name = "NAMESPACE")]
+    namespace: String,
+    /// Messages and requests that its actors may send, per second.
+    #[arg(long, value_name = "N")]
+    messages_per_s: Option<u64>,
+    /// Bytes that its actors may write to blob stores, per second, such as 10MiB. An object that has begun is finished.
+    #[arg(long, value_name = "SIZE", value_parser = bytes)]
+    object_bytes_per_s: Option<u64>,
+    /// Connections that its providers may have in total: `connections` of each Postgres and Redis provider, one of each
+    /// NATS provider.
+    #[arg(long, value_name = "N")]
+    connections: Option<u64>,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+pub(crate) fn run(quota: &QuotaArgs, output: Output) -> Result<(), Failure> {
+    let changed = match &quota.command {
+        Command::Put(put) => {
+            let body = PutQuota {
+                namespace: put.namespace.clone(),
+                messages_per_s: put.messages_per_s,
+                object_bytes_per_s: put.object_bytes_per_s,
+                connections: put.connections,
+                by: None,
+            };
+            put.host.client()?.send(Method::PUT, "/v1/quotas", &body)?
+        }
+        Command::Delete { namespace, host } => {
+            let body = DeleteQuota {
+                namespace: namespace.clone(),
+                by: None,
+            };
+            host.client()?.send(Method::DELETE, "/v1/quotas", &body)?
+        }
+    };
+    show(&changed, output)
+}

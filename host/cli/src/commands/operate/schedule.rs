@@ -1,0 +1,48 @@
+//! `weft schedule`: runs a schedule besides its ticks.
+
+use http::Method;
+use weft_api::{RunSchedule, ScheduleRun};
+
+use crate::client::admin::{Answer, HostArgs};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json, with_progress};
+use crate::table::text;
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Run a schedule once, and wait for its result. Its ticks stay as they are.
+    #[command(
+        after_help = "Examples:\n  weft schedule run reports\n  weft get schedules               last results and next ticks"
+    )]
+    Run {
+        /// Name of the schedule; a short name if it is unique.
+        name: String,
+        #[command(flatten)]
+        host: HostArgs,
+    },
+}
+
+pub(crate) fn run(Command::Run { name, host }: &Command, output: Output) -> Result<(), Failure> {
+    let (client, request) = (
+        host.client()?,
+        RunSchedule {
+            name: name.clone(),
+            by: None,
+        },
+    );
+    let running = || client.send(Method::POST, "/v1/schedules/run", &request);
+    let answer: Answer<ScheduleRun> = with_progress("running", output, running)?;
+    let run = answer.read()?;
+    match output {
+        _ if run.outcome == "started" => Err(Failure::text(
+            Exit::Failed,
+            format!("{name} is still running: `weft events -f` shows its result"),
+        )),
+        _ if run.outcome != "ok" => Err(Failure::text(
+            Exit::Failed,
+            format!("{name} failed: {}", text(&run.detail)),
+        )),
+        Output::Json => print_json(&answer.json),
+        Output::Text => print(&format!("{name} ran: {}", text(&run.detail))),
+    }
+}

@@ -1,0 +1,88 @@
+//! `weft token`: named tokens of the admin API over TCP.
+
+use http::Method;
+use weft_api::{Changed, DeleteToken, PutToken};
+use weft_compose::token::Role;
+use weft_runtime::digest::Digest;
+
+use crate::client::admin::HostArgs;
+use crate::commands::deploy::app;
+use crate::commands::observe::get::{self, Get, Kind};
+use crate::failure::Failure;
+use crate::output::{Output, print, print_json, print_stderr};
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Create a token, and print its secret. It can't be shown again.
+    #[command(
+        after_help = "Examples:\n  weft token create grafana --role reader\n  weft token create ci --role deployer:default/shop\n\nEach host that was started with --admin accepts it: set WEFT_TOKEN, and use --server."
+    )]
+    Create {
+        /// Name of the token, which events carry.
+        name: String,
+        /// What it may do: reader, deployer:NAMESPACE, deployer:NAMESPACE/APP or admin.
+        #[arg(long)]
+        role: Role,
+        /// Also let it see the payloads of calls and messages, where its role may read. An admin always may.
+        #[arg(long)]
+        payloads: bool,
+        /// Also let it use `weft kv`, `sql` and `blob`: a reader reads keys and objects, a deployer does everything in its apps.
+        #[arg(long)]
+        stores: bool,
+        #[command(flatten)]
+        host: HostArgs,
+    },
+    /// List the tokens with their roles.
+    List(HostArgs),
+    /// Revoke a token on all hosts.
+    Revoke {
+        /// Name of the token.
+        name: String,
+        #[command(flatten)]
+        host: HostArgs,
+    },
+}
+
+pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
+    match command {
+        Command::Create {
+            name,
+            role,
+            payloads,
+            stores,
+            host,
+        } => {
+            // Only its digest leaves this process.
+            let secret = weft_compose::token::secret(&name, rand::random());
+            let request = PutToken {
+                name,
+                role: role.to_string(),
+                payloads,
+                stores,
+                digest: Digest::of(secret.as_bytes()).to_string(),
+                by: None,
+            };
+            let _: Changed = host.client()?.send(Method::PUT, "/v1/tokens", &request)?;
+            if output == Output::Json {
+                return print_json(
+                    &serde_json::json!({ "name": request.name, "role": request.role, "token": secret }),
+                );
+            }
+            if let Role::NamespaceDeployer(name) = &role {
+                print_stderr(&format!(
+                    "weft: `{name}` is taken as a namespace; an app is named as NAMESPACE/APP"
+                ));
+            }
+            print_stderr("weft: keep this token: it can't be shown again");
+            print(&secret)
+        }
+        Command::List(host) => get::run(&Get::all(Kind::Tokens, host), output),
+        Command::Revoke { name, host } => {
+            let request = DeleteToken { name, by: None };
+            deploy::show(
+                &host.client()?.send(Method::DELETE, "/v1/tokens", &request)?,
+                output,
+            )
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! `weft up`: runs a host in this process.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::builder::RangedU64ValueParser;
+use rustix::process::{Signal, set_parent_process_death_signal};
+use serde_json::json;
+use weft_compose::limits::REUSE;
+use weft_compose::units::{duration_text, size_text};
+use weft_compose::{AllowPattern, Limits};
+use weft_host::admin::HostStatus;
+use weft_host::config::{Config, Deployment, Purpose};
+use weft_host::data::DataDir;
+use weft_host::deploy::BY_COMPONENT;
+use weft_host::host::Host;
+use weft_host::logs::LogBuffer;
+use weft_host::panics;
+use weft_host::shutdown::Signals;
+use weft_observability::{LogFormat, Telemetry, TelemetryConfig};
+use weft_runtime::component::inspect::{HANDLER, INCOMING_HANDLER};
+use weft_runtime::system::raise_open_files;
+use weft_runtime::{engine, memory};
+
+use super::serving::Serving;
+use crate::app::files;
+use crate::args::{allow, bytes, duration};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print};
+
+/// The maximum number of threads for blocking work, such as reading files and flushing telemetry.
+const BLOCKING_THREADS_MAX: usize = 32;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft up hello.wasm\n  weft up app.yaml\n  weft up hello.wasm --print-manifest > app.yaml\n  weft up hello.wasm --http 0.0.0.0:80 --https 0.0.0.0:443 --tls cert.pem:key.pem\n  weft up a.wasm b.wasm --http 127.0.0.1:0 --output json\n\nA single component is served at /, several each at /NAME. The limits here apply to them; manifests\nhave their own. Key-value and SQL data of components is stored in the data folder. Once the host\nserves, it prints its addresses in one line to stdout. On SIGTERM or Ctrl-C running requests finish,\nand the host exits with 0; a second signal exits at once.\nEnvironment: WEFT_LOG filters the log; OTEL_EXPORTER_OTLP_ENDPOINT and the other standard variables\nexport traces and metrics."
+)]
+pub(crate) struct Up {
+    /// Manifests (.yaml) and components (WASI 0.2 or 0.3) to serve; by default the apps that are already deployed.
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Host that the components may send HTTP requests to, for example api.example.com or http://127.0.0.1:9000; may be
+    /// repeated. Manifests have their own lists.
+    #[arg(long, value_name = "HOST", value_parser = allow)]
+    allow_http: Vec<AllowPattern>,
+    /// Print a manifest for the components, and exit.
+    #[arg(long)]
+    print_manifest: bool,
+    /// Maximum number of concurrent invocations of an actor.
+    #[arg(long, value_name = "N", default_value_t = Limits::default().concurrency)]
+    concurrency: u32,
+    /// Maximum number of waiting invocations of an actor; further requests get 503.
+    #[arg(long, value_name = "N", default_value_t = Limits::default().queue_len)]
+    queue: u32,
+    /// Maximum time that an invocation waits.
+    #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().queue_wait), value_parser = duration)]
+    queue_wait: Duration,
+    /// Time limit from a request's arrival to the head of its response.
+    #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().timeout), value_parser = duration)]
+    timeout: Duration,
+    /// Time limit for a response after its head.
+    #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().stream_timeout), value_parser = duration)]
+    stream_timeout: Duration,
+    /// Maximum processor time of an invocation.
+    #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().cpu_time), value_parser = duration)]
+    cpu_time: Duration,
+    /// Maximum memory of an invocation.
+    #[arg(long, value_name = "SIZE", default_value = size_text(Limits::default().memory_bytes), value_parser = bytes)]
+    memory: u64,
+    /// Number of invocations that an instance serves, one after the other. Later ones see what earlier ones left in its
+    /// memory.
+    #[arg(long, value_name = "N", default_value_t = Limits::default().reuse, value_parser = RangedU64ValueParser::<u32>::new().range(REUSE))]
+    reuse: u32,
+    /// Time after which an instance that waits for its next invocation is dropped.
+    #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().reuse_idle), value_parser = duration)]
+    reuse_idle: Duration,
+    /// Let an invocation continue when its client disconnects before it has the response.
+    #[arg(long)]
+    ignore_client_abort: bool,
+    /// Maximum size of a request's body.
+    #[arg(long, value_name = "SIZE", default_value = size_text(Limits::default().request_body_bytes), value_parser = bytes)]
+    max_body: u64,
+    /// Set by `weft dev` and `weft test`, which run the host as their child.
+    #[arg(long, hide = true, value_parser = ["development", "test"])]
+    purpose: Option<String>,
+    #[command(flatten)]
+    serving: Serving,
+}
+
+impl Up {
+    fn component_limits(&self) -> Limits {
+        Limits {
+            concurrency: self.concurrency,
+            queue_len: self.queue,
+            queue_wait: self.queue_wait,
+            timeout: self.timeout,
+            stream_timeout: self.stream_timeout,
+            cpu_time: self.cpu_time,
+            memory_bytes: self.memory,
+            request_body_bytes: self.max_body,
+            reuse: self.reuse,
+            reuse_idle: self.reuse_idle,
+            ignore_client_abort: self.ignore_client_abort,
+            ..Limits::default()
+        }
+    }
+}
+
+pub(crate) fn run(up: Up, output: Output) -> Result<(), Failure> {
+    let limits = up.component_limits();
+    let deployments = app_files::read(&up.files, &limits, &up.allow_http)?;
+    if up.print_manifest {
+        return print_manifest(deployments);
+    }
+    let is_bare =
+        |deployment: &Deployment| deployment.by == BY_COMPONENT && deployment.manifest.triggers.is_empty();
+    if !deployments.is_empty() && deployments.iter().all(is_bare) {
+        // Other faults of the components are reported first.
+        for deployment in &deployments {
+            for component in deployment.files.values() {
+                component.validate().and_then(|()| component.check_imports())?;
+            }
+            app_files::check(deployment, &deployment.manifest.to_yaml())?;
+        }
+        let files: Vec<_> = up.files.iter().map(|file| file.display().to_string()).collect();
+        let text = format!(
+            "{} exports no {INCOMING_HANDLER}@0.2 or {HANDLER}@0.3, so there is nothing to serve: `weft deploy` it beside an app that calls it, \
+             `weft run` it if it is a command, or name a component that does",
+            files.join(", ")
+        );
+        return Err(Failure::text(Exit::Input, text));
+    }
+    let log_format = up.serving.log_format(output);
+    let mut config = up.serving.into_config(deployments, limits, None, None);
+    if let Some(purpose) = up.purpose {
+        config.purpose = if purpose == "test" {
+            Purpose::Test
+        } else {
+            Purpose::Development
+        };
+        // A parent that is killed can't stop it.
+        set_parent_process_death_signal(Some(Signal::TERM))
+            .map_err(|error| Failure::new(Exit::Environment, &error))?;
+    }
+    run_host(config, output, log_format)
+}
+
+/// Runs a host until it gets a stop signal.
+pub(crate) fn run_host(config: Config, output: Output, log_format: LogFormat) -> Result<(), Failure> {
+    config
+        .check()
+        .map_err(|error| Failure::new(Exit::Usage, &error))?;
+    runtime()?.block_on(serve(config, output, log_format))
+}
+
+/// The runtime of a host.
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    raise_open_files();
+    tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .thread_name("weft")
+        .on_thread_start(engine::on_thread_start)
+        .on_thread_park(memory::on_thread_park)
+        .build()
+        .map_err(|error| Failure::new(Exit::Environment, &error))
+}
+
+async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<(), Failure> {
+    let mut signals = Signals::new().map_err(|error| Failure::new(Exit::Failed, &error))?;
+    let data = DataDir::open_as(&config.data, config.name.as_ref())?;
+    let lattice = config.lattice.as_ref();
+    let lattice = lattice.map_or_else(|| "default".to_owned(), |settings| settings.lattice.clone());
+    let logs = LogBuffer::default();
+    let telemetry = Telemetry::init(TelemetryConfig {
+        log_filter: "",
+        service_version: env!("CARGO_PKG_VERSION"),
+        host_id: data.host_id().to_owned(),
+        lattice,
+        log_format,
+        extra_layer: Some(Box::new(logs.layer())),
+    })
+    .map_err(|error| Failure::new(Exit::Usage, &error))?;
+    if config.purpose != Purpose::Service {
+        telemetry.tracer().describe_all();
+    }
+    panics::watch(telemetry.metrics().clone());
+
+    let host = tokio::select! {
+        host = Host::start(config, data, &telemetry, logs) => host?,
+        signal = signals.next() => {
+            telemetry.shutdown().await;
+            return Err(Failure::text(Exit::Failed, format!("stopped by {signal} before the host was ready")));
+        }
+    };
+    print(&ready_line(host.status(), output))?;
+
+    let signal = tokio::select! {
+        signal = signals.next() => Some(signal),
+        () = panics::fatal() => None,
+        // A drain would keep accepting writes to the stores that the other process also has.
+        duplicate = host.duplicate_found() => return Err(Failure::new(Exit::Environment, &duplicate)),
+    };
+    tracing::info!(target: "weft_host", signal, "draining");
+    let finished = tokio::select! {
+        finished = host.drain() => finished,
+        signal = signals.next() => {
+            return Err(Failure::text(Exit::Failed, format!("quit by a second signal ({signal}) while draining")));
+        }
+    };
+    tracing::info!(target: "weft_host", finished, "stopped");
+    telemetry.shutdown().await;
+    match signal {
+        Some(_) => Ok(()),
+        None => Err(Failure::text(
+            Exit::Failed,
+            "stopped, as an essential part of the host panicked: the log has the details",
+        )),
+    }
+}
+
+fn print_manifest(deployments: Vec<Deployment>) -> Result<(), Failure> {
+    let deployment = app_files::printed(deployments)?;
+    let text = deployment.manifest.to_yaml();
+    // Only a manifest that can be deployed is printed.
+    app_files::check(&deployment, &text).map_err(|failure| {
+        let text = format!(
+            "{}\nno manifest is printed, as a host would refuse it: also name the component that exports what is missing",
+            failure.message
+        );
+        Failure::text(failure.exit, text)
+    })?;
+    print(text.trim_end())
+}
+
+fn ready_line(status: &HostStatus, output: Output) -> String {
+    match output {
+        Output::Json => {
+            let mut line = json!(status.describe());
+            line["ready"] = json!(true);
+            line["profile"] = json!(status.engine().report().profile);
+            line.to_string()
+        }
+        Output::Text => {
+            let https = status
+                .https
+                .map(|address| format!(" https://{address}"))
+                .unwrap_or_default();
+            let engine = status.engine();
+            let report = engine.report();
+            let slots = report
+                .slots
+                .map_or("no pool".to_owned(), |slots| format!("{slots} instances"));
+            let reset = if report.pagemap_scan {
+                ""
+            } else {
+                ", slow resets: see `weft doctor`"
+            };
+            format!(
+                "ready http://{}{https} monitor http://{} profile {} ({slots}{reset})",
+                status.http,
+                status.monitor,
+                report.profile.as_str()
+            )
+        }
+    }
+}

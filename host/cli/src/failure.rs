@@ -1,0 +1,98 @@
+//! Why a command failed, and the exit code that tells scripts so.
+
+use std::error::Error;
+use std::path::Path;
+
+use weft_capabilities::error_chain;
+use weft_host::data::DataError;
+use weft_host::host::HostError;
+use weft_runtime::component::ComponentError;
+
+/// The exit codes of the process; scripts rely on them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Exit {
+    /// Success.
+    Ok = 0,
+    /// Failure for a reason without a code of its own.
+    Failed = 1,
+    /// The command line or the configuration is invalid.
+    Usage = 2,
+    /// A component, manifest, link, name or other input is refused.
+    Input = 3,
+    /// A local resource is not available: a port, the data folder, an address.
+    Environment = 4,
+    /// No host answers.
+    Unreachable = 5,
+}
+
+/// A failed command: its error message and exit code.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) exit: Exit,
+    pub(crate) message: String,
+}
+
+impl Failure {
+    pub(crate) fn new(exit: Exit, error: &dyn Error) -> Self {
+        Self {
+            exit,
+            message: error_chain(error),
+        }
+    }
+
+    /// For an `act` on a local file, such as "write".
+    pub(crate) fn io(act: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
+        move |error| {
+            Self::text(
+                Exit::Environment,
+                format!("failed to {act} {}: {error}", path.display()),
+            )
+        }
+    }
+
+    pub(crate) fn text(exit: Exit, message: impl Into<String>) -> Self {
+        Self {
+            exit,
+            message: message.into(),
+        }
+    }
+}
+
+impl From<DataError> for Failure {
+    fn from(error: DataError) -> Self {
+        Self::new(Exit::Environment, &error)
+    }
+}
+
+impl From<ComponentError> for Failure {
+    fn from(error: ComponentError) -> Self {
+        let exit = match error.is_the_machines() {
+            true => Exit::Environment,
+            false => Exit::Input,
+        };
+        Self::new(exit, &error)
+    }
+}
+
+impl From<HostError> for Failure {
+    fn from(error: HostError) -> Self {
+        let exit = match &error {
+            HostError::Deploy(_) | HostError::NotServed(_) | HostError::Tls(_) | HostError::Name(_) => {
+                Exit::Input
+            }
+            HostError::Listen { .. }
+            | HostError::Join(_)
+            | HostError::Threads(_)
+            | HostError::Admin(_)
+            | HostError::Artifacts(_)
+            | HostError::RootKey(_)
+            | HostError::Control(_)
+            | HostError::Records(_) => Exit::Environment,
+            HostError::Engine(_) | HostError::Link(_) | HostError::TlsSetup(_) | HostError::Executable(_) => {
+                Exit::Failed
+            }
+        };
+        Self::new(exit, &error)
+    }
+}
