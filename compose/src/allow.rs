@@ -11,7 +11,7 @@ use std::str::FromStr;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
-use crate::fault::excerpt;
+use crate::text::excerpt;
 
 /// The longest host name, in bytes (RFC 1035).
 const HOST_LEN_MAX: usize = 253;

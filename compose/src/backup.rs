@@ -2,20 +2,17 @@
 //!
 //! This module must not know the clock, or how a backup is made.
 
-use std::collections::BTreeMap;
-
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::capability::{Capability, has_files};
+use crate::capability::has_files;
+use crate::encoding::known_version;
 use crate::fault::Spanned;
-use crate::manifest::Provider;
-use crate::manifest::keys::{Object, Shape, optional, required};
-use crate::manifest::read::Reader;
-use crate::manifest::tree::Entry;
 use crate::name::ProviderName;
-use crate::record::known_version;
 use crate::trigger::schedule::{EVERY_LEN_MAX, Timetable};
+use crate::yaml::reader::Reader;
+use crate::yaml::shape::{Object, Shape, optional, required};
+use crate::yaml::tree::Entry;
 
 const KEEP_DEFAULT: u32 = 24;
 /// Each backup lists all that are kept, so their number has a bound.
@@ -41,7 +38,7 @@ pub struct BackupPolicy {
 /// The results of a provider's scheduled backups. All times are seconds since 1970.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupRecord {
-    /// [`crate::record::VERSION`].
+    /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
     /// The provider that is backed up.
@@ -163,32 +160,6 @@ impl Reader {
                 .unwrap_or(KEEP_DEFAULT),
         };
         Some(Spanned::new(policy, to.node.span))
-    }
-
-    /// Checks that each provider is backed up to a blob store that lasts.
-    pub(crate) fn check_backups(&mut self, providers: &BTreeMap<String, Provider>) {
-        for backup in providers.values().filter_map(|provider| provider.backup.as_ref()) {
-            let Some(target) = providers.get(backup.value.to.name()) else {
-                continue;
-            };
-            let is_plain = target
-                .config
-                .get("layout")
-                .is_some_and(|layout| layout == "plain");
-            let reason = match target.backend.value.as_str() {
-                _ if target.capability != Capability::BlobStore => "it is not a blob store",
-                "memory" => "its data is lost when its host stops",
-                _ if is_plain => "it has `layout: plain`, with which actors could read the backups",
-                // Each backup of the target would contain all earlier backups.
-                _ if target.backup.is_some() => "it is backed up itself",
-                _ => continue,
-            };
-            let text = format!(
-                "`{}` cannot receive backups, because {reason}: name another provider",
-                backup.value.to.name()
-            );
-            self.faults.push(backup.span, || crate::FaultKind::Found(text));
-        }
     }
 }
 

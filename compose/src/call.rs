@@ -5,9 +5,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::excerpt;
 use crate::interface::is_function;
-use crate::manifest::keys::Shape;
+use crate::text::excerpt;
+use crate::yaml::shape::Shape;
 
 /// The longest call, in bytes: a path with a query, as proxies accept it.
 const LEN_MAX: usize = 2_048;

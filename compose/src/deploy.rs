@@ -19,22 +19,21 @@ use similar::TextDiff;
 
 use crate::capability::{Capability, OUTSIDE};
 use crate::diff::{Diff, Sign};
+use crate::encoding::{RecordError, VERSION, decode, encode};
 use crate::fault::{Collector, FaultKind, Faults, Suggestion};
 use crate::key::{self, Key};
-use crate::link::{LinkKey, check_target};
+use crate::link::{LinkKey, LinkTarget, check_target};
 use crate::manifest::Manifest;
 use crate::migration::BackendConfig;
 use crate::mount::key_of_files;
 use crate::name::{ActorName, AppName, HostName};
-use crate::record::{
-    ActorRecord, AppRecord, LinkRecord, LinkTarget, PlacementRecord, ProviderRecord, RecordError,
-    ReplacedRevision, VERSION, decode, encode,
-};
+use crate::record::{ActorRecord, AppRecord, LinkRecord, PlacementRecord, ProviderRecord, ReplacedRevision};
 use crate::rollout::RolloutRecord;
 use crate::trigger::{Trigger, TriggerKind};
 
 pub use self::placement::{place, unplace};
 pub use self::secret::{delete_secret, put_secret, reseal_secret};
+pub use self::stored::retain;
 
 /// After this time, the difference of two manifests may be longer than necessary.
 const DIFFERENCE_TIME_MAX: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::allow::AllowError;
 use crate::interface::InterfaceError;
-use crate::name::NameError;
+use crate::name::{ActorName, NameError};
 use crate::scope::AppPatternError;
 
 /// Faults that one report lists. If there are more, most have one cause.
@@ -16,9 +16,6 @@ pub const FAULTS_MAX: usize = 100;
 
 /// Characters of a source line that a report shows.
 const SHOWN_MAX: usize = 160;
-
-/// Bytes of a text that a fault quotes: enough to recognize it, and little to send and log.
-const REPEATED_MAX: usize = 256;
 
 /// A position in a text. Lines and columns count from 1, columns and lengths in characters; `Span::default()` is no
 /// position.
@@ -303,12 +300,12 @@ pub enum FaultKind {
     // Watches.
     #[error(
         "`{text}` is not a bucket to watch: expected 1 to {} printable ASCII characters without spaces and `/`",
-        crate::trigger::watch::BUCKET_LEN_MAX
+        crate::limits::WATCH_BUCKET_LEN_MAX
     )]
     WatchBucket { text: String },
     #[error(
         "`{text}` is not a valid prefix of keys: expected printable ASCII characters without spaces, at most {} together with the name of the bucket",
-        crate::trigger::watch::WATCHED_LEN_MAX
+        crate::limits::WATCHED_LEN_MAX
     )]
     WatchKeys { text: String },
     #[error("`{bucket}` of `{provider}`: a watch needs a key-value provider, but this one serves {serves}")]
@@ -501,28 +498,15 @@ impl Collector {
     }
 }
 
-/// The part of a text that a fault quotes.
-pub fn excerpt(text: &str) -> String {
-    let cut = &text[..text.floor_char_boundary(REPEATED_MAX)];
-    let more = if cut.len() < text.len() { "..." } else { "" };
-    format!("{cut}{more}")
-}
-
-/// Joins words as in `a, b or c`.
-pub(crate) fn one_of<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
-    let words: Vec<&str> = words.into_iter().collect();
-    match words.split_last() {
-        None => "none".to_owned(),
-        Some((last, [])) => (*last).to_owned(),
-        Some((last, rest)) => format!("{} or {last}", rest.join(", ")),
+impl FaultKind {
+    /// The error that another app's `target` does not allow `actor`.
+    pub fn not_allowed(actor: &ActorName, target: &str) -> Self {
+        Self::NotAllowed {
+            actor: actor.to_string(),
+            target: target.to_owned(),
+            app: actor.app_name().to_string(),
+        }
     }
-}
-
-/// The first `len_max` characters of a text, without control characters, so that it can't forge a line of a log or table.
-#[must_use]
-pub fn one_line(text: &str, len_max: usize) -> String {
-    let visible = text.chars().map(|c| if c.is_control() { ' ' } else { c });
-    visible.take(len_max).collect()
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use semver::Version;
 use serde::{Deserialize, Serialize};
 
-use crate::fault::excerpt;
+use crate::text::excerpt;
 
 /// An interface, or all interfaces of a package; of any version, or of compatible ones.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -4,8 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::encoding::known_version;
 use crate::name::AppName;
-use crate::record::known_version;
 
 /// The prefix of the keys of events, which sort by time.
 pub const EVENTS: &str = "~event/";
@@ -17,7 +17,7 @@ pub const RUNS: &str = "~run/";
 /// Something that was changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventRecord {
-    /// [`crate::record::VERSION`].
+    /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
     /// When, in seconds since 1970.
@@ -35,7 +35,7 @@ pub struct EventRecord {
 /// Up to when the ticks of a schedule are claimed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TickRecord {
-    /// [`crate::record::VERSION`].
+    /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
     /// The time, in seconds since 1970.
@@ -47,7 +47,7 @@ pub struct TickRecord {
 /// The last run of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunRecord {
-    /// [`crate::record::VERSION`].
+    /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
     /// When it was due, in seconds since 1970.

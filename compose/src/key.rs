@@ -9,8 +9,7 @@
 //! `route/HOST|PATH|METHOD|HEADERS`. As the claim of a route is a key, two apps can't have the same claim: a deploy
 //! finds the key of the other app.
 
-use std::fmt::Write as _;
-
+pub use crate::key_parts::{KEY_LEN_MAX, of};
 use crate::link::LinkKey;
 use crate::name::{ActorName, AppName, HostName, ProviderName, SecretName, is_label};
 use crate::trigger::TriggerKind;
@@ -43,9 +42,6 @@ const PLANS: &str = "plan/";
 const CORDONS: &str = "cordon/";
 const GONE: &str = "gone/";
 const TOKENS: &str = "token/";
-
-/// The longest key, in bytes: the limit of the control store.
-pub const KEY_LEN_MAX: usize = 512;
 
 /// A parsed key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -178,11 +174,6 @@ pub fn revisions_of(app: &AppName) -> String {
     of(REVISIONS, app)
 }
 
-/// The prefix of the keys of one kind in an app, for example `of(ACTORS, app)`.
-pub fn of(kind: &str, app: &AppName) -> String {
-    format!("{kind}{app}/")
-}
-
 /// The prefix of the keys of an actor's links.
 pub fn links_of(actor: &ActorName) -> String {
     format!("{LINKS}{actor}/")
@@ -230,33 +221,6 @@ pub fn parse(key: &str) -> Option<Key> {
             Key::Trigger(trigger, app)
         }
     })
-}
-
-/// Percent-encodes what is not a letter, a digit or one of `-._~/*`.
-pub(crate) fn escape(text: &str, key: &mut String) {
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~/*".contains(&byte) {
-            key.push(char::from(byte));
-        } else {
-            let _ = write!(key, "%{byte:02X}");
-        }
-    }
-}
-
-pub(crate) fn unescape(text: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((byte, after)) = rest.split_first() {
-        if *byte == b'%' {
-            let hex = std::str::from_utf8(after.get(..2)?).ok()?;
-            bytes.push(u8::from_str_radix(hex, 16).ok()?);
-            rest = &after[2..];
-        } else {
-            bytes.push(*byte);
-            rest = after;
-        }
-    }
-    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]
@@ -327,7 +291,7 @@ mod tests {
         let provider = ProviderName::new(&part, &part, &part).unwrap();
         let subject = "s".repeat(trigger::subscription::SUBJECT_LEN_MAX);
         assert!(trigger::subscription::key(&actor, &provider, &subject).len() <= KEY_LEN_MAX);
-        let keys = "k".repeat(trigger::watch::WATCHED_LEN_MAX - 1);
+        let keys = "k".repeat(crate::limits::WATCHED_LEN_MAX - 1);
         assert!(trigger::watch::key(&actor, &provider, "b", &keys).len() <= KEY_LEN_MAX);
     }
 

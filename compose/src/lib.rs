@@ -13,10 +13,12 @@ pub mod call;
 pub mod capability;
 pub mod deploy;
 pub mod diff;
+pub mod encoding;
 pub mod fault;
 mod interface;
 pub mod journal;
 pub mod key;
+mod key_parts;
 pub mod limits;
 mod link;
 pub mod manifest;
@@ -34,10 +36,12 @@ pub mod scope;
 pub mod secret;
 pub mod settings;
 pub mod spin;
+pub mod text;
 pub mod token;
 pub mod trigger;
 pub mod units;
 pub mod wadm;
+mod yaml;
 
 pub use allow::AllowPattern;
 pub use capability::Capability;
@@ -45,13 +49,13 @@ pub use deploy::{Change, CurrentApp, plan};
 pub use fault::{Fault, FaultKind, Faults};
 pub use interface::InterfacePattern;
 pub use limits::Limits;
-pub use link::{DEFAULT_LINK, LinkKey, check_link_conflict, check_provider};
+pub use link::{DEFAULT_LINK, LinkKey, LinkTarget, check_link_conflict, check_provider};
 pub use manifest::{Manifest, parse};
 pub use migration::MigrationRecord;
 pub use name::{ActorName, AppName, HostName, NameError, ProviderName, ScheduleName, SecretName};
 pub use record::{
-    ActorRecord, AppRecord, CommandRecord, LinkRecord, LinkTarget, PlacementRecord, ProviderRecord,
-    QuotaRecord, SecretRecord,
+    ActorRecord, AppRecord, CommandRecord, LinkRecord, PlacementRecord, ProviderRecord, QuotaRecord,
+    SecretRecord,
 };
 pub use revision::RevisionRecord;
 pub use scope::AppPattern;
@@ -60,3 +64,4 @@ pub use trigger::{Trigger, TriggerKind};
 pub use trigger::{
     route::RouteRecord, schedule::ScheduleRecord, subscription::SubscriptionRecord, watch::WatchRecord,
 };
+pub use yaml::reader::{HOST_LABEL_LEN_MAX, HOST_LABELS_MAX};

@@ -176,6 +176,13 @@ pub(crate) mod as_ms {
     }
 }
 
+/// The longest name of a watched bucket, in bytes.
+pub const WATCH_BUCKET_LEN_MAX: usize = 100;
+
+/// The longest name of a bucket and prefix of its keys together, in bytes: with two full names they are a key of the
+/// control store.
+pub(crate) const WATCHED_LEN_MAX: usize = 120;
+
 #[cfg(test)]
 mod tests {
     use super::*;

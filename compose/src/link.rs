@@ -5,11 +5,12 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::allow::AllowPattern;
 use crate::capability::Capability;
 use crate::fault::{FaultKind, Suggestion};
 use crate::interface::{InterfaceError, InterfacePattern};
+use crate::name::{ActorName, ProviderName};
 use crate::platform::{Need, linkable, need, only_backend};
-use crate::record::LinkTarget;
 
 /// The name of links that have no other. Each invocation begins with these links selected.
 pub const DEFAULT_LINK: &str = "default";
@@ -211,6 +212,46 @@ pub fn check_provider(
         provider: provider.to_owned(),
         serves,
     })
+}
+
+/// The target of a link.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "kebab-case")]
+pub enum LinkTarget {
+    /// A provider.
+    Provider {
+        /// The provider's name.
+        name: ProviderName,
+        /// The bucket that the actor gets, whichever it opens; `None` for the one that it opens.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        bucket: Option<String>,
+        /// Whether the provider's keys are shared with other apps, instead of being the app's own.
+        #[serde(default)]
+        shared: bool,
+    },
+    /// Another actor, or the same one.
+    Actor {
+        /// The actor's name.
+        name: ActorName,
+    },
+    /// Destinations of requests and connections.
+    Http {
+        /// A request is allowed if one of these patterns matches.
+        allow: Vec<AllowPattern>,
+    },
+    /// None: the manifest declares the link, but it was deleted at run time.
+    Removed,
+}
+
+impl LinkTarget {
+    /// The full name of the provider or actor, if the target is one.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Provider { name, .. } => Some(name.as_str()),
+            Self::Actor { name } => Some(name.as_str()),
+            Self::Http { .. } | Self::Removed => None,
+        }
+    }
 }
 
 #[cfg(test)]

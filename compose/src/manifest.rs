@@ -2,20 +2,18 @@
 //!
 //! Owns the model, its parser and its writer. It must not know components: the host checks whether an actor has the
 //! exports that a link needs, and reports it with [`Manifest::fault`] if not.
-//! The keys are in `keys`, the YAML in `tree`, the checks in `read`.
+//! The keys are in `keys`, and the checks in `read`.
 
 pub mod edit;
 pub(crate) mod keys;
 mod layers;
 pub(crate) mod read;
-pub(crate) mod tree;
 pub(crate) mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(crate) use keys::{ACTOR_LINK, HTTP_LINK, LIMITS, MANIFEST, Object, PROVIDER_LINK, Shape};
-pub use keys::{HOST_LABEL_LEN_MAX, HOST_LABELS_MAX};
+pub(crate) use keys::{ACTOR_LINK, HTTP_LINK, LIMITS, MANIFEST, PROVIDER_LINK};
 pub use layers::Layer;
 pub use read::{parse, parse_layers};
 
@@ -23,19 +21,16 @@ use crate::call::ActorCall;
 use crate::capability::Capability;
 use crate::fault::{Fault, FaultKind, Span, Spanned};
 use crate::limits::Limits;
-use crate::link::{DEFAULT_LINK, LinkKey};
+use crate::link::{DEFAULT_LINK, LinkKey, LinkTarget};
 use crate::mount::{Mount, key_of_files};
 use crate::name::{ActorName, AppName, DEFAULT_NAMESPACE, HostName, NameError, ProviderName};
 use crate::placement::Placement;
-use crate::record::{CommandRecord, LinkTarget};
+use crate::record::CommandRecord;
 use crate::rollout::Strategy;
 use crate::scope::AppPattern;
 use crate::secret::{self, SecretSource};
 use crate::trigger::route::RouteRecord;
 use crate::trigger::{DeclaredTrigger, Trigger, TriggerKind};
-
-/// The version of the manifest format.
-pub(crate) const API_VERSION: &str = "weft/v1";
 
 /// An app as its authors declared it. Comparisons ignore positions.
 ///

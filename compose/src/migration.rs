@@ -21,8 +21,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::capability::{is_operational, is_single_host};
+use crate::encoding::known_version;
 use crate::name::{HostName, ProviderName};
-use crate::record::{ProviderRecord, known_version};
+use crate::record::ProviderRecord;
 
 /// A backend and its options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +82,7 @@ pub enum Step {
 /// A migration of a provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationRecord {
-    /// [`crate::record::VERSION`].
+    /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
     /// The provider's name.

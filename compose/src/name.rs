@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::excerpt;
+use crate::text::excerpt;
 
 /// The namespace of apps that name none.
 pub const DEFAULT_NAMESPACE: &str = "default";

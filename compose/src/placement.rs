@@ -9,13 +9,12 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use crate::manifest::HOST_LABEL_LEN_MAX;
-use crate::manifest::keys::{Object, Shape, optional};
-use crate::manifest::read::Reader;
-use crate::manifest::tree::Entry;
-use crate::manifest::write::{Keys, texts};
+use crate::encoding::known_version;
 use crate::name::{ActorName, HostName};
-use crate::record::known_version;
+use crate::yaml::reader::{HOST_LABEL_LEN_MAX, Reader};
+use crate::yaml::shape::{Object, Shape, optional};
+use crate::yaml::tree::Entry;
+use crate::yaml::write::{Keys, texts};
 
 /// The most hosts that are chosen for one actor: their names fit into one record.
 pub const HOSTS_MAX: usize = 900;
@@ -38,7 +37,7 @@ pub struct Placement {
 /// The hosts that were chosen for an actor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanRecord {
-    /// [`crate::record::VERSION`].
+    /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
     /// The hosts.
@@ -53,7 +52,7 @@ pub struct PlanRecord {
 /// An operator's order that a host gets no more actors.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CordonRecord {
-    /// [`crate::record::VERSION`].
+    /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
     /// Whether the actors that it has get other hosts, too.
@@ -63,7 +62,7 @@ pub struct CordonRecord {
 /// A host that has left the lattice, or died.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GoneRecord {
-    /// [`crate::record::VERSION`].
+    /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
     /// When it was missed, in seconds since 1970.
@@ -132,4 +131,9 @@ impl Placement {
         keys.map("prefer", texts(&self.prefer));
         keys
     }
+}
+
+/// Whether a host with `labels` has all that are `wanted`.
+pub fn has_labels(labels: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
+    wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
 }

@@ -10,46 +10,17 @@
 
 use std::collections::BTreeMap;
 
-use serde::de::{DeserializeOwned, Error as _};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
-use crate::allow::AllowPattern;
 use crate::call::ActorCall;
 use crate::capability::Capability;
+use crate::encoding::known_version;
 use crate::limits::Limits;
-use crate::link::LinkKey;
+use crate::link::{LinkKey, LinkTarget};
 use crate::name::{ActorName, AppName, HostName, ProviderName, SecretName};
-use crate::placement::Placement;
+use crate::placement::{Placement, has_labels};
 use crate::rollout::Strategy;
 use crate::scope::{AppPattern, allows};
-
-/// The current version of all records.
-pub const VERSION: u32 = 1;
-
-/// A stored value can't be decoded as a record.
-#[derive(Debug, thiserror::Error)]
-#[error("`{key}` in the control store can't be read")]
-pub struct RecordError {
-    /// Its key.
-    pub key: String,
-    source: serde_json::Error,
-}
-
-/// Reads the record at `key`.
-///
-/// # Errors
-/// It is not a record of this kind, or one of a version that this build does not know.
-pub fn decode<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, RecordError> {
-    serde_json::from_slice(value).map_err(|source| RecordError {
-        key: key.to_owned(),
-        source,
-    })
-}
-
-/// The bytes of a record: the same for equal records.
-pub fn encode<T: Serialize>(record: &T) -> Vec<u8> {
-    serde_json::to_vec(record).expect("a record's maps have texts as keys, and nothing else can fail")
-}
 
 /// An app that is deployed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -228,11 +199,6 @@ impl CommandRecord {
     }
 }
 
-/// Whether a host with `labels` has all that are `wanted`.
-pub fn has_labels(labels: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
-    wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
-}
-
 impl ProviderRecord {
     /// Whether an actor of `app` may be linked to it.
     pub fn allows(&self, app: &AppName) -> bool {
@@ -266,46 +232,6 @@ impl LinkRecord {
     /// Whether the link was made or changed at run time.
     pub fn is_drift(&self) -> bool {
         self.declared.as_ref() != Some(&self.target)
-    }
-}
-
-/// The target of a link.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum LinkTarget {
-    /// A provider.
-    Provider {
-        /// The provider's name.
-        name: ProviderName,
-        /// The bucket that the actor gets, whichever it opens; `None` for the one that it opens.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        bucket: Option<String>,
-        /// Whether the provider's keys are shared with other apps, instead of being the app's own.
-        #[serde(default)]
-        shared: bool,
-    },
-    /// Another actor, or the same one.
-    Actor {
-        /// The actor's name.
-        name: ActorName,
-    },
-    /// Destinations of requests and connections.
-    Http {
-        /// A request is allowed if one of these patterns matches.
-        allow: Vec<AllowPattern>,
-    },
-    /// None: the manifest declares the link, but it was deleted at run time.
-    Removed,
-}
-
-impl LinkTarget {
-    /// The full name of the provider or actor, if the target is one.
-    pub fn name(&self) -> Option<&str> {
-        match self {
-            Self::Provider { name, .. } => Some(name.as_str()),
-            Self::Actor { name } => Some(name.as_str()),
-            Self::Http { .. } | Self::Removed => None,
-        }
     }
 }
 
@@ -362,14 +288,4 @@ pub struct QuotaRecord {
     pub connections: Option<u64>,
     /// Who put it.
     pub by: String,
-}
-
-/// Refuses records of a version that this build does not know.
-pub(crate) fn known_version<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
-    match u32::deserialize(from)? {
-        VERSION => Ok(VERSION),
-        v => Err(D::Error::custom(format!(
-            "version {v} is not supported by this host, only {VERSION}: upgrade it"
-        ))),
-    }
 }

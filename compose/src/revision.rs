@@ -13,11 +13,10 @@ use flate2::read::ZlibDecoder;
 use flate2::write::ZlibEncoder;
 use serde::{Deserialize, Serialize};
 
-use crate::deploy::CurrentApp;
-use crate::key;
+use crate::encoding::{VERSION, known_version};
 use crate::manifest::Manifest;
 use crate::name::AppName;
-use crate::record::{AppRecord, VERSION, known_version};
+use crate::record::AppRecord;
 
 /// How many replaced revisions of an app are retained.
 pub const REVISIONS_MAX: usize = 10;
@@ -57,18 +56,6 @@ pub struct RevisionRecord {
     pub components: Vec<String>,
     /// The part of the manifest: compressed by zlib, in base64.
     pub manifest: String,
-}
-
-/// The records by which the current revision of an app is retained, by their keys. None if the app is not deployed.
-#[must_use]
-pub fn retain(current: &CurrentApp) -> Vec<(String, RevisionRecord)> {
-    let (Some(app), Some(manifest)) = (&current.app, current.manifest()) else {
-        return Vec::new();
-    };
-    let records = parts_of(&app.record, &manifest).into_iter();
-    records
-        .map(|record| (key::revision(&record.app, record.revision, record.part), record))
-        .collect()
 }
 
 /// The records of a revision whose manifest names components by their digests.

@@ -10,15 +10,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{FaultKind, excerpt};
+use crate::encoding::known_version;
+use crate::fault::FaultKind;
 use crate::limits::as_ms;
-use crate::manifest::keys::{Object, Shape, optional};
-use crate::manifest::read::Reader;
-use crate::manifest::tree::Entry;
-use crate::manifest::write::{Keys, Yaml};
 use crate::name::ProviderName;
-use crate::record::known_version;
+use crate::text::excerpt;
 use crate::units::duration_text;
+use crate::yaml::reader::Reader;
+use crate::yaml::shape::{Object, Shape, optional};
+use crate::yaml::tree::Entry;
+use crate::yaml::write::{Keys, Yaml};
 
 /// The most steps: one for each percent.
 const STEPS_MAX: usize = 100;
@@ -310,7 +311,7 @@ impl Phase {
 /// The last rollout of an app.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutRecord {
-    /// [`crate::record::VERSION`].
+    /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
     /// The number of the new revision. No other one gets it, even if this one fails.

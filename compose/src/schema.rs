@@ -7,9 +7,11 @@ use serde_json::{Map, Value, json};
 
 use crate::capability::{BACKENDS, Capability, OptionValue};
 use crate::limits::Limits;
-use crate::manifest::{ACTOR_LINK, API_VERSION, HTTP_LINK, LIMITS, MANIFEST, Object, PROVIDER_LINK, Shape};
+use crate::manifest::{ACTOR_LINK, HTTP_LINK, LIMITS, MANIFEST, PROVIDER_LINK};
 use crate::trigger::route::{HEADER_LEN_MAX, METHODS, PATH_LEN_MAX};
 use crate::units::{duration_text, size_text};
+use crate::yaml::API_VERSION;
+use crate::yaml::shape::{Object, Shape};
 
 const LABEL: &str = "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$";
 const NAME: &str = "^[a-z0-9-]{1,63}(/[a-z0-9-]{1,63}/[a-z0-9-]{1,63})?$";

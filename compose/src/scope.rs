@@ -7,8 +7,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::excerpt;
 use crate::name::{AppName, NameError, check_labels};
+use crate::text::excerpt;
 
 /// An app, or all apps of a namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

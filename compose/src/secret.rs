@@ -6,8 +6,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::fault::excerpt;
 use crate::name::{PART_LEN_MAX, is_label};
+use crate::text::excerpt;
 
 /// The prefix of the environment variables that a manifest may refer to: its authors must not be able to read all of a
 /// host's environment.

@@ -2,8 +2,9 @@
 //!
 //! Owns the format of the file. It must not know which settings exist: the caller names them.
 
-use crate::fault::{Collector, FaultKind, Faults, Span, Suggestion, excerpt, one_of};
-use crate::manifest::tree::{self, Entry, Node, Value};
+use crate::fault::{Collector, FaultKind, Faults, Span, Suggestion};
+use crate::text::{excerpt, one_of};
+use crate::yaml::tree::{self, Entry, Node, Value};
 
 /// A setting in the file.
 #[derive(Debug, PartialEq, Eq)]

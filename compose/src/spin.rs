@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 
 use self::source::{App, Component, Files, Trigger, Variable};
 use crate::allow::AllowPattern;
-use crate::fault::{Collector, FaultKind, Faults, Span, excerpt};
+use crate::fault::{Collector, FaultKind, Faults, Span};
 use crate::manifest::{Manifest, parse};
 use crate::name::label_from;
 use crate::note::Note;
+use crate::text::excerpt;
 
 /// The longest manifest, in bytes: thousands of components.
 const TEXT_LEN_MAX: usize = 1 << 20;

@@ -5,9 +5,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::excerpt;
+use crate::encoding::known_version;
 use crate::name::{AppName, is_label};
-use crate::record::known_version;
+use crate::text::excerpt;
 
 /// The secret of a token: `weft_`, its name, `_` and random digits.
 #[must_use]
@@ -25,7 +25,7 @@ pub fn name_of(secret: &str) -> Option<&str> {
 /// A token. Its secret is stored nowhere.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRecord {
-    /// [`crate::record::VERSION`].
+    /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
     /// What it may do.

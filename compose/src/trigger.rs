@@ -14,13 +14,13 @@ use std::fmt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::encoding::{RecordError, decode};
 use crate::fault::{FaultKind, Span};
-use crate::key;
-use crate::manifest::read::Reader;
-use crate::manifest::tree::Node;
-use crate::manifest::write::Keys;
+use crate::key_parts;
 use crate::name::{ActorName, AppName, ProviderName};
-use crate::record::{RecordError, decode};
+use crate::yaml::reader::Reader;
+use crate::yaml::tree::Node;
+use crate::yaml::write::Keys;
 use route::RouteRecord;
 use schedule::ScheduleRecord;
 use subscription::SubscriptionRecord;
@@ -45,7 +45,7 @@ pub(crate) trait TriggerRecord: Serialize + DeserializeOwned + PartialEq {
 
     /// The prefix of the keys that a deploy of `app` has to read.
     fn keys_of(app: &AppName) -> String {
-        key::of(Self::PREFIX, app)
+        key_parts::of(Self::PREFIX, app)
     }
 
     /// The app that a key, given without its prefix, belongs to: `Some(None)` if only the record names the app, `None`

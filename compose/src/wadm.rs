@@ -13,9 +13,10 @@ use serde_json::{Value, json};
 
 use self::source::{Item, Settings};
 use crate::fault::{Collector, FaultKind, Faults};
-use crate::manifest::{Manifest, parse, tree};
+use crate::manifest::{Manifest, parse};
 use crate::name::label_from;
 use crate::note::Note;
+use crate::yaml::tree;
 
 struct Converter<'a> {
     app: String,

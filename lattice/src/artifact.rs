@@ -10,20 +10,21 @@ mod pull;
 mod serve;
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+use weft_util::Backoff;
 
 pub use self::pull::SourceError;
-use crate::backoff::Backoff;
 use crate::envelope::{
     ArtifactOperation, ArtifactReply, ArtifactRequest, EnvelopeError, Failure, FailureKind,
 };
@@ -353,7 +354,7 @@ impl Artifacts {
                     }
                 }
             }
-            backoff.wait().await;
+            tokio::time::sleep(backoff.next_exact()).await;
         }
     }
 
@@ -424,7 +425,7 @@ impl Artifacts {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let mut tasks = self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.0.tasks.lock();
         while tasks.try_join_next().is_some() {}
         tasks.spawn(task);
     }
@@ -432,7 +433,7 @@ impl Artifacts {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ArtifactDigest, Running>> {
-        self.fetches.lock().unwrap_or_else(PoisonError::into_inner)
+        self.fetches.lock()
     }
 
     fn chunk_len_max(&self) -> usize {

@@ -8,7 +8,6 @@
 //! `docs/wire.md` documents this for authors of providers in other languages.
 
 pub mod artifact;
-mod backoff;
 pub mod codec;
 pub mod control;
 pub mod envelope;

@@ -12,11 +12,13 @@ mod handle;
 mod pump;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -187,7 +189,7 @@ impl Streams {
 
 impl Shared {
     fn table(&self) -> MutexGuard<'_, BTreeMap<(StreamId, Side), Arc<End>>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     fn ends(&self) -> Vec<Arc<End>> {

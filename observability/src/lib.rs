@@ -18,16 +18,9 @@ pub mod stats;
 pub mod test_collector;
 pub mod trace;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use init::{InitError, LogFormat, Telemetry, TelemetryConfig};
 pub use metrics::{ActorMetrics, HostMetrics, InvocationRecord, Outcome};
 pub use propagation::TraceContext;
-
-/// Telemetry stays in use after a panic, to report it.
-fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// At most `len_max` bytes of `text`.
 fn truncated(text: &str, len_max: usize) -> String {

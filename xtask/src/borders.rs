@@ -1,7 +1,9 @@
 //! Tests that no crate depends on what it must not know, by the table "Crates" in ARCHITECTURE.md.
 //!
 //! Dependencies come from the manifests of the project's crates and from the lock file. So the tests need neither network
-//! nor a build.
+//! nor a build. [`modules`] tests the layers inside the large crates.
+
+mod modules;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
@@ -25,6 +27,7 @@ const BORDERS: &[(&str, &[&str])] = &[
             "wit-parser",
         ],
     ),
+    ("lattice/util", &["weft-*"]),
     (
         "lattice/control",
         &["wasmparser", "wasmtime*", "weft-compose", "wit-parser"],

@@ -6,11 +6,9 @@
 //! Read next: [`key_value`], [`sql`], [`blob_store`], [`messaging`], and [`ordered`], which turns any ordered map into
 //! a key-value backend.
 
-mod backoff;
 pub mod blob_store;
 #[cfg(feature = "test-util")]
 pub mod conformance;
-mod error;
 pub mod key_value;
 pub mod memory;
 pub mod messaging;
@@ -21,12 +19,10 @@ pub mod sql;
 pub mod supervised;
 mod usage;
 
-pub use backoff::Backoff;
 pub use blob_store::{
     BlobError, BlobRead, BlobStore, BlobWriter, Container, ContainerInfo, Listing, Object, ObjectInfo,
     ObjectPage,
 };
-pub use error::{error_chain, find_cause};
 pub use futures::future::BoxFuture;
 pub use key_value::{Bucket, Change, Changes, KeyValue, KeyValueError, Page, Swap, Watch};
 pub use memory::{MemoryBlobStore, MemoryKeyValue};
@@ -35,3 +31,4 @@ pub use reachability::Reachability;
 pub use sql::tables::{SqlTables, TablesError};
 pub use sql::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
 pub use usage::Usage;
+pub use weft_util::{Backoff, error_chain, find_cause};

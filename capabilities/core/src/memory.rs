@@ -6,7 +6,6 @@ mod blob_store;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use crate::key_value::KeyValueError;
 use crate::ordered::{Ordered, Table, Watchers, Write, Written};
 
 pub use blob_store::MemoryBlobStore;
+use parking_lot::{RwLock, RwLockReadGuard};
 
 /// The default limit of a store's size, in bytes: a part of a small machine's memory, and enough for tests.
 pub(crate) const BYTES_MAX_DEFAULT: usize = 256 << 20;
@@ -78,13 +78,13 @@ impl MemoryKeyValue {
 
     /// Makes values expire `ttl` after their last write.
     pub fn with_ttl(mut self, ttl: Duration) -> Self {
-        self.map.get_mut().unwrap_or_else(PoisonError::into_inner).ttl = Some(ttl);
+        self.map.get_mut().ttl = Some(ttl);
         self
     }
 
     fn map(&self) -> Result<RwLockReadGuard<'_, Map>, KeyValueError> {
         self.open()?;
-        Ok(self.map.read().unwrap_or_else(PoisonError::into_inner))
+        Ok(self.map.read())
     }
 
     fn open(&self) -> Result<(), KeyValueError> {
@@ -218,7 +218,7 @@ impl Ordered for MemoryKeyValue {
 
     fn write(&self, write: Write) -> BoxFuture<'_, Result<Written, KeyValueError>> {
         future::lazy(move |_| {
-            let mut map = self.map.write().unwrap_or_else(PoisonError::into_inner);
+            let mut map = self.map.write();
             self.open()?;
             let mut effects = self.watchers.effects();
             let written = write.apply(&mut *map, &mut effects)?;

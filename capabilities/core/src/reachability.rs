@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::backoff::Backoff;
+use crate::Backoff;
 
 /// The first pause after a failed attempt to connect.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);

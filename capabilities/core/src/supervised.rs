@@ -5,8 +5,8 @@
 //! of the last failure.
 
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -121,10 +121,7 @@ impl<C: Clone + Send + Sync + 'static, R: Clone + PartialEq + fmt::Display + Sen
     /// Stops the task, and drops its connection.
     pub fn close(&self) {
         self.refuse();
-        self.task
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .abort_all();
+        self.task.lock().abort_all();
     }
 }
 

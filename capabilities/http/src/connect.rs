@@ -1,7 +1,7 @@
 //! Opens connections: TCP, TLS, HTTP.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -10,6 +10,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -210,18 +211,14 @@ impl Connector {
 
     /// The TLS configuration, created on first use.
     async fn tls(&self) -> Result<Arc<ClientConfig>, HttpError> {
-        if let Some(config) = self.tls_lock().clone() {
+        if let Some(config) = self.tls.lock().clone() {
             return Ok(config);
         }
         let (extra_roots, identity) = (self.extra_roots.clone(), self.identity.clone());
         let made = tokio::task::spawn_blocking(move || config(&extra_roots, identity.as_ref())).await;
         let made = made.map_err(|error| HttpError::Internal(error.to_string()))??;
-        *self.tls_lock() = Some(made.clone());
+        *self.tls.lock() = Some(made.clone());
         Ok(made)
-    }
-
-    fn tls_lock(&self) -> std::sync::MutexGuard<'_, Option<Arc<ClientConfig>>> {
-        self.tls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::connect::Sender;
@@ -72,7 +72,7 @@ pub(crate) struct Pool(Mutex<HashMap<Key, Vec<(Instant, Connection)>>>);
 impl Pool {
     /// Returns an open connection whose address this caller may use.
     pub(crate) fn take(&self, key: &Key, allows: impl Fn(IpAddr) -> bool) -> Option<Connection> {
-        let mut hosts = self.hosts();
+        let mut hosts = self.0.lock();
         let idle = hosts.get_mut(key)?;
         let now = Instant::now();
         idle.retain(|(until, connection)| *until > now && !connection.sender.is_closed());
@@ -93,7 +93,7 @@ impl Pool {
     }
 
     pub(crate) fn keep(&self, key: Key, connection: Connection) {
-        let mut hosts = self.hosts();
+        let mut hosts = self.0.lock();
         let now = Instant::now();
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(&key) {
             hosts.retain(|_, idle| {
@@ -112,10 +112,6 @@ impl Pool {
     }
 
     pub(crate) fn clear(&self) {
-        self.hosts().clear();
-    }
-
-    fn hosts(&self) -> MutexGuard<'_, HashMap<Key, Vec<(Instant, Connection)>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().clear();
     }
 }

@@ -4,13 +4,14 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Uri};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{BodyError, RequestBody};
@@ -77,13 +78,13 @@ impl Replay {
 
     /// Whether the request can be sent from its start.
     pub(crate) fn is_replayable(&self) -> bool {
-        !lock(&self.source).is_lost
+        !self.source.lock().is_lost
     }
 
     /// Returns the request from its start, and a token that is cancelled when its body was sent or dropped. Returns
     /// `None` if the start of the body is lost.
     pub(crate) fn request(&self) -> Option<(Request<RequestBody>, CancellationToken)> {
-        let mut source = lock(&self.source);
+        let mut source = self.source.lock();
         if source.is_lost {
             return None;
         }
@@ -101,10 +102,6 @@ impl Replay {
         *request.headers_mut() = self.headers.clone();
         Some((request, sent))
     }
-}
-
-fn lock(source: &Mutex<Source>) -> MutexGuard<'_, Source> {
-    source.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Source {
@@ -133,7 +130,7 @@ impl Body for Attempt {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = self.get_mut();
-        let mut source = lock(&this.source);
+        let mut source = this.source.lock();
         if source.attempt != this.number {
             return Poll::Ready(Some(Err("the request is being sent again".into())));
         }
@@ -153,12 +150,12 @@ impl Body for Attempt {
     }
 
     fn is_end_stream(&self) -> bool {
-        let source = lock(&self.source);
+        let source = self.source.lock();
         self.at >= source.taken.len() && source.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        let source = lock(&self.source);
+        let source = self.source.lock();
         let again = source.taken.iter().skip(self.at).map(|piece| match piece {
             Piece::Data(data) => data.len() as u64,
             Piece::Trailers(_) => 0,

@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::HttpError;
@@ -61,7 +62,7 @@ impl Cache {
     pub(crate) async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, HttpError> {
         let now = Instant::now();
         {
-            let cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+            let cached = self.cached.lock();
             if let Some((until, addresses)) = cached.get(host)
                 && *until > now
             {
@@ -78,7 +79,7 @@ impl Cache {
         if addresses.is_empty() {
             return Err(HttpError::DnsError("it has no address".to_owned()));
         }
-        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached.lock();
         if cached.len() >= NAMES_MAX {
             cached.retain(|_, (until, _)| *until > now);
         }
@@ -152,6 +153,6 @@ mod tests {
         for name in 0..NAMES_MAX * 2 {
             cache.resolve(&format!("{name}.test")).await.unwrap();
         }
-        assert!(cache.cached.lock().unwrap().len() <= NAMES_MAX);
+        assert!(cache.cached.lock().len() <= NAMES_MAX);
     }
 }

@@ -5,10 +5,11 @@
 //! sometimes (seen with 2.15, for a consumer's first delivery) redelivers it only after the acknowledgement timeout.
 
 use std::collections::{BTreeSet, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::{Message, Subject};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -77,21 +78,17 @@ struct Acks {
 }
 
 impl UnsettledDeliveries {
-    fn lock(&self) -> MutexGuard<'_, Acks> {
-        self.0.acks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn add(&self, acks: &str) {
-        self.lock().held.insert(acks.to_owned());
+        self.0.acks.lock().held.insert(acks.to_owned());
     }
 
     pub(crate) fn remove(&self, acks: &str) {
-        self.lock().held.remove(acks);
+        self.0.acks.lock().held.remove(acks);
     }
 
     /// A delivery was dropped, and is to be returned as soon as possible.
     pub(crate) fn give_up(&self, acks: &str) {
-        let mut all = self.lock();
+        let mut all = self.0.acks.lock();
         all.held.remove(acks);
         all.due.push(acks.to_owned());
         drop(all);
@@ -100,7 +97,7 @@ impl UnsettledDeliveries {
 
     /// A delivery was refused, and is to be returned after `delay`.
     pub(crate) fn refuse(&self, acks: &str, delay: Duration) {
-        let mut all = self.lock();
+        let mut all = self.0.acks.lock();
         all.held.remove(acks);
         all.refused.insert((Instant::now() + delay, acks.to_owned()));
         drop(all);
@@ -111,7 +108,7 @@ impl UnsettledDeliveries {
     pub(crate) async fn due(&self) {
         loop {
             let next = {
-                let mut all = self.lock();
+                let mut all = self.0.acks.lock();
                 let now = Instant::now();
                 while all.refused.first().is_some_and(|(due, _)| *due <= now) {
                     let due = all.refused.pop_first();
@@ -132,7 +129,7 @@ impl UnsettledDeliveries {
     /// Returns all due deliveries to the server, for any member of the group. If this fails, the server redelivers them
     /// after their timeout.
     pub(crate) async fn give_back(&self, connection: Option<&Connection>) {
-        let due = std::mem::take(&mut self.lock().due);
+        let due = std::mem::take(&mut self.0.acks.lock().due);
         let Some(connection) = connection else { return };
         for acks in due {
             drop(connection.publish(acks.into(), None, None, "-NAK".into()).await);
@@ -140,14 +137,14 @@ impl UnsettledDeliveries {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        let all = self.lock();
+        let all = self.0.acks.lock();
         all.held.is_empty() && all.refused.is_empty() && all.due.is_empty()
     }
 
     /// Restarts the acknowledgement timeouts of all deliveries.
     pub(crate) async fn renew(&self, connection: &Connection) {
         let held: Vec<_> = {
-            let all = self.lock();
+            let all = self.0.acks.lock();
             let refused = all.refused.iter().map(|(_, acks)| acks);
             all.held.iter().chain(refused).cloned().collect()
         };

@@ -4,10 +4,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Handle;
@@ -398,13 +400,9 @@ impl Connections {
         }
     }
 
-    fn server(&self) -> MutexGuard<'_, Reachability<String>> {
-        self.server.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Fails with the reason of the last failure, until it is time to try again.
     pub(crate) fn check_pause(&self) -> Result<(), SqlError> {
-        match self.server().pause() {
+        match self.server.lock().pause() {
             None => Ok(()),
             Some(reason) => Err(SqlError::Unavailable {
                 message: reason.clone(),
@@ -416,7 +414,7 @@ impl Connections {
     /// several hosts it may take longer than a caller waits: run it by [`Connections::spawn`].
     pub(crate) async fn open(&self) -> Result<Session, SqlError> {
         let opened = self.connector.clone().session().await;
-        let mut server = self.server();
+        let mut server = self.server.lock();
         match &opened {
             Ok(_) => server.connected(),
             Err(SqlError::Unavailable { message }) => {
@@ -437,7 +435,7 @@ impl Connections {
 
     /// The error for a caller that has waited long enough for a connection.
     pub(crate) fn unanswered(&self) -> SqlError {
-        let reason = self.server().reason().cloned();
+        let reason = self.server.lock().reason().cloned();
         SqlError::Unavailable {
             message: reason.unwrap_or_else(|| "no server has answered yet".to_owned()),
         }

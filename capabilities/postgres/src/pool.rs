@@ -5,10 +5,12 @@
 //! a session, or at its limit uses one of another runtime. [`super::connect`] opens and checks sessions.
 
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Handle, Id};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout_at;
@@ -125,7 +127,7 @@ impl Pool {
     }
 
     fn idle(&self) -> MutexGuard<'_, Option<Vec<Session>>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock()
     }
 
     /// Refuses new and waiting callers, and closes the idle sessions. The others are closed after their use.

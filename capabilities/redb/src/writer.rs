@@ -1,11 +1,12 @@
 //! The writer thread: commits waiting writes together, and acknowledges them when they are on disk.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use redb::{Database, Durability, ReadableTable};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use weft_capabilities::KeyValueError;
@@ -81,7 +82,7 @@ impl Writer {
 
     /// Queues a write, and returns when it is on disk. If the future is dropped, a queued write still happens.
     pub(crate) async fn write(&self, write: Write) -> Result<Written, KeyValueError> {
-        let jobs = self.jobs().clone().ok_or(KeyValueError::Closed)?;
+        let jobs = self.jobs.lock().clone().ok_or(KeyValueError::Closed)?;
         let kib = u32::try_from(write.len() >> 10)
             .unwrap_or(u32::MAX)
             .clamp(1, QUEUE_KIB_MAX);
@@ -106,20 +107,16 @@ impl Writer {
     }
 
     pub(crate) async fn close(&self) {
-        drop(self.jobs().take());
+        drop(self.jobs.lock().take());
         // The error is the signal: the thread has dropped its sender.
         while self.ended.clone().changed().await.is_ok() {}
-    }
-
-    fn jobs(&self) -> std::sync::MutexGuard<'_, Option<mpsc::Sender<Job>>> {
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Writer {
     /// Waits for accepted writes, and closes the file. Hosts call [`Writer::close`] first, so that this does not block.
     fn drop(&mut self) {
-        drop(self.jobs().take());
+        drop(self.jobs.lock().take());
         if let Some(thread) = self.thread.take() {
             // After a panic of the thread, each waiting caller got an error.
             drop(thread.join());

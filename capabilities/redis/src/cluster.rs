@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_ok;
+use parking_lot::{Mutex, MutexGuard};
 use redis::{Cmd, Value};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -59,7 +60,7 @@ struct Nodes {
 
 impl Nodes {
     fn pools(&self) -> MutexGuard<'_, BTreeMap<Address, Arc<ConnectionPool>>> {
-        self.pools.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pools.lock()
     }
 
     fn get(&self, address: Address) -> Result<Arc<ConnectionPool>, KeyValueError> {

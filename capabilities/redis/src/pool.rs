@@ -4,8 +4,9 @@
 //! host serves on one runtime for each core. The first connection is made when the store is opened. Callers and the log
 //! get its errors, and it serves all callers whose runtime has no connection, or none yet.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use redis::aio::PubSub;
 use redis::{Cmd, RedisResult, Value};
 use tokio::runtime::{Handle, Id};
@@ -107,7 +108,7 @@ impl ConnectionPool {
 
     /// The connection of `runtime`, if it is up. Starts one if there is none.
     fn own(&self, runtime: Id) -> Option<ConnectionHandle> {
-        let others = self.others.read().unwrap_or_else(PoisonError::into_inner);
+        let others = self.others.read();
         let pool = others.as_ref()?;
         let own = pool.iter().find(|pooled| pooled.runtime == runtime);
         if let Some(handle) = own.and_then(PooledConnection::up) {
@@ -125,7 +126,7 @@ impl ConnectionPool {
     }
 
     fn begin(&self, runtime: Id) {
-        let mut others = self.others.write().unwrap_or_else(PoisonError::into_inner);
+        let mut others = self.others.write();
         let Some(pool) = others.as_mut() else { return };
         pool.retain(|pooled| !pooled.link.is_closed());
         if pool.len() >= self.others_max || pool.iter().any(|pooled| pooled.runtime == runtime) {
@@ -140,7 +141,7 @@ impl ConnectionPool {
     /// Refuses new operations.
     pub(crate) fn refuse(&self) {
         self.first.link.refuse();
-        let others = self.others.read().unwrap_or_else(PoisonError::into_inner);
+        let others = self.others.read();
         for pooled in others.iter().flatten() {
             pooled.link.refuse();
         }
@@ -148,7 +149,7 @@ impl ConnectionPool {
 
     /// Closes all connections.
     pub(crate) fn close(&self) {
-        let others = self.others.write().unwrap_or_else(PoisonError::into_inner).take();
+        let others = self.others.write().take();
         for pooled in others.into_iter().flatten() {
             pooled.link.close();
         }

@@ -1,12 +1,13 @@
 //! The key-value store of another host or process.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -110,7 +111,7 @@ impl RemoteKeyValue {
         };
         let (watcher, changes) = changes();
         let stop = self.watching.child_token();
-        let mut watches = self.watches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watches = self.watches.lock();
         while watches.try_join_next().is_some() {}
         watches.spawn(watching.forward(watcher, stop.clone()));
         Ok(changes.until(stop.drop_guard()))

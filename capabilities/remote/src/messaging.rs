@@ -4,11 +4,12 @@
 //! subscribers and groups. It may lose messages, so they are delivered at most once.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OnceCell, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -210,11 +211,11 @@ impl Inner {
     }
 
     fn pending(&self) -> MutexGuard<'_, PendingRequests> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.tasks.lock();
         while tasks.try_join_next().is_some() {}
         tasks.spawn(task);
     }
@@ -349,7 +350,7 @@ impl Messaging for LatticeMessaging {
             self.0.closed.cancel();
             self.0.pending().waiting.clear();
             let mut tasks = {
-                let mut tasks = self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut tasks = self.0.tasks.lock();
                 std::mem::take(&mut *tasks)
             };
             while tasks.join_next().await.is_some() {}

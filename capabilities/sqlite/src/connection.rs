@@ -1,19 +1,20 @@
 //! A connection: its settings, what statements it allows, and what stops one that runs too long.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization, TransactionOperation};
 use rusqlite::limits::Limit;
 use rusqlite::{OpenFlags, Result};
 use weft_capabilities::sql::{PARAMS_BYTES_MAX, PARAMS_LEN_MAX, STATEMENT_LEN_MAX};
 
-use crate::error::OpenError;
+use crate::SqliteOptions;
+use crate::error::{self, OpenError};
 use crate::job::JobState;
-use crate::{SqliteOptions, error};
 
 /// Steps of SQLite's virtual machine between two checks of the deadline: some 20 us.
 const STEPS_PER_LOOK: i32 = 1_000;
@@ -155,14 +156,14 @@ impl Connection {
         job_state: Option<JobState>,
         work: impl FnOnce(&Self) -> T,
     ) -> (T, Option<Stop>) {
-        *self.watch() = Watch {
+        *self.watch.lock() = Watch {
             looks_left: job_state.is_none().then_some(INLINE_LOOKS),
             deadline,
             job_state,
             stopped: None,
         };
         let done = work(self);
-        let mut watch = self.watch();
+        let mut watch = self.watch.lock();
         watch.deadline = None;
         watch.job_state = None;
         watch.looks_left = None;
@@ -219,14 +220,6 @@ impl Connection {
     pub(crate) fn take_changes_schema(&self) -> bool {
         self.rules.changes_schema.swap(false, Ordering::Relaxed)
     }
-
-    fn watch(&self) -> MutexGuard<'_, Watch> {
-        lock(&self.watch)
-    }
-}
-
-fn lock(watch: &Mutex<Watch>) -> MutexGuard<'_, Watch> {
-    watch.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn set_up(
@@ -264,14 +257,14 @@ fn set_up(
     sqlite.progress_handler(
         STEPS_PER_LOOK,
         Some(move || {
-            let mut watch = lock(&stop);
+            let mut watch = stop.lock();
             watch.stopped = watch.look();
             watch.stopped.is_some()
         }),
     )?;
     let busy = watch.clone();
     sqlite.busy_handler(Some(move |_| {
-        let mut watch = lock(&busy);
+        let mut watch = busy.lock();
         // A caller's thread does not wait: a reader thread restarts the statement.
         watch.stopped = if watch.looks_left.is_some() {
             Some(Stop::Long)

@@ -1,9 +1,10 @@
 //! The jobs that are sent to a thread, and how their callers wait for the answers.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use weft_capabilities::sql::execution::{Effect, Output};
 use weft_capabilities::sql::schema::Script;
@@ -136,7 +137,7 @@ impl Queue {
 
     /// Adds a job that another thread had started. Never waits.
     pub(crate) fn pass_on(&self, job: Job) {
-        let jobs = self.jobs();
+        let jobs = self.jobs.lock();
         let refused = match jobs.as_ref().map(|jobs| jobs.try_send(job)) {
             None => return,
             Some(Ok(())) => return,
@@ -150,11 +151,7 @@ impl Queue {
 
     /// Refuses new jobs. Queued ones still run.
     pub(crate) fn close(&self) {
-        self.jobs().take();
-    }
-
-    fn jobs(&self) -> std::sync::MutexGuard<'_, Option<mpsc::Sender<Job>>> {
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.jobs.lock().take();
     }
 
     async fn ask<T>(
@@ -163,7 +160,7 @@ impl Queue {
         deadline: Instant,
         task: impl FnOnce(Reply<T>) -> Task,
     ) -> Result<T, SqlError> {
-        let jobs = self.jobs().clone().ok_or(SqlError::Closed)?;
+        let jobs = self.jobs.lock().clone().ok_or(SqlError::Closed)?;
         let kib = u32::try_from(bytes >> 10)
             .unwrap_or(u32::MAX)
             .clamp(1, QUEUE_KIB_MAX);

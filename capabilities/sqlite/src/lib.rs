@@ -12,7 +12,7 @@
 //! parsed there: statements are prepared on reader threads, SQLite does not prepare them again for new parameters, and
 //! no change of the schema is committed during such a read. What remains is the virtual machine, which only recurses in
 //! a few functions, for patterns and JSON. The worst that the limits allow was measured to need between 96 and 160 KiB
-//! (`tests/stack.rs` enforces the latter).
+//! (`tests/it/stack.rs` enforces the latter).
 
 mod connection;
 mod copy;

@@ -3,11 +3,12 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use weft_capabilities::sql::execution::{Effect, Output};
 use weft_capabilities::sql::{Rows, SqlError, SqlValue};
@@ -182,7 +183,7 @@ impl Drop for Readers {
 
 impl Pool {
     fn idle(&self) -> MutexGuard<'_, Option<Vec<Reader>>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock()
     }
 
     /// Waits for a connection. There are as many as threads, and callers use one for a moment only.
@@ -193,7 +194,7 @@ impl Pool {
                 return Some(reader);
             }
             self.waiting.fetch_add(1, Ordering::Relaxed);
-            idle = self.freed.wait(idle).unwrap_or_else(PoisonError::into_inner);
+            self.freed.wait(&mut idle);
             self.waiting.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -213,10 +214,7 @@ impl Pool {
 
 fn serve(pool: &Pool, jobs: &Mutex<mpsc::Receiver<Job>>, writer: &Queue) {
     loop {
-        let job = jobs
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .blocking_recv();
+        let job = jobs.lock().blocking_recv();
         let Some(job) = job else { return };
         if !job.job_state.start() {
             continue;

@@ -4,7 +4,8 @@
 //! backend's own. So a change is only committed while no read runs on a caller's thread, and each change has a number.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, TryLockError};
+
+use parking_lot::{RwLock, RwLockReadGuard};
 
 /// The number of the committed schema.
 #[derive(Debug, Default)]
@@ -17,11 +18,7 @@ pub(crate) struct Schema {
 impl Schema {
     /// Prevents changes for the lifetime of the guard. `None` if a change is being committed.
     pub(crate) fn try_hold(&self) -> Option<RwLockReadGuard<'_, ()>> {
-        match self.changing.try_read() {
-            Ok(held) => Some(held),
-            Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
+        self.changing.try_read()
     }
 
     /// The current number. During a change, this is the old one.
@@ -31,7 +28,7 @@ impl Schema {
 
     /// Runs `commit`, and then increments the number, whether that succeeded or not.
     pub(crate) fn change<T>(&self, commit: impl FnOnce() -> T) -> T {
-        let _changing = self.changing.write().unwrap_or_else(PoisonError::into_inner);
+        let _changing = self.changing.write();
         let done = commit();
         self.number.fetch_add(1, Ordering::AcqRel);
         done

@@ -7,12 +7,14 @@ use sha2::{Digest as _, Sha256};
 
 use crate::capability::is_single_host;
 use crate::deploy::{Record, Records};
+use crate::encoding::VERSION;
 use crate::fault::{Collector, FaultKind};
 use crate::key;
+use crate::link::LinkTarget;
 use crate::manifest::{ComponentRef, Manifest};
 use crate::mount::key_of_files;
 use crate::name::HostName;
-use crate::record::{ActorRecord, LinkRecord, LinkTarget, ProviderRecord, VERSION};
+use crate::record::{ActorRecord, LinkRecord, ProviderRecord};
 use crate::trigger::{Trigger, differing};
 
 /// The sha256 of the manifest's canonical text, in hexadecimal digits.

@@ -2,10 +2,11 @@
 
 use super::{Change, CurrentApp, Record};
 use crate::diff::Sign;
+use crate::encoding::VERSION;
 use crate::fault::FaultKind;
 use crate::key;
 use crate::name::{ActorName, HostName};
-use crate::record::{PlacementRecord, VERSION};
+use crate::record::PlacementRecord;
 
 /// Places an actor on a host. An actor with placements runs only on the hosts that they name.
 ///

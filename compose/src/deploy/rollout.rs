@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 
 use super::{Change, Claims, CurrentApp, desired, plan_revision};
 use crate::diff::Sign;
+use crate::encoding::{VERSION, encode};
 use crate::fault::{Collector, Faults};
 use crate::key::{self, Key};
 use crate::manifest::{Manifest, parse};
 use crate::name::{ActorName, HostName, ProviderName};
-use crate::record::{ActorRecord, AppRecord, LinkRecord, VERSION, encode};
+use crate::record::{ActorRecord, AppRecord, LinkRecord};
 use crate::revision::{RevisionRecord, manifest_of, parts_of};
 use crate::rollout::{Phase, RolloutRecord};
 

@@ -73,7 +73,7 @@ fn write(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::VERSION;
+    use crate::encoding::VERSION;
 
     fn record(version: u64) -> SecretRecord {
         SecretRecord {

@@ -6,6 +6,7 @@ use super::CurrentApp;
 use crate::key;
 use crate::manifest::{Actor, ComponentRef, HostSelector, Link, Manifest, Provider};
 use crate::mount::Mount;
+use crate::revision::{RevisionRecord, parts_of};
 use crate::secret::SecretSource;
 use crate::trigger::{DeclaredTrigger, Trigger};
 
@@ -103,4 +104,16 @@ impl CurrentApp {
         let labels = BTreeMap::new();
         Some(HostSelector { host, labels })
     }
+}
+
+/// The records by which the current revision of an app is retained, by their keys. None if the app is not deployed.
+#[must_use]
+pub fn retain(current: &CurrentApp) -> Vec<(String, RevisionRecord)> {
+    let (Some(app), Some(manifest)) = (&current.app, current.manifest()) else {
+        return Vec::new();
+    };
+    let records = parts_of(&app.record, &manifest).into_iter();
+    records
+        .map(|record| (key::revision(&record.app, record.revision, record.part), record))
+        .collect()
 }

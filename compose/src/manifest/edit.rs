@@ -1,7 +1,7 @@
 //! Adds entries to the text of a manifest, and leaves the rest as its authors wrote it.
 
-use super::tree::{self, Entry, Node, Value};
 use crate::fault::{Collector, Span};
+use crate::yaml::tree::{self, Entry, Node, Value};
 
 /// `text` with another entry in the map that the keys in `path` lead to; missing maps are added. `entry` is a line of YAML
 /// in flow style, or a key and such lines below it. `None` if the map is written in a way that this can't extend.

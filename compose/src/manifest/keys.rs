@@ -2,98 +2,9 @@
 //!
 //! Each `about` is what an editor shows to authors of manifests: a noun phrase or an imperative, with default and unit.
 
-use std::ops::RangeInclusive;
-use std::time::Duration;
-
-use crate::limits as range;
 use crate::trigger::{route, schedule, subscription, watch};
-use crate::{call, placement, rollout};
-
-/// A map with a fixed set of keys.
-pub(crate) struct Object {
-    /// What faults call it, for example "an actor".
-    pub(crate) place: &'static str,
-    pub(crate) keys: &'static [Key],
-}
-
-impl Object {
-    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> + Clone {
-        self.keys.iter().map(|key| key.name)
-    }
-
-    pub(crate) fn has(&self, name: &str) -> bool {
-        self.names().any(|known| known == name)
-    }
-}
-
-pub(crate) struct Key {
-    pub(crate) name: &'static str,
-    pub(crate) required: bool,
-    pub(crate) about: &'static str,
-    pub(crate) shape: Shape,
-}
-
-/// The type of a value.
-pub(crate) enum Shape {
-    ApiVersion,
-    Label,
-    Text {
-        len_max: usize,
-    },
-    Component,
-    Count(RangeInclusive<u64>),
-    Duration(RangeInclusive<Duration>),
-    Size(RangeInclusive<u64>),
-    Function,
-    Bool,
-    /// The name of a provider or an actor, short or full.
-    Name,
-    Allow,
-    Capability,
-    Backend,
-    BackendConfig,
-    Host,
-    Path,
-    Method,
-    /// A text with a grammar that the parser checks. Editors get `pattern`, the closest regular expression.
-    Pattern {
-        pattern: &'static str,
-        len_max: usize,
-        examples: &'static [&'static str],
-    },
-    Config,
-    /// [`LIMITS`].
-    Limits,
-    Headers,
-    List(&'static Shape),
-    /// A map from names to objects.
-    Named(&'static Object),
-    /// A map from interfaces to link targets.
-    Links,
-    /// A map from names to sources of secrets.
-    Secrets,
-    /// An app, or all apps of a namespace.
-    Apps,
-    Object(&'static Object),
-}
-
-pub(crate) const fn required(name: &'static str, about: &'static str, shape: Shape) -> Key {
-    Key {
-        name,
-        required: true,
-        about,
-        shape,
-    }
-}
-
-pub(crate) const fn optional(name: &'static str, about: &'static str, shape: Shape) -> Key {
-    Key {
-        name,
-        required: false,
-        about,
-        shape,
-    }
-}
+use crate::yaml::shape::{Key, Object, Shape, optional, required};
+use crate::{call, limits as range, placement, rollout};
 
 /// Bytes of an app's version, which is a label of metrics.
 pub(crate) const VERSION_LEN_MAX: usize = 63;
@@ -108,9 +19,6 @@ pub(crate) const CONFIG_KEY_LEN_MAX: usize = 255;
 /// Arguments of a provider's process, and bytes of each.
 pub(crate) const ARGUMENTS_MAX: usize = 64;
 pub(crate) const ARGUMENT_LEN_MAX: usize = 4 << 10;
-/// Labels of hosts, and bytes of a label's key and value: the limits of `weft host`.
-pub const HOST_LABELS_MAX: usize = 32;
-pub const HOST_LABEL_LEN_MAX: usize = 63;
 /// Bytes of a value of an actor's configuration: the control store writes whole records to its log.
 pub(crate) const CONFIG_VALUE_LEN_MAX: usize = 64 << 10;
 

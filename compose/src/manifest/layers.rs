@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::tree::{Entry, Node, Value};
 use crate::fault::{Fault, FaultKind, Faults};
+use crate::yaml::tree::{Entry, Node, Value};
 
 /// A text whose parts override those of earlier ones.
 #[derive(Debug, Clone, Copy)]

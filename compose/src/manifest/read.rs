@@ -1,30 +1,31 @@
 //! Builds the model from the YAML tree, and collects all faults.
 //!
-//! Owns how each key is read; `value` reads single values, and `check` checks parts against each other. A part with a
+//! Owns how each key is read; `check` checks parts against each other. A part with a
 //! fault is left out of the model, but its name is remembered, so that one mistake is reported once.
 
 mod check;
 mod environment;
-mod value;
 
-use std::collections::btree_map as map;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map as map};
 
 use crate::capability::{BACKENDS, Capability, OUTSIDE, OptionValue, backend};
-use crate::fault::{Collector, FaultKind, Faults, Spanned, Suggestion, excerpt, one_of};
+use crate::fault::{Collector, FaultKind, Faults, Spanned, Suggestion};
 use crate::limits::Limits;
-use crate::link::{LinkKey, check_interface, check_link_conflict};
+use crate::link::{LinkKey, LinkTarget, check_interface, check_link_conflict};
 use crate::manifest::keys::{self, ACTOR_LINK, HTTP_LINK, LINK, MANIFEST, PROVIDER_LINK};
 use crate::manifest::layers::{self, Layer};
-use crate::manifest::read::value::Fields;
-use crate::manifest::tree::{self, Entry, Node};
-use crate::manifest::{API_VERSION, Actor, ComponentRef, HostSelector, Link, Manifest, Provider};
+use crate::manifest::{Actor, ComponentRef, HostSelector, Link, Manifest, Provider};
 use crate::name::{ActorName, AppName, DEFAULT_NAMESPACE, HostName, ProviderName};
 use crate::placement::Placement;
-use crate::record::{CommandRecord, LinkTarget};
+use crate::record::CommandRecord;
 use crate::rollout::Strategy;
 use crate::scope::AppPattern;
 use crate::secret::{SecretSource, Template};
+use crate::text::{excerpt, one_of};
+use crate::yaml::API_VERSION;
+use crate::yaml::reader::Reader;
+use crate::yaml::tree::{self, Entry, Node};
+use crate::yaml::value::Fields;
 
 /// Parses a manifest. Faults call it `file_name`.
 ///
@@ -74,17 +75,6 @@ pub fn parse_layers(texts: &[Layer<'_>]) -> Result<Manifest, Faults> {
     let manifest = root.and_then(|root| reader.manifest(file_name, &root));
     let read = reader.faults.finish(manifest);
     read.map_err(|faults| layers::located(faults, texts, &starts))
-}
-
-pub(crate) struct Reader {
-    pub(crate) faults: Collector,
-    namespace: String,
-    app: String,
-    /// Names of the app's actors, including those with faults.
-    actors: BTreeSet<String>,
-    providers: BTreeSet<String>,
-    /// The capability of each provider without faults.
-    capabilities: BTreeMap<String, Capability>,
 }
 
 impl Reader {
@@ -614,31 +604,6 @@ impl Reader {
         env
     }
 
-    /// Reads labels of hosts.
-    pub(crate) fn host_labels(&mut self, entry: Option<&Entry>) -> BTreeMap<String, String> {
-        let mut labels = BTreeMap::new();
-        let Some(given) = entry else { return labels };
-        let found = self.faults.count();
-        for label in self.entries(entry) {
-            let value = self.text(&label.key, &label.node);
-            if self.fits("the key", &label.key, keys::HOST_LABEL_LEN_MAX, label.key_span)
-                && let Some(value) = value
-                && self.fits(&label.key, value, keys::HOST_LABEL_LEN_MAX, label.node.span)
-            {
-                labels.insert(label.key.clone(), value.to_owned());
-            }
-        }
-        let is_one = |text: &String| !text.is_empty() && !text.contains(char::is_control);
-        let are_labels = (1..=keys::HOST_LABELS_MAX).contains(&labels.len())
-            && labels.iter().all(|(key, value)| is_one(key) && is_one(value));
-        if !are_labels && self.faults.count() == found {
-            self.faults.push(given.node.span, || FaultKind::Command {
-                reason: "expected 1 to 32 labels of hosts as `KEY: VALUE`, which `weft host --label KEY=VALUE` sets",
-            });
-        }
-        labels
-    }
-
     /// Checks the references to secrets in a text, and returns it as it is written.
     fn template(&mut self, what: &str, node: &Node) -> Option<String> {
         let text = self.text(what, node)?;
@@ -665,27 +630,6 @@ impl Reader {
                 });
         }
         capability
-    }
-
-    /// The full name of this app's provider `name`.
-    pub(crate) fn own_provider(&self, name: &str) -> Option<ProviderName> {
-        ProviderName::new(&self.namespace, &self.app, name).ok()
-    }
-
-    /// The provider that a trigger names.
-    pub(crate) fn provider_of(&mut self, fields: &Fields<'_>) -> Option<Spanned<ProviderName>> {
-        let entry = fields.get("provider")?;
-        let name = self.target_name(entry, ProviderName::new)?;
-        Some(Spanned::new(name, entry.node.span))
-    }
-
-    /// The actor of this app that a trigger names.
-    pub(crate) fn actor_of(&mut self, fields: &Fields<'_>) -> Option<Spanned<ActorName>> {
-        let entry = fields.get("actor")?;
-        let name = self.label(&entry.node)?;
-        self.known_actor(&name, entry.node.span);
-        let name = ActorName::new(&self.namespace, &self.app, &name).ok()?;
-        Some(Spanned::new(name, entry.node.span))
     }
 }
 

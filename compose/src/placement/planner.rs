@@ -7,9 +7,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::{HOSTS_MAX, Placement};
+use super::{HOSTS_MAX, Placement, has_labels};
 use crate::name::{ActorName, HostName};
-use crate::record::has_labels;
 
 /// The most hosts that an explanation names, and the most labels of each.
 const EXPLAINED_MAX: usize = 3;

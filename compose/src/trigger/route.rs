@@ -15,14 +15,15 @@ use serde::{Deserialize, Serialize};
 pub use self::pattern::normal_path;
 pub(crate) use self::pattern::{HEADER_LEN_MAX, METHODS, PATH_LEN_MAX};
 use super::{DeclaredTrigger, Trigger, TriggerRecord, differing};
-use crate::fault::{FaultKind, Suggestion, excerpt, one_of};
-use crate::key::{KEY_LEN_MAX, escape, unescape};
-use crate::manifest::keys::{Object, Shape, optional, required};
-use crate::manifest::read::Reader;
-use crate::manifest::tree::{Entry, Node};
-use crate::manifest::write::{Keys, Yaml, texts};
+use crate::encoding::{VERSION, known_version};
+use crate::fault::{FaultKind, Suggestion};
+use crate::key_parts::{KEY_LEN_MAX, escape, unescape};
 use crate::name::{ActorName, AppName, ProviderName};
-use crate::record::{VERSION, known_version};
+use crate::text::{excerpt, one_of};
+use crate::yaml::reader::Reader;
+use crate::yaml::shape::{Object, Shape, optional, required};
+use crate::yaml::tree::{Entry, Node};
+use crate::yaml::write::{Keys, Yaml, texts};
 
 /// Ends the path of a claim of an exact route. No path has a space.
 pub const EXACT: &str = " exactly";

@@ -13,13 +13,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeclaredTrigger, Trigger, TriggerRecord, differing};
 use crate::call::{self, ActorCall};
-use crate::fault::{FaultKind, Span, excerpt};
-use crate::manifest::keys::{Object, Shape, optional, required};
-use crate::manifest::read::Reader;
-use crate::manifest::tree::{Entry, Node};
-use crate::manifest::write::Keys;
+use crate::encoding::{VERSION, known_version};
+use crate::fault::{FaultKind, Span};
 use crate::name::{ActorName, AppName, ProviderName, ScheduleName};
-use crate::record::{VERSION, known_version};
+use crate::text::excerpt;
+use crate::yaml::reader::Reader;
+use crate::yaml::shape::{Object, Shape, optional, required};
+use crate::yaml::tree::{Entry, Node};
+use crate::yaml::write::Keys;
 
 /// The longest cron expression, in bytes: each minute and hour can be listed.
 pub(crate) const EVERY_LEN_MAX: usize = 512;

@@ -9,13 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeclaredTrigger, Trigger, TriggerRecord, differing, parse_key};
 use crate::capability::Capability;
-use crate::fault::{FaultKind, excerpt};
-use crate::manifest::keys::{Object, Shape, optional, required};
-use crate::manifest::read::Reader;
-use crate::manifest::tree::Node;
-use crate::manifest::write::Keys;
+use crate::encoding::{VERSION, known_version};
+use crate::fault::FaultKind;
 use crate::name::{ActorName, AppName, ProviderName};
-use crate::record::{VERSION, known_version};
+use crate::text::excerpt;
+use crate::yaml::reader::Reader;
+use crate::yaml::shape::{Object, Shape, optional, required};
+use crate::yaml::tree::Node;
+use crate::yaml::write::Keys;
 
 /// The longest subject of a subscription, in bytes: together with two full names it is a key of the control store.
 pub const SUBJECT_LEN_MAX: usize = 100;

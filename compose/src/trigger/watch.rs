@@ -9,20 +9,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeclaredTrigger, Trigger, TriggerRecord, differing, parse_key};
 use crate::capability::Capability;
-use crate::fault::{FaultKind, excerpt};
-use crate::manifest::keys::{Object, Shape, optional, required};
-use crate::manifest::read::Reader;
-use crate::manifest::tree::Node;
-use crate::manifest::write::Keys;
+use crate::encoding::{VERSION, known_version};
+use crate::fault::FaultKind;
+use crate::limits::{WATCH_BUCKET_LEN_MAX, WATCHED_LEN_MAX};
 use crate::name::{ActorName, AppName, ProviderName};
-use crate::record::{VERSION, known_version};
-
-/// The longest name of a watched bucket, in bytes.
-pub const BUCKET_LEN_MAX: usize = 100;
-
-/// The longest name of a bucket and prefix of its keys together, in bytes: with two full names they are a key of the
-/// control store.
-pub(crate) const WATCHED_LEN_MAX: usize = 120;
+use crate::text::excerpt;
+use crate::yaml::reader::Reader;
+use crate::yaml::shape::{Object, Shape, optional, required};
+use crate::yaml::tree::Node;
+use crate::yaml::write::Keys;
 
 /// A watch of an actor on keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +74,7 @@ pub(crate) static KEYS: Object = Object {
             "Bucket to watch, by the name with which actors open it.",
             Shape::Pattern {
                 pattern: "^[!-.0-~]+$",
-                len_max: BUCKET_LEN_MAX,
+                len_max: WATCH_BUCKET_LEN_MAX,
                 examples: &[],
             },
         ),
@@ -201,7 +196,8 @@ impl TriggerRecord for WatchRecord {
 
 /// Whether a text is the name of a bucket to watch: printable ASCII without spaces and `/`.
 fn is_bucket(text: &str) -> bool {
-    (1..=BUCKET_LEN_MAX).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic() && b != b'/')
+    (1..=WATCH_BUCKET_LEN_MAX).contains(&text.len())
+        && text.bytes().all(|b| b.is_ascii_graphic() && b != b'/')
 }
 
 /// Whether a text is a prefix of keys in `bucket`: printable ASCII without spaces. An empty one matches all keys.
@@ -218,14 +214,14 @@ mod tests {
         for text in ["a", "carts-2024", "a:b", "*"] {
             assert!(is_bucket(text), "{text} was refused");
         }
-        let long = "a".repeat(BUCKET_LEN_MAX + 1);
+        let long = "a".repeat(WATCH_BUCKET_LEN_MAX + 1);
         for text in ["", "a/b", "a b", "ä", "a\0", &long] {
             assert!(!is_bucket(text), "{text} was accepted");
         }
         assert!(is_prefix("a", "") && is_prefix("a", "user/1/") && !is_prefix("a", "a b"));
         assert!(!is_prefix(
             &long[1..],
-            &"k".repeat(WATCHED_LEN_MAX - BUCKET_LEN_MAX + 1)
+            &"k".repeat(WATCHED_LEN_MAX - WATCH_BUCKET_LEN_MAX + 1)
         ));
     }
 }

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde_json::Value as Json;
 
 use crate::fault::Span;
-use crate::manifest::tree::{Entry, Node, Value};
+use crate::yaml::tree::{Entry, Node, Value};
 
 /// A value, or the place where it is missing.
 #[derive(Clone, Copy)]

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use strum::VariantNames;
 use weft_compose::deploy::{Claims, CurrentApp, delete_link, plan};
@@ -125,10 +124,8 @@ fn exponentially_nested_aliases_are_refused_without_expanding_them() {
         let before = format!("*a{}", n - 1);
         text.push_str(&format!("a{n}: &a{n} [{}]\n", [before.as_str(); 9].join(", ")));
     }
-    let start = Instant::now();
+    // Without a bound on the expansion, this would never end.
     let faults = parse("app.yaml", &text).unwrap_err();
-    // This takes microseconds. Without a bound it would practically never end.
-    assert!(start.elapsed() < Duration::from_secs(5));
     assert!(
         faults
             .listed

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use proptest::collection::btree_map;
 use proptest::option;
 use proptest::prelude::*;
+use weft_compose::encoding::VERSION;
 use weft_compose::manifest::{Actor, ComponentRef, HostSelector, Link, Manifest, Provider};
-use weft_compose::record::VERSION;
 use weft_compose::{
     Capability, Limits, LinkTarget, RouteRecord, SubscriptionRecord, Trigger, WatchRecord, parse,
 };

@@ -8,6 +8,7 @@ mod docs;
 mod fuzz;
 mod good;
 mod lifecycle;
+mod migration;
 mod planner;
 mod records;
 mod revisions;

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use weft_compose::placement::Placement;
 use weft_compose::placement::planner::{Host, HostState, Wanted, is_mass_failure, plan};
-use weft_compose::record::has_labels;
+use weft_compose::placement::{Placement, has_labels};
 use weft_compose::{ActorName, HostName};
 
 #[derive(Debug, Clone)]

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use weft_compose::record::{HomeRecord, VERSION, decode, encode};
+use weft_compose::encoding::{VERSION, decode, encode};
+use weft_compose::record::HomeRecord;
 use weft_compose::{
     ActorRecord, AppRecord, Capability, CommandRecord, Limits, LinkRecord, LinkTarget, ProviderRecord,
     QuotaRecord, RevisionRecord, RouteRecord, SecretRecord, SubscriptionRecord, WatchRecord,

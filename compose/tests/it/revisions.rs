@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use weft_compose::deploy::{Claims, difference, plan};
+use weft_compose::deploy::{Claims, difference, plan, retain};
 use weft_compose::manifest::Provider;
-use weft_compose::revision::{manifest_of, retain};
+use weft_compose::revision::manifest_of;
 use weft_compose::{CurrentApp, Manifest, RevisionRecord, parse};
 
 use crate::deploys::{apply, deploy, digests};

@@ -8,6 +8,7 @@ mod args;
 mod client;
 mod commands;
 mod failure;
+mod help;
 mod output;
 mod table;
 #[cfg(test)]
@@ -22,7 +23,7 @@ use weft_host::command::child;
 use weft_runtime::component::compile::{CHILD_REFUSES, run_child};
 
 use self::args::ProfileArg;
-use self::commands::deploy::{app as deploy, artifacts, delete, link, plan, push, revision, rollout, secret};
+use self::commands::deploy::{artifacts, delete, link, plan, push, revision, rollout, secret};
 use self::commands::develop::{call, completions, import, inspect, project, validate};
 use self::commands::observe::{console, doctor, events, get, logs, profile, spy, top, trace};
 use self::commands::operate::{
@@ -31,6 +32,7 @@ use self::commands::operate::{
 use self::commands::serve::{host, run, settings_file, up};
 use self::failure::{Exit, Failure};
 use self::output::{Output, print_stderr, report_failure};
+use crate::commands::deploy::apply;
 
 /// The command line.
 #[derive(Debug, Parser)]
@@ -38,7 +40,7 @@ use self::output::{Output, print_stderr, report_failure};
     name = "weft",
     version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("WEFT_COMMIT"), ")"),
     about = "A distributed actor mesh of WebAssembly microservices",
-    max_term_width = 100,
+    max_term_width = help::WIDTH_MAX,
     arg_required_else_help = true
 )]
 #[command(
@@ -67,7 +69,7 @@ enum Command {
     /// Show the imports and exports of a component, without compiling or running it.
     Inspect(inspect::Inspect),
     /// Deploy an app or a component to the running host.
-    Deploy(deploy::Deploy),
+    Deploy(apply::Deploy),
     /// Show what a deploy would change, without deploying it.
     Plan(plan::Plan),
     /// List the revisions of an app: who deployed what and when.
@@ -164,8 +166,8 @@ static ALLOCATOR: weft_runtime::memory::Allocator = weft_runtime::memory::Alloca
 
 fn main() -> ExitCode {
     weft_host::build::set_commit(env!("WEFT_COMMIT"));
-    weft_runtime::memory::disable_huge_pages();
-    let Cli { output, command } = match Cli::try_parse() {
+    weft_runtime::platform::disable_huge_pages();
+    let Cli { output, command } = match parse() {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() && wants_json() => {
             let text = error.to_string();
@@ -193,7 +195,7 @@ fn main() -> ExitCode {
         Command::Host(host) => with_config_file(*host).and_then(|host| host::run(host, output)),
         Command::Actor(actor) => actor::run(&actor, output),
         Command::Inspect(inspect) => inspect::run(&inspect, output),
-        Command::Deploy(deploy) => deploy::run(&deploy, output),
+        Command::Deploy(deploy) => apply::run(&deploy, output),
         Command::Plan(plan) => match plan::run(&plan, output) {
             Ok(true) if plan.exit_code => return ExitCode::from(plan::CHANGES),
             planned => planned.map(drop),
@@ -238,6 +240,19 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => report_failure(&failure, output),
     }
+}
+
+/// The definition of the command line, with the commands grouped in its help.
+fn command_line() -> clap::Command {
+    let cli = Cli::command();
+    let template = help::template(&cli);
+    cli.help_template(template)
+}
+
+fn parse() -> Result<Cli, clap::Error> {
+    let mut cli = command_line();
+    let mut matches = cli.try_get_matches_from_mut(std::env::args_os())?;
+    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut cli))
 }
 
 /// Whether JSON output is requested, for a command line that clap can't parse.

@@ -2,112 +2,17 @@
 //!
 //! Owns what a host stores for each actor that it serves. It must not know routes: [`crate::routes`] refers to actors.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
 
-use tokio::sync::Semaphore;
-use weft_compose::{ActorName, Limits};
-use weft_observability::ActorMetrics;
 use weft_observability::trace::Name;
 
+use crate::actor_info::ActorInfo;
 use crate::admission::{Admission, PoolSlots};
 use crate::artifact::files::Files;
-use crate::bindings::spin::Servers;
-use crate::component::lazy::LazyComponent;
+use crate::artifact::lazy::LazyComponent;
 use crate::instance::idle::{IdleInstances, ReusableSlots};
+use crate::server_pools::Servers;
 use crate::service::shared::SharedInstances;
-
-/// Failed invocations of one actor that are logged per second. All of them are counted.
-const FAILURES_LOGGED_PER_S: u64 = 10;
-/// How many invocations of one actor may each log as much as one may (`logBytes`) in the same second. At the default
-/// that is a megabyte per second, thousands of lines; raise the limit to log more.
-const FULL_LOGS_PER_S: u64 = 4;
-/// Requests that one actor may have in flight: half of the connections that the host's HTTP client has for all actors.
-const OUTGOING_REQUESTS_MAX: usize = 512;
-/// How many short calls offset one that computed for long: an actor with fewer long calls than that is served on its
-/// connections' threads, except for the few calls after each long one.
-const LONG_CALL_SCORE: u8 = 8;
-/// After at most this many short calls, the actor is served on those threads again.
-const LONG_SCORE_MAX: u8 = 64;
-
-/// What all invocations of an actor share.
-pub struct ActorInfo {
-    /// Its name.
-    pub name: ActorName,
-    /// Its name, for spans and for providers on other hosts.
-    pub caller: Arc<str>,
-    /// Its limits.
-    pub limits: Limits,
-    /// Its metrics.
-    pub metrics: Arc<ActorMetrics>,
-    /// Whether its next call is likely to compute for long.
-    pub cpu_bound: CpuBound,
-    /// Permits for outgoing requests. A request that finds none is refused.
-    pub outgoing: Arc<Semaphore>,
-    failure_log: Rate,
-    guest_log: Rate,
-    guest_log_cut: Rate,
-}
-
-impl ActorInfo {
-    /// An actor's identity, limits and metrics.
-    pub fn new(name: ActorName, limits: Limits, metrics: Arc<ActorMetrics>) -> Arc<Self> {
-        Arc::new(Self {
-            caller: name.as_str().into(),
-            name,
-            limits,
-            metrics,
-            cpu_bound: CpuBound::default(),
-            outgoing: Arc::new(Semaphore::new(OUTGOING_REQUESTS_MAX)),
-            failure_log: Rate::default(),
-            guest_log: Rate::default(),
-            guest_log_cut: Rate::default(),
-        })
-    }
-
-    /// Whether another failure may be logged: a client that makes an actor fail must not fill the log.
-    pub fn may_log_failure(&self) -> bool {
-        self.failure_log.take(1, FAILURES_LOGGED_PER_S)
-    }
-
-    /// Bytes of the guest's log lines that are logged per second, over all invocations.
-    pub(crate) fn log_bytes_per_s(&self) -> u64 {
-        self.limits.log_bytes.saturating_mul(FULL_LOGS_PER_S)
-    }
-
-    /// Whether a log line of `len` bytes may be logged: many invocations within their own limits must not fill the log.
-    pub(crate) fn may_log(&self, len: u64) -> bool {
-        self.guest_log.take(len, self.log_bytes_per_s())
-    }
-
-    /// Whether to log that lines were dropped because of the rate: once per second.
-    pub(crate) fn may_log_truncation(&self) -> bool {
-        self.guest_log_cut.take(1, 1)
-    }
-}
-
-/// Estimates whether an actor's calls compute for longer than a tick. A wrong estimate costs little.
-#[derive(Default)]
-pub struct CpuBound(AtomicU8);
-
-impl CpuBound {
-    /// Whether the next call is likely to compute for long.
-    pub fn is_likely(&self) -> bool {
-        self.0.load(Ordering::Relaxed) > 0
-    }
-
-    /// Records whether a call computed for long. Concurrent updates may lose one, which only shifts the estimate.
-    pub fn record(&self, long: bool) {
-        let score = self.0.load(Ordering::Relaxed);
-        let score = if long {
-            (score + LONG_CALL_SCORE).min(LONG_SCORE_MAX)
-        } else {
-            score.saturating_sub(1)
-        };
-        self.0.store(score, Ordering::Relaxed);
-    }
-}
 
 /// A revision of an actor that this host can run.
 pub struct Actor {
@@ -175,71 +80,5 @@ impl Actor {
     pub fn instances(&self) -> u64 {
         u64::from(self.admission.running()).saturating_sub(self.shared.instances_saved())
             + self.idle.reused_count() as u64
-    }
-}
-
-/// Counts events or bytes within the current second.
-#[derive(Default)]
-pub(crate) struct Rate {
-    /// Seconds since the process started in the upper half, the count in the lower.
-    window: AtomicU64,
-}
-
-impl Rate {
-    /// Counts `cost` if the second's sum stays within `per_s`, of which at most 32 bits are used.
-    pub(crate) fn take(&self, cost: u64, per_s: u64) -> bool {
-        const COUNT: u64 = 0xffff_ffff;
-        static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(Instant::now);
-        let second = START.elapsed().as_secs() << 32;
-        let taken = self
-            .window
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |window| {
-                let count = if window & !COUNT == second {
-                    window & COUNT
-                } else {
-                    0
-                };
-                (cost <= per_s.min(COUNT).saturating_sub(count)).then_some(second | (count + cost))
-            });
-        taken.is_ok()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn failures_of_an_actor_are_logged_at_a_limited_rate() {
-        let rate = Rate::default();
-        let logged = (0..1_000).filter(|_| rate.take(1, 10)).count();
-        // The test may run across the end of a second.
-        assert!((10..=20).contains(&logged), "{logged}");
-    }
-
-    #[test]
-    fn refused_large_log_line_leaves_the_rate_to_smaller_ones() {
-        // The first take may fall into the previous second.
-        let takes = || {
-            let rate = Rate::default();
-            [60, 60, 40, 1].map(|len| rate.take(len, 100))
-        };
-        assert!((0..3).any(|_| takes() == [true, false, true, false]));
-        assert!(!Rate::default().take(1, 0));
-        assert!(!Rate::default().take(u64::MAX, u64::MAX), "the count ran over");
-    }
-
-    #[test]
-    fn actor_is_no_longer_treated_as_cpu_bound_after_enough_short_calls() {
-        let guess = CpuBound::default();
-        assert!(!guess.is_likely());
-        (0..1_000).for_each(|_| guess.record(true));
-        for _ in 0..LONG_SCORE_MAX {
-            assert!(guess.is_likely());
-            guess.record(false);
-        }
-        assert!(!guess.is_likely());
-        guess.record(false);
-        assert!(!guess.is_likely());
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Owns the folder of artifacts, and which components are loaded. A deployed component is compiled and described once.
 //! Its machine code is mapped at its first call, and unloaded when it was idle for long or when too many are loaded.
-//! Actors with the same component share it. It must not know actors. See [`crate::component::lazy`] for what a call
+//! Actors with the same component share it. It must not know actors. See [`self::lazy`] for what a call
 //! waits for.
 //!
 //! [`stored`] decides what stays on disk, [`exchange`] transfers components between hosts, [`files`] unpacks the
@@ -13,17 +13,18 @@
 
 mod exchange;
 pub mod files;
+pub mod lazy;
 mod stored;
 
 use std::collections::HashMap;
-use std::fs;
-use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
+use std::{fs, io};
 
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -33,14 +34,15 @@ use weft_capabilities::error_chain;
 use weft_observability::HostMetrics;
 use weft_observability::metrics::Eviction;
 
+use self::lazy::{LazyComponent, Loaded};
 pub use self::stored::{Artifact, BYTES_MAX, Pins};
 use crate::component::aot::authenticate;
 use crate::component::description::Description;
-use crate::component::lazy::{LazyComponent, Loaded};
-use crate::component::{ComponentBytes, ComponentError, LoadedComponent, Loader};
+use crate::component::{ComponentBytes, ComponentError};
 use crate::digest::{Digest, hex};
 use crate::engine::Engine;
 use crate::files::write_whole;
+use crate::loader::{LoadedComponent, Loader};
 use crate::store::InstanceState;
 use crate::system::SystemFacts;
 
@@ -424,7 +426,7 @@ impl Components {
     fn put(&self, component: &Arc<LazyComponent>, loaded: Arc<LoadedComponent>) {
         component.put(loaded);
         {
-            let mut all = self.lock_loaded();
+            let mut all = self.loaded.lock();
             let known = all.iter().any(|other| other.as_ptr() == Arc::as_ptr(component));
             if !known {
                 all.push(Arc::downgrade(component));
@@ -460,7 +462,7 @@ impl Components {
 
     /// The loaded components. Removes others from the list.
     fn all_loaded(&self) -> Vec<Arc<LazyComponent>> {
-        let mut all = self.lock_loaded();
+        let mut all = self.loaded.lock();
         let mut loaded = Vec::with_capacity(all.len());
         all.retain(|component| {
             let component = component.upgrade().filter(|component| component.is_loaded());
@@ -471,12 +473,8 @@ impl Components {
         loaded
     }
 
-    fn lock_loaded(&self) -> MutexGuard<'_, Vec<Weak<LazyComponent>>> {
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn lock_known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     fn slot(&self, digest: Digest) -> Arc<Slot> {

@@ -26,9 +26,8 @@ pub(crate) mod stdio;
 use wasmtime::component::{HasData, Linker, Resource, ResourceTable, types};
 use wasmtime_wasi::p2::bindings::io;
 
-use crate::component::abi::Abi;
-use crate::component::inspect::{Provision, provision};
-use crate::engine::Engine;
+use crate::component::inspect::{LABELLED_SECRET, Provision, provision};
+use crate::engine::{Abi, Engine};
 use crate::store::InstanceState;
 
 /// A linker with the interfaces that many components of WASI 0.2 import. [`add_imported`] adds others.
@@ -83,7 +82,7 @@ pub(crate) fn add_imported(
         let (interface, version) = name.split_once('@').unwrap_or((name, ""));
         let (package, interface) = interface.split_once('/').unwrap_or_default();
         match package {
-            _ if import.implements == Some(secrets::LABELLED) => {
+            _ if import.implements == Some(LABELLED_SECRET) => {
                 secrets::add_labelled(&mut linker.instance(name)?, name)?
             }
             _ if matches!(provision(name), Provision::Actor | Provision::Missing) => {}

@@ -22,18 +22,20 @@ use wasmtime::component::{ComponentExportIndex, Instance, Linker, Val, types};
 use weft_observability::metrics::CallPath;
 
 use self::observed::Observed;
+use crate::artifact::lazy::ComponentGuard;
 use crate::bindings::function::begin_async;
 use crate::bindings::spin;
+use crate::callee::Callee;
 use crate::component::imports::ActorImport;
 use crate::component::inspect::is_replaceable;
-use crate::component::lazy::ComponentGuard;
+use crate::error::{CallError, ErrorKind};
 use crate::instance::{LiveInstance, watch_threads};
-use crate::invocation::record::{Record, classify};
-use crate::invocation::{Call, CallError, ErrorKind, Metered};
+use crate::invocation::{Call, Metered};
 use crate::link::{Import, Linked};
+use crate::record::{Record, classify};
 use crate::rollout::CanaryCall;
 use crate::spy::{Capture, json_of_val, json_of_value};
-use crate::state::Callee;
+use crate::step::Step;
 use crate::store::{InstanceState, current_call};
 use crate::value::wire::{LazySignature, Signature, WireError};
 use crate::value::{ValueError, val_of, value_of};
@@ -44,30 +46,6 @@ use weft_lattice::codec::{Type, Value};
 pub(crate) struct ImportedFunction {
     import: usize,
     function: usize,
-}
-
-/// What a call does with an instance of the callee.
-pub trait Step: Send {
-    /// The result of the call.
-    type Output: Send;
-
-    /// Calls the function `export` of `instance`.
-    fn run(
-        self,
-        store: &mut Store<InstanceState>,
-        instance: &Instance,
-        export: &ComponentExportIndex,
-    ) -> impl Future<Output = wasmtime::Result<Self::Output>> + Send;
-
-    /// The arguments, for an operator who looks at the call.
-    fn show_arguments(&self) -> Vec<Json> {
-        Vec::new()
-    }
-
-    /// The result, likewise.
-    fn show_result(_: &Self::Output) -> Option<Json> {
-        None
-    }
 }
 
 /// A step that can also run on another host.

@@ -13,11 +13,9 @@ use wasmtime::{
     Config, Enabled, InstanceAllocationStrategy, OptLevel, PoolingAllocationConfig, WasmBacktraceDetails,
 };
 
-use crate::component::abi::Abi;
-use crate::component::rewrite;
-use crate::instance::idle;
+use crate::memory::restored;
 use crate::system::SystemFacts;
-use crate::{profiler, restore};
+use crate::{platform, profiler};
 
 /// How often running guests are checked: the longest time that a busy guest holds its thread before others get it.
 ///
@@ -48,6 +46,8 @@ const SLOTS_MIN: u32 = 16;
 const CORE_INSTANCES_PER_SLOT: u32 = 7;
 /// The most that one component may have.
 pub(crate) const CORE_INSTANCES_MAX: u32 = 30;
+/// The version of [`crate::component::rewrite`], which is part of the name under which machine code is cached.
+pub(crate) const REWRITE_VERSION: u32 = 1;
 /// Tables of one component: the main module's and its shim's.
 const TABLES_PER_SLOT: u32 = 2;
 /// Elements of one table: enough for a JavaScript engine, and 312 KiB of address space.
@@ -69,6 +69,17 @@ const KEEP_RESIDENT_STACK: usize = 16 << 10;
 /// To be called at the start of each thread that runs guests: otherwise its first call into one would take longer.
 pub fn on_thread_start() {
     wasmtime::Engine::tls_eager_initialize();
+}
+
+/// How a component or a function is called.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Abi {
+    /// One call at a time, as in WASI 0.2.
+    #[default]
+    Sync,
+    /// With an event loop, streams and futures, as in WASI 0.3.
+    Async,
 }
 
 /// The engine's trade-off between speed and density. It is chosen at start, and each profile has its own artifacts.
@@ -236,7 +247,7 @@ impl Engine {
                 Err(error) => return Err(error.into()),
             }
         };
-        restore::image::prepare();
+        platform::prepare_page_scan();
         spawn_epoch_ticker(&wasmtime, abi)?;
         let fingerprint = fingerprint(&wasmtime);
         Ok(Arc::new(Self {
@@ -289,7 +300,7 @@ impl Engine {
             warm_bytes: sum.warm_bytes + pool.unused_memory_bytes_resident() as u64,
             ..sum
         });
-        let restored = idle::restored_count();
+        let restored = restored::count();
         PoolUsage {
             live: all.live.saturating_sub(restored),
             restored,
@@ -472,7 +483,7 @@ fn fingerprint(engine: &wasmtime::Engine) -> String {
     }
     let mut hasher = Sha(sha2::Digest::new());
     engine.precompile_compatibility_hash().hash(&mut hasher);
-    rewrite::VERSION.hash(&mut hasher);
+    REWRITE_VERSION.hash(&mut hasher);
     let hash: [u8; 32] = sha2::Digest::finalize(hasher.0).into();
     crate::digest::hex(&hash[..8])
 }

@@ -4,17 +4,18 @@
 //! updated when hosts join or leave, so that neither costs more with more actors.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use weft_compose::{HostName, Limits};
 use weft_lattice::rpc::{Candidate, Client, Locality, Targets};
 use weft_lattice::stream::Streams;
 use weft_lattice::subject::Address;
 
-use crate::actor::ActorInfo;
-use crate::invocation::{CallError, ErrorKind};
+use crate::actor_info::ActorInfo;
+use crate::error::{CallError, ErrorKind};
 
 /// The namespace of messages between hosts. It is not a valid label, so no namespace of actors can have this name.
 pub const HOST_NAMESPACE: &str = "_host";
@@ -173,7 +174,7 @@ type GroupKey = (String, Option<Arc<BTreeSet<HostName>>>);
 impl HostGroups {
     /// The group of these hosts, or of all if `hosts` is `None`.
     pub fn of(&self, namespace: &str, hosts: Option<Arc<BTreeSet<HostName>>>) -> Arc<HostGroup> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let key = (namespace.to_owned(), hosts.clone());
         if let Some(group) = known.groups.get(&key).and_then(Weak::upgrade) {
             return group;
@@ -194,7 +195,7 @@ impl HostGroups {
 
     /// Updates all groups to the hosts in `view`.
     pub fn update(&self, view: Option<View>) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         known.view = view;
         for group in known.groups.values().filter_map(Weak::upgrade) {
             group.refresh(&known.view);

@@ -19,14 +19,15 @@ use wasmtime::{PoolConcurrencyLimitError, Store};
 use wasmtime_wasi_http::p2::bindings::Proxy;
 use weft_observability::metrics::DiscardReason;
 
-use crate::component::LoadedComponent;
-use crate::component::lazy::ComponentGuard;
+use crate::artifact::lazy::ComponentGuard;
 use crate::invocation::Call;
+use crate::loader::LoadedComponent;
 use crate::memory::guests::{self, Share};
+use crate::memory::restored::{RestoredSlot, drop_restored};
 use crate::restore::Restorer;
 pub use crate::restore::faults::{RanOn, watch_threads};
 use crate::store::{InstanceState, new_store};
-use idle::{Holds, Policy, RestoredSlot, ReusableSlot, ReusableSlots};
+use idle::{Holds, Policy, ReusableSlot, ReusableSlots};
 
 /// An instance that uses more memory than this is not reused: many idle ones would hold memory that others need.
 const IDLE_MEMORY_MAX: u64 = 64 << 20;
@@ -78,7 +79,7 @@ impl LiveInstance {
     /// A store without an instance yet.
     pub(crate) fn new(call: &Arc<Call>, component: &LoadedComponent) -> Self {
         Self {
-            store: new_store(component, call.clone()),
+            store: new_store(component.pre.engine(), component.reserve(), call.clone()),
             component: component.id,
             instance: None,
             http: None,
@@ -116,10 +117,14 @@ impl LiveInstance {
             match component.pre.instantiate_async(&mut self.store).await {
                 Err(error) if error.is::<PoolConcurrencyLimitError>() && evictions < EVICTIONS_MAX => {
                     // Another thread may have dropped them since the pool refused.
-                    if !idle::drop_restored() && evictions > 0 {
+                    if !drop_restored() && evictions > 0 {
                         return Err(error);
                     }
-                    self.store = new_store(component, self.store.data().call().clone());
+                    self.store = new_store(
+                        component.pre.engine(),
+                        component.reserve(),
+                        self.store.data().call().clone(),
+                    );
                     evictions += 1;
                 }
                 instance => break instance?,

@@ -1,14 +1,14 @@
 //! One invocation: a call of one exported function.
 //!
-//! Owns its identity, its processor-time account, its log budget and the ways in which it can fail. It must not know
-//! HTTP: a host turns requests into calls, and failures into responses. See [`record`] for what is recorded of a call,
+//! Owns its identity, its processor-time account and its log budget. It must not know
+//! HTTP: a host turns requests into calls, and failures into responses. See [`crate::record`] for what is recorded of a call,
 //! [`crate::call`] for calls from one actor to another.
 
+mod guest_spans;
+mod log;
 mod nested;
-pub mod record;
 
 use std::cell::Cell;
-use std::fmt;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -16,17 +16,19 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use weft_compose::Limits;
-use weft_observability::metrics::{Outcome, ShedReason, Timing, nanos};
+use weft_observability::metrics::nanos;
 pub use weft_observability::trace::InvocationId;
 use weft_observability::trace::{Kind, Name, Span, Tracer};
 
+pub(crate) use self::guest_spans::GuestSpans;
+pub use self::log::LogLine;
 use self::nested::{NestedCalls, NewCalls};
-use crate::actor::ActorInfo;
-use crate::bindings::otel::GuestSpans;
+use crate::actor_info::ActorInfo;
+use crate::callee::ActorIndex;
 use crate::engine::EPOCH_TICK;
+use crate::error::{CallError, ErrorKind};
 use crate::link::{Import, Links, SelectedLinks};
-use crate::state::{ActorIndex, ActorState, State};
-use crate::store::LogLine;
+use crate::state::{ActorState, State};
 
 /// The longest chain of calls from one actor to the next. Real ones have three or four calls; in a longer one an actor
 /// calls itself in a loop, each time with an instance of its own.
@@ -462,158 +464,6 @@ impl<F: Future> Future for Metered<F> {
         nested.poll(&call.new_calls, polled.is_ready(), cx);
         call.cpu.end_poll();
         polled
-    }
-}
-
-/// How a call failed.
-#[derive(Debug, thiserror::Error)]
-#[error("{kind}")]
-pub struct CallError {
-    /// The error that the caller gets.
-    pub kind: ErrorKind,
-    /// Whether the function may have run, in part or as a whole.
-    pub may_have_started: bool,
-    /// The cause, which only the operator sees.
-    #[source]
-    pub source: Option<wasmtime::Error>,
-}
-
-/// The typed errors of the data plane (docs/errors.md).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ErrorKind {
-    /// Shed: no slot was free, or none in time.
-    Overloaded(ShedReason),
-    /// Not answered within its deadline.
-    Deadline,
-    /// The guest trapped.
-    Trap,
-    /// The guest used up its processor time.
-    CpuExhausted,
-    /// The guest requested more memory than it may use, and failed because of it.
-    MemoryExhausted,
-    /// The guest returned without an answer, or answered with an error of its own.
-    RefusedByGuest,
-    /// The actor, or one that it called, can't be run now.
-    Unavailable,
-    /// Nothing is linked to the called import.
-    NotFound,
-    /// The call is not allowed.
-    Denied,
-}
-
-impl fmt::Display for ErrorKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Overloaded(_) => "the actor is overloaded",
-            Self::Deadline => "the actor did not answer in time",
-            Self::Trap => "the actor failed",
-            Self::CpuExhausted => "the actor used up its processor time",
-            Self::MemoryExhausted => "the actor used up its memory",
-            Self::RefusedByGuest => "the actor gave no answer",
-            Self::Unavailable => "the actor, or one that it needs, is not available",
-            Self::NotFound => "what was called is not linked",
-            Self::Denied => "the call is not allowed",
-        })
-    }
-}
-
-impl ErrorKind {
-    /// The outcome that metrics count.
-    pub fn outcome(self) -> Outcome {
-        match self {
-            Self::Overloaded(_) => Outcome::Overloaded,
-            Self::Deadline => Outcome::Deadline,
-            Self::Trap => Outcome::Trap,
-            Self::CpuExhausted => Outcome::Cpu,
-            Self::MemoryExhausted => Outcome::Memory,
-            Self::RefusedByGuest => Outcome::RefusedByGuest,
-            Self::Unavailable => Outcome::Unavailable,
-            Self::NotFound => Outcome::NotFound,
-            Self::Denied => Outcome::Denied,
-        }
-    }
-
-    /// The error's name in answers and logs.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Overloaded(_) => "overloaded",
-            Self::Deadline => "deadline",
-            Self::Trap => "trap",
-            Self::CpuExhausted => "cpu",
-            Self::MemoryExhausted => "memory",
-            Self::RefusedByGuest => "refused-by-guest",
-            Self::Unavailable => "unavailable",
-            Self::NotFound => "not-found",
-            Self::Denied => "denied",
-        }
-    }
-}
-
-impl CallError {
-    /// A call that was shed before it started.
-    pub fn shed(reason: ShedReason) -> Self {
-        Self {
-            kind: ErrorKind::Overloaded(reason),
-            may_have_started: false,
-            source: None,
-        }
-    }
-
-    /// A call that was refused before it started.
-    pub fn refused(kind: ErrorKind, source: Option<wasmtime::Error>) -> Self {
-        Self {
-            kind,
-            may_have_started: false,
-            source,
-        }
-    }
-
-    /// The error kind that this failure causes in the call that made this one. That call has started, even if this one
-    /// was shed.
-    pub(crate) fn for_caller(&self) -> ErrorKind {
-        match self.kind {
-            ErrorKind::Overloaded(_) | ErrorKind::Unavailable => ErrorKind::Unavailable,
-            kind @ (ErrorKind::Deadline | ErrorKind::NotFound | ErrorKind::Denied) => kind,
-            _ => ErrorKind::Trap,
-        }
-    }
-
-    /// A failure after the guest may have run, without a cause to report.
-    pub fn started(kind: ErrorKind) -> Self {
-        Self {
-            kind,
-            may_have_started: true,
-            source: None,
-        }
-    }
-
-    /// Ends `span` with this failure and its first cause.
-    pub fn end_span(&self, span: &Span) -> Timing {
-        self.set_cause_of(span);
-        span.end(self.kind.outcome(), Instant::now())
-    }
-
-    fn set_cause_of(&self, span: &Span) {
-        match &self.source {
-            Some(source) => span.set_cause(source.root_cause()),
-            None => span.set_cause(&self.kind),
-        }
-    }
-
-    /// The whole chain of causes for the operator, with the guest's backtrace if it has one.
-    pub fn detail(&self) -> String {
-        /// A heading and twenty frames.
-        const LINES_MAX: usize = 21;
-        let causes = self.source.iter().flat_map(wasmtime::Error::chain);
-        let causes = causes.map(|cause| {
-            cause
-                .to_string()
-                .lines()
-                .take(LINES_MAX)
-                .collect::<Vec<_>>()
-                .join("\n")
-        });
-        causes.collect::<Vec<_>>().join(": ")
     }
 }
 

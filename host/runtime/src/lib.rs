@@ -1,44 +1,55 @@
 //! Runs actors on one machine.
 //!
 //! Owns everything between a call and a guest. It must not know how calls come in or what an operator configured: a
-//! host passes in a snapshot of what is served. In reading order:
+//! host passes in a snapshot of what is served. The modules form layers, which `xtask/src/borders/modules.rs` checks.
+//! From the lowest to the highest:
 //!
-//! - [`engine`], [`system`], [`cgroup`]: wasmtime, its instance pool, and the resources that the kernel grants.
-//! - [`component`], [`artifact`]: from a component's bytes to code that can be instantiated, and its cache.
+//! - [`platform`], [`system`], [`memory`], [`engine`]: the operating system, the memory of guests, and wasmtime.
+//! - [`component`]: reads, checks, describes and compiles components.
+//! - [`provider`], [`quota`]: open backends of capabilities, and how much of them each namespace may use.
+//! - [`link`], [`routes`], [`rollout`], [`group`]: what imports and requests resolve to, and where actors are.
+//! - [`admission`], [`invocation`]: the slots of the pool, and one call from start to end.
 //! - [`store`], [`bindings`]: what an instance holds, and the interfaces that it sees.
-//! - [`state`], [`link`], [`routes`], [`group`]: the snapshot: what imports resolve to, and where actors are.
-//! - [`actor`], [`admission`], [`invocation`], [`instance`]: the called actor, its slots, and one call from start to
-//!   end. `restore` makes a used instance like a new one.
-//! - [`service`]: requests to handlers of WASI 0.3.
-//! - [`call`], [`value`]: calls between actors, and their values as the lattice carries them.
-//! - [`provider`]: open backends of capabilities. [`quota`]: how much of them each namespace may use.
-//! - [`memory`]: limits the memory of guests, and returns unused memory to the kernel.
+//! - [`loader`], [`artifact`]: components that can be instantiated, and their files.
+//! - [`instance`], [`service`]: the instance for a call, which `restore` makes like a new one afterwards.
+//! - [`actor`], [`state`]: the actors of a host, and the snapshot of all of them.
+//! - [`call`]: runs a call, also from one actor to another. [`reclaim`]: releases what is no longer used.
 
 pub mod actor;
+pub mod actor_info;
 pub mod admission;
 pub mod artifact;
 pub mod bindings;
 pub mod call;
+pub mod callee;
 mod cgroup;
 pub mod clock;
 pub mod component;
 pub mod digest;
 pub mod engine;
+pub mod error;
 pub mod files;
 pub mod group;
 pub mod instance;
 pub mod invocation;
 pub mod link;
+pub mod loader;
 pub mod memory;
+pub mod platform;
 pub mod profiler;
 pub mod provider;
 pub mod quota;
+pub mod reclaim;
+pub mod record;
 mod restore;
 pub mod rollout;
 pub mod routes;
+mod server_pools;
 pub mod service;
 pub mod spy;
 pub mod state;
+pub mod step;
 pub mod store;
 pub mod system;
+pub mod trace_context;
 pub mod value;

@@ -5,6 +5,7 @@
 //! `selected` for links that are selected by name.
 
 pub mod check;
+mod http;
 mod selected;
 
 use std::collections::{BTreeMap, HashMap};
@@ -12,20 +13,19 @@ use std::sync::Arc;
 
 use weft_capabilities::{BlobStore, KeyValue, Messaging, Scope, Sql};
 use weft_compose::platform::{Need, is_of_spin, need};
-use weft_compose::record::{LinkRecord, LinkTarget};
+use weft_compose::record::LinkRecord;
 use weft_compose::{
-    ActorName, Capability, DEFAULT_LINK, InterfacePattern, ProviderName, check_link_conflict,
+    ActorName, Capability, DEFAULT_LINK, InterfacePattern, LinkTarget, ProviderName, check_link_conflict,
 };
 use weft_http::HttpClient;
 use weft_secrets::Secret;
 
+pub use self::http::HttpLink;
 pub use self::selected::{Import, NameIndex, SelectedLinks};
-use crate::bindings::http_client::HttpLink;
+use crate::callee::{ActorIndex, Callee, RemoteIndex};
 use crate::component::description::Description;
-use crate::component::lazy::LazyComponent;
 use crate::provider::{Backend, Provider};
 use crate::quota::{Quota, Quotas};
-use crate::state::{ActorIndex, Callee, RemoteIndex};
 
 /// The prefix of configuration keys by which an actor reads its own links.
 const LINK_KEYS: &str = "weft.link.";
@@ -161,7 +161,7 @@ pub struct Targets<'a> {
     /// Open providers.
     pub providers: &'a HashMap<ProviderName, Arc<Provider>>,
     /// Actors on this host, with their indices in the snapshot.
-    pub actors: &'a HashMap<ActorName, (ActorIndex, Arc<LazyComponent>)>,
+    pub actors: &'a HashMap<ActorName, (ActorIndex, &'a Description)>,
     /// Actors that only run on other hosts.
     pub remotes: &'a HashMap<ActorName, RemoteIndex>,
     /// The quotas of namespaces.
@@ -344,7 +344,7 @@ impl Links {
         for import in &component.actor_imports {
             let link = match linked(links, name, &import.interface) {
                 Some(LinkTarget::Actor { name }) => match targets.actors.get(name) {
-                    Some((index, target)) => check::exports(import, &target.description)
+                    Some((index, target)) => check::exports(import, target)
                         .map(|functions| {
                             Some(ActorLink::Local {
                                 target: *index,

@@ -3,14 +3,14 @@
 //! Owns the counts. Without a profiler, a guest pays one atomic load per tick. Must not know other hosts, or how stacks are shown.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use wasmtime::{FrameInfo, StoreContextMut, WasmBacktrace};
+use parking_lot::Mutex;
+use wasmtime::{FrameInfo, WasmBacktrace};
 use weft_compose::ActorName;
-
-use crate::store::InstanceState;
 
 /// Profilers on a host at once.
 pub const PROFILERS_MAX: usize = 4;
@@ -34,14 +34,10 @@ struct Samples {
 /// Samples an actor until it is dropped.
 pub struct Profiler(Arc<Samples>);
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Profiler {
     /// `None` if there are [`PROFILERS_MAX`] already.
     pub fn start(actor: ActorName) -> Option<Self> {
-        let mut running = Some(lock(&RUNNING)).filter(|running| running.len() < PROFILERS_MAX)?;
+        let mut running = Some(RUNNING.lock()).filter(|running| running.len() < PROFILERS_MAX)?;
         let samples = Arc::new(Samples {
             actor,
             stacks: Mutex::default(),
@@ -53,14 +49,14 @@ impl Profiler {
 
     /// The number of samples by stack: a line for each function, outermost first.
     pub fn finish(self) -> BTreeMap<String, u64> {
-        let (stacks, _) = std::mem::take(&mut *lock(&self.0.stacks));
+        let (stacks, _) = std::mem::take(&mut *self.0.stacks.lock());
         stacks.into_iter().collect()
     }
 }
 
 impl Drop for Profiler {
     fn drop(&mut self) {
-        let mut running = lock(&RUNNING);
+        let mut running = RUNNING.lock();
         running.retain(|samples| !Arc::ptr_eq(samples, &self.0));
         IS_RUNNING.store(!running.is_empty(), Relaxed);
     }
@@ -69,23 +65,27 @@ impl Drop for Profiler {
 /// Called by the ticker before each tick.
 pub(crate) fn tick() {
     if IS_RUNNING.load(Relaxed) {
-        *lock(&LAST_TICK) = Some(Instant::now());
+        *LAST_TICK.lock() = Some(Instant::now());
     }
 }
 
-/// Called by a guest that has noticed a tick.
-pub(crate) fn sample(store: &StoreContextMut<'_, InstanceState>) {
+/// Called by a guest that has noticed a tick. `runs_since` says whether the guest has computed since a given time.
+pub(crate) fn sample(
+    store: impl wasmtime::AsContext,
+    actor: &ActorName,
+    runs_since: impl FnOnce(Instant) -> bool,
+) {
     if !IS_RUNNING.load(Relaxed) {
         return;
     }
-    let call = store.data().call();
     // A guest also notices ticks that passed while it waited, which is no processor time.
-    if !lock(&LAST_TICK).is_some_and(|tick| call.cpu.runs_since(tick)) {
+    if !LAST_TICK.lock().is_some_and(runs_since) {
         return;
     }
-    let wanted: Vec<_> = lock(&RUNNING)
+    let wanted: Vec<_> = RUNNING
+        .lock()
         .iter()
-        .filter(|samples| samples.actor == call.actor.name)
+        .filter(|samples| samples.actor == *actor)
         .cloned()
         .collect();
     if wanted.is_empty() {
@@ -99,7 +99,7 @@ pub(crate) fn sample(store: &StoreContextMut<'_, InstanceState>) {
         .collect();
     let stack = names.join("\n");
     for samples in wanted {
-        let (counts, len) = &mut *lock(&samples.stacks);
+        let (counts, len) = &mut *samples.stacks.lock();
         match counts.get_mut(&stack) {
             Some(count) => *count += 1,
             None if *len >= STACKS_LEN_MAX => *counts.entry("(other stacks)".to_owned()).or_default() += 1,

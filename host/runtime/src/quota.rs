@@ -311,7 +311,7 @@ impl BlobStore for Limited {
 #[cfg(test)]
 mod tests {
     use weft_capabilities::MemoryBlobStore;
-    use weft_compose::record::VERSION;
+    use weft_compose::encoding::VERSION;
 
     use super::*;
 

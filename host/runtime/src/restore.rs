@@ -12,7 +12,7 @@ pub(crate) mod image;
 
 use std::mem::MaybeUninit;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use wasmtime::Store;
@@ -25,6 +25,7 @@ use crate::component::rewrite::{EXPORT_PREFIX, PAGE_LEN};
 use crate::store::{HANDLES_MAX, InstanceState};
 use faults::RanOn;
 use image::{DirtyPages, Image};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Bytes that are written back to one instance in its life. A page that one invocation changed is written after each
 /// later one, so an instance is replaced from time to time.
@@ -163,7 +164,7 @@ impl Restorer {
 
 impl Shared {
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 
     fn restore<T>(

@@ -6,15 +6,16 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use sha2::{Digest as _, Sha256};
 use weft_compose::ActorName;
 use weft_compose::rollout::{Affinity, Counts, Percent};
 
+use crate::callee::{ActorIndex, Callee};
 use crate::routes::Routes;
-use crate::state::{ActorIndex, Callee};
 
 /// A call whose caller leaves after this long has failed: it may hang, and proxies give up before its deadline.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);

@@ -14,7 +14,7 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
 use weft_compose::trigger::route::normal_path;
 
-use crate::state::Callee;
+use crate::callee::Callee;
 
 /// The maximum length of a DNS name. No route's host is longer, and a longer one in a request is not looked up.
 const HOST_LEN_MAX: usize = 253;

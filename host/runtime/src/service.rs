@@ -20,10 +20,10 @@ use wasmtime::component::{Accessor, Resource, TypedFunc};
 use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _, p3};
 
-use crate::component::lazy::ComponentGuard;
+use crate::artifact::lazy::ComponentGuard;
 use crate::instance::LiveInstance;
 use crate::invocation::Call;
-use crate::invocation::record::Record;
+use crate::record::Record;
 use crate::store::InstanceState;
 
 /// Frames of a body that wait for the client. A small response fits, so that its guest ends without waiting.

@@ -5,10 +5,12 @@
 
 mod json;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Map, Value as Json};
 use tokio::sync::mpsc;
 use weft_compose::ActorName;
@@ -16,7 +18,7 @@ use weft_observability::Outcome;
 
 pub use self::json::{PAYLOAD_LEN_MAX, json_of_bytes};
 pub(crate) use self::json::{json_of_val, json_of_value};
-use crate::actor::Rate;
+use crate::actor_info::Rate;
 use crate::invocation::{Call, InvocationId};
 
 /// Spies on a host at once.
@@ -60,10 +62,6 @@ pub struct Capture {
     spies: Vec<mpsc::OwnedPermit<Captured>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Spy {
     /// Captures the first `per_s` invocations of each second. `None` if there are [`SPIES_MAX`] already.
     pub fn start(actor: ActorName, per_s: u64) -> Option<Self> {
@@ -75,7 +73,7 @@ impl Spy {
             skipped: AtomicU64::new(0),
             captures: sender,
         });
-        let mut taps = Some(lock(&TAPS)).filter(|taps| taps.len() < SPIES_MAX)?;
+        let mut taps = Some(TAPS.lock()).filter(|taps| taps.len() < SPIES_MAX)?;
         taps.push(tap.clone());
         HAS_TAPS.store(true, Relaxed);
         Some(Self { tap, captures })
@@ -89,7 +87,7 @@ impl Spy {
 
 impl Drop for Spy {
     fn drop(&mut self) {
-        let mut taps = lock(&TAPS);
+        let mut taps = TAPS.lock();
         taps.retain(|tap| !Arc::ptr_eq(tap, &self.tap));
         HAS_TAPS.store(!taps.is_empty(), Relaxed);
     }
@@ -110,7 +108,8 @@ impl Capture {
             tap.skipped.fetch_add(permit.is_none().into(), Relaxed);
             permit
         };
-        let spies: Vec<_> = lock(&TAPS)
+        let spies: Vec<_> = TAPS
+            .lock()
             .iter()
             .filter(|tap| tap.actor == call.actor.name)
             .filter_map(reserve)
@@ -131,7 +130,7 @@ impl Capture {
 
     /// What was collected so far.
     pub fn edit(&self) -> MutexGuard<'_, Captured> {
-        lock(&self.captured)
+        self.captured.lock()
     }
 
     pub(crate) fn end(&self, outcome: Outcome, duration: Duration) {
@@ -143,7 +142,7 @@ impl Capture {
 impl Drop for Capture {
     fn drop(&mut self) {
         for spy in self.spies.drain(..) {
-            spy.send(lock(&self.captured).clone());
+            spy.send(self.captured.lock().clone());
         }
     }
 }

@@ -11,28 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use weft_compose::{ActorName, AppName, AppPattern};
 
-use crate::actor::{Actor, ActorInfo};
+use crate::actor::Actor;
+use crate::actor_info::ActorInfo;
+use crate::callee::{ActorIndex, Callee, RemoteIndex};
 use crate::group::RemoteActor;
 use crate::link::LinkTable;
 use crate::rollout::{Revisions, Split};
 use crate::routes::Routes;
-
-/// Index of an actor within one snapshot.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ActorIndex(u32);
-
-/// Index of an actor on other hosts, within one snapshot.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RemoteIndex(u32);
-
-/// The actor that answers: on this host, or on others.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Callee {
-    /// On this host.
-    Local(ActorIndex),
-    /// On other hosts.
-    Remote(RemoteIndex),
-}
 
 /// An actor and what its imports resolve to.
 pub struct ActorState {

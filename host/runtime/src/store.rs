@@ -3,7 +3,6 @@
 //! Owns the WASI context, the resource table, the memory account, and the limits that are set on a store. All but the
 //! account is made anew for each invocation unless the instance is reused, so everything here is either cheap or created on first use.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use wasmtime::component::{GuestTaskId, ResourceTable};
@@ -20,7 +19,6 @@ use crate::bindings::http_client::HttpHooks;
 use crate::bindings::key_value::OpenBucket;
 use crate::bindings::lattice::CallTarget;
 use crate::bindings::otel::Exported;
-use crate::component::LoadedComponent;
 use crate::engine::{CORE_INSTANCES_MAX, TABLE_ELEMENTS_MAX};
 use crate::invocation::{Call, CpuCheck};
 use crate::memory::guests::Share;
@@ -186,18 +184,14 @@ pub(crate) fn current_call(context: &mut StoreContextMut<'_, InstanceState>) -> 
     context.data().call().clone()
 }
 
-/// A store for one invocation, with all limits set.
-pub(crate) fn new_store(component: &LoadedComponent, call: Arc<Call>) -> Store<InstanceState> {
+/// A store for one invocation, with all limits set. `reserve` is what was added to the memory to restore it.
+pub(crate) fn new_store(engine: &wasmtime::Engine, reserve: u64, call: Arc<Call>) -> Store<InstanceState> {
     let host_call_bytes =
         (call.actor.limits.memory_bytes / 2).clamp(*HOST_CALL_BYTES.start(), *HOST_CALL_BYTES.end());
     let host_call_bytes = usize::try_from(host_call_bytes).unwrap_or(usize::MAX);
-    let reserve = component
-        .restorable
-        .as_ref()
-        .map_or(0, |restorable| restorable.reserve);
     let mut state = InstanceState::new(MemoryAccount::new(call.actor.limits.memory_bytes, reserve));
     state.begin(call);
-    let mut store = Store::new(component.pre.engine(), state);
+    let mut store = Store::new(engine, state);
     store.limiter(|state| &mut state.memory);
     store.set_hostcall_fuel(host_call_bytes);
     store.set_max_component_handles(HANDLES_MAX);
@@ -206,8 +200,9 @@ pub(crate) fn new_store(component: &LoadedComponent, call: Arc<Call>) -> Store<I
     }
     store.set_epoch_deadline(1);
     store.epoch_deadline_callback(|store| {
-        profiler::sample(&store);
-        Ok(match store.data().call().cpu.check() {
+        let call = store.data().call();
+        profiler::sample(&store, &call.actor.name, |tick| call.cpu.runs_since(tick));
+        Ok(match call.cpu.check() {
             CpuCheck::Go => UpdateDeadline::Continue(1),
             CpuCheck::Yield => UpdateDeadline::Yield(1),
             CpuCheck::Stop => UpdateDeadline::Interrupt,
@@ -349,68 +344,6 @@ impl ResourceLimiter for MemoryAccount {
     }
 }
 
-/// One log line of a guest.
-#[derive(Debug, Clone, Copy)]
-pub struct LogLine<'a> {
-    /// Its severity.
-    pub level: tracing::Level,
-    /// `stdout`, `stderr`, `wasi:logging`, or `weft` for the host's own lines about the guest's log.
-    pub source: &'static str,
-    /// The context that `wasi:logging` passes.
-    pub context: Option<&'a str>,
-    /// The text; bytes that are not UTF-8 are replaced.
-    pub message: &'a [u8],
-}
-
-impl LogLine<'_> {
-    /// Logs it with the identity of `call`.
-    pub(crate) fn emit(self, call: &Call) {
-        let _entered = call.span.enter();
-        macro_rules! event {
-            ($level:expr) => {
-                tracing::event!(
-                    target: "guest",
-                    $level,
-                    actor = call.actor.name.as_str(),
-                    invocation = %call.id,
-                    trace_id = call.span.trace_id().map(|id| format!("{id:032x}")),
-                    source = self.source,
-                    context = self.context,
-                    "{}",
-                    clean(self.message)
-                )
-            };
-        }
-        match self.level {
-            tracing::Level::ERROR => event!(tracing::Level::ERROR),
-            tracing::Level::WARN => event!(tracing::Level::WARN),
-            tracing::Level::INFO => event!(tracing::Level::INFO),
-            tracing::Level::DEBUG => event!(tracing::Level::DEBUG),
-            tracing::Level::TRACE => event!(tracing::Level::TRACE),
-        }
-    }
-}
-
-/// Replaces control characters: a guest must not move an operator's cursor or start a log line of its own.
-fn clean(message: &[u8]) -> Cow<'_, str> {
-    let text = String::from_utf8_lossy(message);
-    if text.chars().any(|c| c.is_control() && c != '\t') {
-        Cow::Owned(
-            text.chars()
-                .map(|c| {
-                    if c.is_control() && c != '\t' {
-                        '\u{fffd}'
-                    } else {
-                        c
-                    }
-                })
-                .collect(),
-        )
-    } else {
-        text
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -440,11 +373,5 @@ mod tests {
         let mut account = MemoryAccount::new(70, 30);
         assert!(account.memory_growing(0, 60 + 30, None).unwrap());
         assert_eq!(account.reserve_beyond_limit(), 20);
-    }
-
-    #[test]
-    fn a_guest_cannot_write_control_characters_to_a_terminal() {
-        assert_eq!(clean(b"\x1b[2Jgone\tok"), "\u{fffd}[2Jgone\tok");
-        assert_eq!(clean(b"\xff"), "\u{fffd}");
     }
 }

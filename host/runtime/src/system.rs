@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use crate::cgroup::Cgroups;
+use crate::platform;
 
 /// Facts that the engine's pool and the ingress depend on, read once at start.
 #[derive(Debug, Clone, serde::Serialize)]
@@ -60,7 +61,7 @@ pub fn raise_open_files() {
     let _ = setrlimit(
         Resource::Nofile,
         Rlimit {
-            current: maximum,
+            current: [maximum, platform::OPEN_FILES_MAX].into_iter().flatten().min(),
             maximum,
         },
     );

@@ -47,12 +47,9 @@ mod uploads;
 mod views;
 
 use std::io;
-use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
-use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use axum::extract::DefaultBodyLimit;
@@ -63,51 +60,32 @@ use axum::routing::{MethodFilter, MethodRouter, get, on};
 use axum::{Router, middleware};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
-use weft_compose::ActorName;
 use weft_observability::init::{Scraper, TextFormat};
 use weft_observability::trace::Tracer;
 use weft_runtime::admission::PoolSlots;
-use weft_runtime::engine::Engine;
-use weft_runtime::invocation::CallError;
 
 use self::access::{Guard, authorize};
 pub use self::other_hosts::with_query;
 use self::problem::Problem;
 use self::server::Listener;
 use self::uploads::Uploads;
-use crate::capacity::Utilization;
+use crate::command::ProviderProcesses;
 use crate::data::{DataDir, socket_address};
 use crate::deploy::Deployer;
-use crate::ingress::listener::Ingress;
 use crate::leader::Leader;
 use crate::logs::LogBuffer;
-use crate::mesh::Mesh;
 use crate::mesh::service::Api;
 use crate::migration::Migrator;
 use crate::monitoring::Monitoring;
 use crate::secret::Vault;
 use crate::shutdown::Shutdown;
+use crate::status::HostStatus;
 
 /// The description of the API, as it is served.
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| weft_api::document().to_string());
 
-/// The state of this host, as the monitor and the admin API report it, and what they need for changes.
-pub struct HostStatus {
-    /// The host's name in its lattice.
-    pub(crate) host_id: String,
-    /// When the host started.
-    pub(crate) started: Instant,
-    /// The address of HTTP.
-    pub http: SocketAddr,
-    /// The address of HTTP over TLS.
-    pub https: Option<SocketAddr>,
-    /// The monitor's address.
-    pub monitor: SocketAddr,
-    /// The admin API's TCP address, if it has one besides the socket.
-    pub(crate) admin_tcp: Option<SocketAddr>,
-    /// The admin API's socket.
-    pub(crate) admin_socket: PathBuf,
+/// The parts of a host that the admin API reads and changes.
+pub(crate) struct Services {
     /// The snapshot that new invocations use.
     pub(crate) state: Arc<ArcSwap<weft_runtime::state::State>>,
     /// The slots of the instance pool, by app.
@@ -120,89 +98,14 @@ pub struct HostStatus {
     pub(crate) backups: crate::backup::Backups,
     /// Knows rollouts, and runs schedules.
     pub(crate) leader: Leader,
-    /// How busy this host is.
-    pub(crate) utilization: Utilization,
-    /// The utilization that capacity is planned for, in percent.
-    pub(crate) capacity_target: u8,
-    /// Counts open connections.
-    pub ingress: Arc<Ingress>,
-    /// Cancelled when the host begins to stop.
-    pub(crate) leaving: CancellationToken,
-    /// Set once the host serves what is deployed.
-    pub(crate) is_serving: Arc<AtomicBool>,
-    /// The other hosts, if this one is in a lattice.
-    pub(crate) mesh: Option<Arc<Mesh>>,
     /// Has the key that secrets are sealed to.
     pub(crate) vault: Arc<Vault>,
     /// Starts spans, and has the recent ones.
     pub(crate) tracer: Tracer,
     /// What is measured from time to time.
-    pub(crate) monitoring: Monitoring,
-}
-
-impl HostStatus {
-    /// The engine in use, which reports the size of its pool.
-    pub fn engine(&self) -> Arc<Engine> {
-        self.deployer.components().engine()
-    }
-
-    /// Whether a load balancer may send requests here, or why not. Conditions of apps are no reason: a single broken
-    /// app would take every host out of service.
-    pub(crate) fn readiness(&self) -> Result<(), &'static str> {
-        if self.leaving.is_cancelled() {
-            return Err("draining\n");
-        }
-        let has_records = || {
-            self.mesh
-                .as_ref()
-                .is_none_or(|mesh| mesh.empty_store_fault().is_none())
-        };
-        match self.is_serving.load(Relaxed) && has_records() {
-            true => Ok(()),
-            false => Err("starting\n"),
-        }
-    }
-
-    /// Runs an actor of this host as a command, and returns its exit code.
-    ///
-    /// # Errors
-    /// [`CallError`]; it has been logged.
-    pub async fn run_command(&self, actor: &ActorName) -> Result<i32, CallError> {
-        self.deployer.invoker.run_command(actor).await
-    }
-
-    /// The host's identity, addresses, engine and load.
-    pub fn describe(&self) -> weft_api::Host {
-        let engine = self.engine();
-        let state = match self.leaving.is_cancelled() {
-            true => "draining",
-            false => "ready",
-        };
-        weft_api::Host {
-            host: self.host_id.clone(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            commit: crate::build::commit(),
-            state: state.to_owned(),
-            pid: Some(std::process::id()),
-            uptime_s: Some(self.started.elapsed().as_secs()),
-            http: format!("http://{}", self.http),
-            https: self.https.map(|address| format!("https://{address}")),
-            monitor: Some(format!("http://{}", self.monitor)),
-            admin: Some(format!("unix:{}", self.admin_socket.display())),
-            admin_tcp: self.admin_tcp.map(|address| format!("http://{address}")),
-            engine: serde_json::to_value(self.engine().report()).ok(),
-            live_instances: engine.report().slots.map(|_| engine.usage().live),
-            connections: Some(self.ingress.connections()),
-            lattice: self.mesh.as_ref().map(|mesh| weft_api::Lattice {
-                name: mesh.settings.lattice.to_string(),
-                address: mesh.address(),
-                labels: mesh.settings.labels.clone(),
-                controller: mesh.settings.controller,
-                fault: mesh.fault(),
-            }),
-            seen: None,
-        }
-    }
+    pub(crate) monitoring: Arc<Monitoring>,
+    /// The processes of external providers, in a lattice.
+    pub(crate) commands: Option<Arc<ProviderProcesses>>,
 }
 
 /// The admin API can't be served. The text names the file.
@@ -253,23 +156,26 @@ pub(crate) fn serve_admin(
     data: &DataDir,
     tcp: Option<TcpListener>,
     status: Arc<HostStatus>,
+    services: Arc<Services>,
     logs: LogBuffer,
     shutdown: &Shutdown,
 ) -> Result<Api, AdminError> {
-    let (forwarding, control) = (status.clone(), status.migrator.control.clone());
+    let control = services.migrator.control.clone();
     let uploads = Uploads::default();
     shutdown
         .servers
         .spawn(uploads.clone().sweep(shutdown.end.clone()));
-    let router = router().with_state(Admin {
+    let admin = Admin {
         status,
+        services,
         uploads,
         logs,
         shutdown: shutdown.clone(),
         pushes: Arc::new(Semaphore::new(changes::PUSHES_MAX)),
-    });
+    };
+    let router = router().with_state(admin.clone());
     let router = router.layer(middleware::from_fn_with_state(
-        forwarding,
+        admin,
         lattice::forward_to_controller,
     ));
     let router = router.layer(middleware::from_fn(scope::check));
@@ -306,6 +212,7 @@ pub(crate) fn serve_admin(
 #[derive(Clone)]
 struct Admin {
     status: Arc<HostStatus>,
+    services: Arc<Services>,
     logs: LogBuffer,
     shutdown: Shutdown,
     pushes: Arc<Semaphore>,

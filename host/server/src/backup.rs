@@ -19,9 +19,10 @@ mod transfer;
 use std::collections::HashMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::sync::{RwLock, mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
@@ -40,7 +41,8 @@ use self::transfer::{Job, PipeWriter, Transfers};
 use crate::desired::Desired;
 use crate::locks::Locks;
 use crate::mesh::Mesh;
-use crate::reconcile::{Progress, Replacement};
+use crate::progress::Progress;
+use crate::reconcile::Replacement;
 use crate::shutdown::Shutdown;
 
 /// The name of a store's copy within a staging folder.
@@ -128,13 +130,14 @@ impl Backups {
         self.0
             .mesh
             .as_ref()
-            .is_none_or(|mesh| mesh.is_home(record) == Some(true))
+            .is_none_or(|mesh| mesh.homes().is_home(record) == Some(true))
     }
 
     /// The host that has the data of a provider, unless that is this host or unknown.
     pub(crate) fn other_home(&self, record: &ProviderRecord) -> Option<HostName> {
         let mesh = self.0.mesh.as_ref()?;
-        mesh.home_of(record.host.as_ref())
+        mesh.homes()
+            .home_of(record.host.as_ref())
             .filter(|home| *home != mesh.name)
     }
 

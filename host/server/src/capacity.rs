@@ -1,48 +1,12 @@
-//! How busy this host is, and how many hosts each region needs. Starting and stopping them is the platform's work.
+//! How many hosts each region needs. Starting and stopping them is the platform's work.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
-use std::time::{Duration, Instant};
 
 use weft_api::RegionCapacity;
 use weft_compose::placement::Placement;
-use weft_runtime::admission::PoolSlots;
-use weft_runtime::clock::process_cpu_time;
 
-use crate::admin::HostStatus;
-
-/// Utilization is the average of this many samples, one each second: autoscalers ask every 15 s or so.
-const SAMPLES: u32 = 10;
-/// It is rounded to a multiple of this, in percent, as each change is sent to all hosts.
-const STEP: f64 = 5.0;
-
-/// How busy this host is: its processors or its slots, whichever are used more. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub struct Utilization(Arc<AtomicU8>);
-
-impl Utilization {
-    pub(crate) fn percent(&self) -> u8 {
-        self.0.load(Relaxed)
-    }
-
-    /// Measures it for as long as this is polled.
-    pub(crate) async fn measure(self, slots: PoolSlots, cores: usize) {
-        loop {
-            let (started, used, mut of_slots) = (Instant::now(), process_cpu_time(), 0.0);
-            for _ in 0..SAMPLES {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                of_slots += slots.utilization() / f64::from(SAMPLES);
-            }
-            let of_cpu = process_cpu_time()
-                .saturating_sub(used)
-                .div_duration_f64(started.elapsed())
-                / cores as f64;
-            let percent = (of_cpu.max(of_slots).min(1.0) * 100.0 / STEP).round() * STEP;
-            self.0.store(percent as u8, Relaxed);
-        }
-    }
-}
+use crate::desired::Desired;
+use crate::status::HostStatus;
 
 /// A host, as far as capacity is concerned.
 struct Host {
@@ -52,7 +16,11 @@ struct Host {
 }
 
 /// The hosts that each region needs at a utilization of `target` percent. `None` while this host does not see the others.
-pub(crate) fn of_regions(status: &HostStatus, target: u8) -> Option<BTreeMap<String, RegionCapacity>> {
+pub(crate) fn of_regions(
+    status: &HostStatus,
+    desired: &Desired,
+    target: u8,
+) -> Option<BTreeMap<String, RegionCapacity>> {
     let Some(mesh) = &status.mesh else {
         let own = Host {
             region: "default".to_owned(),
@@ -67,7 +35,6 @@ pub(crate) fn of_regions(status: &HostStatus, target: u8) -> Option<BTreeMap<Str
         utilization: member.details.utilization.unwrap_or(target),
         is_controller: member.host.controller,
     });
-    let desired = status.deployer.progress().desired;
     Some(wanted(
         hosts,
         desired

@@ -16,10 +16,11 @@ use std::fmt::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Child;
 use tokio::runtime::Handle;
@@ -113,7 +114,7 @@ struct StatusDetails {
 
 impl ProcessStatus {
     fn details(&self) -> MutexGuard<'_, StatusDetails> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Notes that it was started, as the process `pid`.
@@ -199,13 +200,9 @@ impl ProviderProcesses {
         })
     }
 
-    fn processes(&self) -> MutexGuard<'_, Processes> {
-        self.processes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts the processes that `desired` has for this host, and ends all others.
     pub(crate) fn follow(self: &Arc<Self>, desired: &Desired) {
-        let mut processes = self.processes();
+        let mut processes = self.processes.lock();
         if processes.closed {
             return;
         }
@@ -272,7 +269,7 @@ impl ProviderProcesses {
     /// Ends all processes, and prevents new ones. Takes as long as one process may take to end.
     pub(crate) async fn stop(&self) {
         {
-            let mut processes = self.processes();
+            let mut processes = self.processes.lock();
             processes.closed = true;
             processes
                 .by_provider
@@ -285,7 +282,7 @@ impl ProviderProcesses {
 
     /// The conditions of processes, and since when, in seconds since 1970.
     pub(crate) fn conditions(&self) -> Vec<(ProviderName, String, u64)> {
-        let processes = self.processes();
+        let processes = self.processes.lock();
         let conditions = processes.by_provider.iter().filter_map(|(name, process)| {
             let (reason, since) = process.status.details().last_error.clone()?;
             Some((name.clone(), reason, since))
@@ -295,14 +292,14 @@ impl ProviderProcesses {
 
     /// The process of a provider that should run here: its id if it runs, and how often it has ended.
     pub(crate) fn process(&self, name: &ProviderName) -> Option<(Option<u32>, u64)> {
-        let processes = self.processes();
+        let processes = self.processes.lock();
         let details = processes.by_provider.get(name)?.status.details();
         Some((details.pid, details.ends))
     }
 
     /// The numbers for metrics.
     pub(crate) fn reports(&self) -> Vec<ProcessReport> {
-        let processes = self.processes();
+        let processes = self.processes.lock();
         let reports = processes.by_provider.iter().map(|(name, process)| {
             let details = process.status.details();
             ProcessReport {

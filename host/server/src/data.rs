@@ -19,12 +19,12 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Write as _};
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use weft_compose::{HostName, NameError};
 use weft_runtime::files::{make_folder, random_key, write_once};
+use weft_runtime::platform::{self, SOCKET_LEN_MAX};
 
 /// The layout that this version of Weft writes and reads.
 pub const VERSION: u32 = 1;
@@ -89,14 +89,11 @@ fn holder(pid: Option<u32>) -> String {
     pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default()
 }
 
-/// Longest path that fits into the address of a socket, in bytes.
-const SOCKET_LEN_MAX: usize = 107;
-
 /// A path of `socket` that fits into an address, however deep its folder is. The returned file must be held until the
 /// socket is bound or connected.
 ///
 /// # Errors
-/// If the folder can't be opened.
+/// If the folder can't be opened, or if the path is too long for a system other than Linux.
 pub fn socket_address(socket: &Path) -> io::Result<(Option<File>, PathBuf)> {
     let (Some(folder), Some(name)) = (socket.parent(), socket.file_name()) else {
         return Ok((None, socket.to_owned()));
@@ -105,7 +102,7 @@ pub fn socket_address(socket: &Path) -> io::Result<(Option<File>, PathBuf)> {
         return Ok((None, socket.to_owned()));
     }
     let folder = File::open(folder)?;
-    let short = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd())).join(name);
+    let short = platform::short_path(&folder, Path::new(name))?;
     Ok((Some(folder), short))
 }
 

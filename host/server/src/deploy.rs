@@ -26,20 +26,21 @@ use tokio::time::timeout;
 use weft_compose::capability::is_single_host;
 use weft_compose::deploy::{self, Change, CurrentApp, Stored, rollout};
 use weft_compose::diff::{Line, Sign};
+use weft_compose::encoding::{decode, encode};
 use weft_compose::fault::Collector;
-use weft_compose::key::Key;
+use weft_compose::key::{self, Key};
 use weft_compose::manifest::{Actor as ActorManifest, ComponentRef, HostSelector};
 use weft_compose::migration::{MigrationRecord, Step};
 use weft_compose::mount::key_of_files;
-use weft_compose::record::{AppRecord, LinkTarget, decode, encode};
+use weft_compose::record::AppRecord;
 use weft_compose::rollout::Phase;
 use weft_compose::trigger::DeclaredTrigger;
-use weft_compose::{ActorName, AppName, FaultKind, HostName, Manifest, ProviderName, Trigger, key};
+use weft_compose::{ActorName, AppName, FaultKind, HostName, LinkTarget, Manifest, ProviderName, Trigger};
 use weft_lattice::control::{CommitError, ControlStore, Entry, Expected, Index, ReadError, Transaction};
 use weft_observability::HostMetrics;
+use weft_runtime::artifact::lazy::LazyComponent;
 use weft_runtime::artifact::{ArtifactError, Components, Pins};
 use weft_runtime::component::ComponentBytes;
-use weft_runtime::component::lazy::LazyComponent;
 use weft_runtime::digest::Digest;
 
 use self::check::OtherActor;
@@ -53,7 +54,7 @@ use crate::events;
 use crate::ingress::invoker::Invoker;
 use crate::locks::Locks;
 use crate::mesh::Mesh;
-use crate::reconcile::{Condition, Progress};
+use crate::progress::{Condition, Progress};
 
 /// How often a change is planned again because of a concurrent one. Each attempt sees a later state, so more than a few
 /// mean a writer that never stops.
@@ -285,7 +286,7 @@ impl Deployer {
         let Some(mesh) = &self.mesh else {
             return Ok(homes);
         };
-        let mut others = mesh.homes(desired);
+        let mut others = mesh.homes().counts(desired);
         for (short, provider) in &manifest.providers {
             let before = desired.providers.get(&provider.name.value);
             let has_home = before.is_some_and(|before| is_single_host(&before.backend));
@@ -299,8 +300,10 @@ impl Deployer {
             let is_deployed = desired.providers.contains_key(&provider.name.value);
             let chosen = match before {
                 // The files of a provider that was deleted are still there.
-                Some(before) if !is_deployed => mesh.check_home_is_known(before).map(|()| before.clone()),
-                _ => mesh.choose_home(&provider.home, before, &others),
+                Some(before) if !is_deployed => {
+                    mesh.homes().check_home_is_known(before).map(|()| before.clone())
+                }
+                _ => mesh.homes().choose_home(&provider.home, before, &others),
             };
             match chosen {
                 Ok(home) => {
@@ -680,7 +683,7 @@ fn check_scope(manifest: &Manifest, desired: &Desired, faults: &mut Collector) {
             let target = &link.target.value;
             if !desired.allows(app, target) {
                 faults.push(link.target.span, || {
-                    not_allowed(&actor.name.value, target.name().unwrap_or_default())
+                    FaultKind::not_allowed(&actor.name.value, target.name().unwrap_or_default())
                 });
             }
         }
@@ -696,17 +699,8 @@ fn check_scope(manifest: &Manifest, desired: &Desired, faults: &mut Collector) {
         };
         let known = desired.providers.get(provider);
         if known.is_some_and(|known| !known.allows(app)) {
-            faults.push(*at, || not_allowed(trigger.actor(), provider.as_str()));
+            faults.push(*at, || FaultKind::not_allowed(trigger.actor(), provider.as_str()));
         }
-    }
-}
-
-/// The error that another app's `target` does not allow `actor`.
-pub(crate) fn not_allowed(actor: &ActorName, target: &str) -> FaultKind {
-    FaultKind::NotAllowed {
-        actor: actor.to_string(),
-        target: target.to_owned(),
-        app: actor.app_name().to_string(),
     }
 }
 

@@ -8,14 +8,16 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use serde::de::DeserializeOwned;
+use weft_compose::LinkTarget;
 use weft_compose::backup::{BackupPolicy, BackupRecord};
 use weft_compose::deploy::rollout::Canary;
+use weft_compose::encoding::{RecordError, decode};
 use weft_compose::key::{self, Key};
 use weft_compose::migration::MigrationRecord;
 use weft_compose::placement::{CordonRecord, GoneRecord, PlanRecord};
 use weft_compose::record::{
-    ActorRecord, AppRecord, HomeRecord, LinkRecord, LinkTarget, PlacementRecord, ProviderRecord, QuotaRecord,
-    RecordError, SecretRecord, decode,
+    ActorRecord, AppRecord, HomeRecord, LinkRecord, PlacementRecord, ProviderRecord, QuotaRecord,
+    SecretRecord,
 };
 use weft_compose::rollout::RolloutRecord;
 use weft_compose::token::TokenRecord;

@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use weft_compose::AppName;
 use weft_compose::diff::Diff;
-use weft_compose::fault::one_line;
+use weft_compose::encoding::{VERSION, decode, encode};
 use weft_compose::journal::{EVENTS, EventRecord};
-use weft_compose::record::{VERSION, decode, encode};
-use weft_lattice::control::{ControlStore, Entry, Index, OPS_MAX, RANGE_LEN_MAX, ReadError, Transaction};
+use weft_compose::text::one_line;
+use weft_lattice::control::{
+    CommitError, ControlStore, Entry, Index, OPS_MAX, RANGE_LEN_MAX, ReadError, Transaction,
+};
 
-use crate::deploy::DeployError;
 use crate::mesh::seconds_now;
 
 /// The author of what the lattice does by itself.
@@ -128,7 +129,7 @@ pub(crate) async fn read(control: &dyn ControlStore, prefix: &str) -> Result<(Ve
 }
 
 /// Deletes entries of the journal.
-pub(crate) async fn delete(control: &dyn ControlStore, entries: &[Entry]) -> Result<(), DeployError> {
+pub(crate) async fn delete(control: &dyn ControlStore, entries: &[Entry]) -> Result<(), CommitError> {
     for part in entries.chunks(OPS_MAX) {
         let delete = |all: Transaction, entry: &Entry| all.delete(&entry.key);
         control
@@ -138,17 +139,26 @@ pub(crate) async fn delete(control: &dyn ControlStore, entries: &[Entry]) -> Res
     Ok(())
 }
 
+/// Old events could not be deleted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TrimError {
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Commit(#[from] CommitError),
+}
+
 /// Deletes the oldest events beyond [`EVENTS_MAX`].
-pub(crate) async fn trim(control: &dyn ControlStore) -> Result<(), DeployError> {
+pub(crate) async fn trim(control: &dyn ControlStore) -> Result<(), TrimError> {
     let (mut entries, _) = read(control, EVENTS).await?;
     // Not by their keys: a clock may have been wrong.
     entries.sort_by_key(|entry| entry.modified);
-    delete(control, &entries[..entries.len().saturating_sub(EVENTS_MAX)]).await
+    Ok(delete(control, &entries[..entries.len().saturating_sub(EVENTS_MAX)]).await?)
 }
 
 #[cfg(test)]
 mod tests {
-    use weft_compose::record::decode;
+    use weft_compose::encoding::decode;
     use weft_control::Store;
 
     use super::*;

@@ -18,12 +18,12 @@ use tokio_util::sync::CancellationToken;
 use weft_capabilities::error_chain;
 
 use self::schedules::RunCounts;
-use crate::deploy::{DeployError, Deployer};
+use crate::deploy::Deployer;
 use crate::desired::Desired;
 use crate::events;
 use crate::ingress::invoker::Invoker;
 use crate::mesh::Mesh;
-use crate::reconcile::Progress;
+use crate::progress::Progress;
 
 /// How often a duty looks at what notifies nobody: the lead, other hosts, and the clock.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -61,7 +61,7 @@ impl Leader {
     }
 
     fn leads(&self) -> bool {
-        self.mesh.as_ref().is_none_or(|mesh| mesh.leads())
+        self.mesh.as_ref().is_none_or(|mesh| mesh.controllers().leads())
     }
 
     /// The desired state that this host has applied, once `has_work` finds something in it.
@@ -90,7 +90,7 @@ impl Leader {
 }
 
 /// Logs the failure of what is tried again.
-fn logged<T>(act: &str, result: Result<T, DeployError>) -> Option<T> {
+fn logged<T>(act: &str, result: Result<T, impl std::error::Error>) -> Option<T> {
     result
         .inspect_err(|error| tracing::warn!(error = error_chain(error), "failed to {act}: retrying"))
         .ok()

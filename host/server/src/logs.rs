@@ -5,8 +5,9 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use tokio::sync::broadcast;
 use tracing::field::{Field, Visit};
@@ -64,7 +65,7 @@ impl LogBuffer {
 
     /// The buffered lines, oldest first, and a receiver for later ones: no line is in both, and none is missed.
     pub(crate) fn follow(&self) -> (Vec<LogRecord>, broadcast::Receiver<LogRecord>) {
-        let buffer = self.0.buffer.lock().unwrap_or_else(PoisonError::into_inner);
+        let buffer = self.0.buffer.lock();
         (
             buffer.lines.iter().cloned().collect(),
             self.0.followers.subscribe(),
@@ -72,7 +73,7 @@ impl LogBuffer {
     }
 
     fn push(&self, record: LogRecord) {
-        let mut buffer = self.0.buffer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffer = self.0.buffer.lock();
         buffer.bytes += record.json.len();
         buffer.lines.push_back(record.clone());
         while buffer.bytes > BUFFER_BYTES_MAX {

@@ -2,9 +2,12 @@
 //!
 //! Owns the connections, the list of the other hosts, and how they are called. A host without a connection continues
 //! with what it has: local HTTP, local calls, the records that it received last. It must not know what actors do.
-//! [`service`] handles requests of other hosts, [`http`] transfers HTTP requests, [`weft_runtime::group`] knows which
+//! [`service`] handles requests of other hosts, [`crate::lattice_http`] transfers HTTP requests, [`weft_runtime::group`] knows which
 //! hosts run what, `clients` serves clients that are not hosts, and [`continuation`] sends them responses that are longer
 //! than a message.
+//!
+//! [`Mesh`] holds the connections and the list of members. Each other task has a type of its own that borrows the mesh,
+//! such as [`Mesh::controllers`] and [`Mesh::homes`].
 
 mod artifacts;
 mod ask;
@@ -15,7 +18,6 @@ mod controllers;
 mod copies;
 mod details;
 pub(crate) mod homes;
-pub mod http;
 mod identity;
 mod join;
 mod monitoring;
@@ -26,11 +28,13 @@ pub mod service;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant, SystemTime};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::Mutex;
 use weft_compose::{ActorName, HostName, ProviderName};
 use weft_lattice::envelope::Standing;
 use weft_lattice::membership::JOIN_WAIT;
@@ -39,17 +43,28 @@ use weft_lattice::transport::PAYLOAD_LEN_MAX;
 use weft_remote::LatticeMessaging;
 use weft_runtime::group::{HOST_NAMESPACE, HostGroup, HostGroups, RemoteHost};
 
+use self::artifacts::ArtifactCopies;
 pub use self::artifacts::FetchFromHosts;
+use self::ask::Peers;
+pub use self::ask::api_call;
+pub(crate) use self::ask::reach_soon;
+pub(crate) use self::clients::NAMESPACE;
 use self::continuation::Continuations;
 pub use self::control_store::{OwnRecords, TakeOverError};
+use self::control_store::{Records, RecordsState};
+use self::controllers::Controllers;
 pub(crate) use self::controllers::silence;
 pub use self::details::Details;
 pub(crate) use self::details::{KNOWS_BACKUPS, KNOWS_WASI_0_3, LEVEL};
+use self::homes::Homes;
 pub use self::identity::DuplicateHost;
+use self::identity::{Identity, IdentityState};
 pub use self::join::{JoinContext, JoinError};
 use self::join::{Joined, Participant};
+use self::monitoring::LatticeMonitor;
 use self::providers::Providers;
 pub use self::providers::ServedProvider;
+use self::providers::SharedProviders;
 pub(crate) use self::providers::{ProviderLocation, store_name};
 pub use self::records::{FollowedReplica, follow};
 pub use self::settings::LatticeSettings;
@@ -94,42 +109,53 @@ pub struct Mesh {
     pub settings: LatticeSettings,
     /// This host's name.
     pub name: HostName,
-    groups: HostGroups,
-    providers: Providers,
+    /// The connections, while this host is in the lattice.
     joined: ArcSwapOption<Joined>,
-    members: ArcSwap<Vec<Member>>,
-    /// The host that has the control store.
-    controller: Mutex<Option<Arc<HostGroup>>>,
+    /// The task that takes part in the lattice, after joining and before it runs.
+    participant: Mutex<Option<Participant>>,
+    roster: Roster,
+    identity: IdentityState,
+    records: RecordsState,
+    providers: Providers,
+    clients: ClientTraffic,
+    faults: Faults,
     /// Deployed components that no second host has, as far as this one knows.
     single_copies: AtomicU64,
-    /// Calls of clients that this host received.
-    fronts: RequestCounts,
-    /// Requests of tools that it received.
-    tools: RequestCounts,
-    /// The unread rests of responses to them.
-    rests: Continuations,
-    /// Why this host has not joined.
-    fault: Mutex<Option<String>>,
-    /// The fault at the last check, and since when, in seconds since 1970.
-    last_error: Mutex<Option<(String, u64)>>,
-    /// Actors for which no host was there at the last check.
-    unplaced: FirstSeen<ActorName>,
-    /// Providers whose data was on a host that was not there at the last check.
-    unreachable_homes: FirstSeen<(ProviderName, HostName)>,
-    /// What takes part, between joining and running.
-    participant: Mutex<Option<Participant>>,
-    /// The control store, or the copy of it.
-    records: OnceLock<OwnRecords>,
-    /// The controller's store, if this host refuses its records.
-    refused: Mutex<Option<String>>,
+}
+
+/// The hosts of the lattice, as this host sees them.
+#[derive(Default)]
+struct Roster {
+    members: ArcSwap<Vec<Member>>,
+    groups: HostGroups,
+    /// The hosts that have the control store.
+    controller: Mutex<Option<Arc<HostGroup>>>,
     /// Whether no other host was in the lattice when this one joined.
     was_first: AtomicBool,
-    /// Whether this host has had the newest records since it started.
-    has_caught_up: AtomicBool,
-    /// When this process started.
-    started: Instant,
-    /// The earlier process with this host's identity, once one was found.
-    duplicate: tokio::sync::watch::Sender<Option<DuplicateHost>>,
+}
+
+/// The requests that this host receives from clients that are not hosts.
+#[derive(Default)]
+struct ClientTraffic {
+    /// Calls of actors.
+    calls: RequestCounts,
+    /// Requests of tools to the admin API.
+    tools: RequestCounts,
+    /// The parts of long responses that their clients have not read yet.
+    continuations: Continuations,
+}
+
+/// What was wrong at the last check. Times are in seconds since 1970.
+#[derive(Default)]
+struct Faults {
+    /// Why this host has not joined.
+    join: Mutex<Option<String>>,
+    /// The fault that is reported as a condition, and since when it holds.
+    last: Mutex<Option<(String, u64)>>,
+    /// Actors for which no host was there.
+    unplaced: FirstSeen<ActorName>,
+    /// Providers whose data was on a host that was not there.
+    unreachable_homes: FirstSeen<(ProviderName, HostName)>,
     /// When a message to another controller was last too large, its length, and the limit.
     oversized: ArcSwapOption<(tokio::time::Instant, usize, usize)>,
 }
@@ -140,28 +166,56 @@ impl Mesh {
         Arc::new(Self {
             settings,
             name,
-            groups: HostGroups::default(),
-            providers: Providers::default(),
             joined: ArcSwapOption::empty(),
-            members: ArcSwap::default(),
-            controller: Mutex::default(),
-            single_copies: AtomicU64::new(0),
-            fronts: RequestCounts::default(),
-            tools: RequestCounts::default(),
-            rests: Continuations::default(),
-            fault: Mutex::default(),
-            last_error: Mutex::default(),
-            unplaced: FirstSeen::default(),
-            unreachable_homes: FirstSeen::default(),
             participant: Mutex::default(),
-            records: OnceLock::new(),
-            refused: Mutex::default(),
-            was_first: AtomicBool::new(false),
-            has_caught_up: AtomicBool::new(false),
-            started,
-            duplicate: tokio::sync::watch::Sender::new(None),
-            oversized: ArcSwapOption::empty(),
+            roster: Roster::default(),
+            identity: IdentityState::new(started),
+            records: RecordsState::default(),
+            providers: Providers::default(),
+            clients: ClientTraffic::default(),
+            faults: Faults::default(),
+            single_copies: AtomicU64::new(0),
         })
+    }
+
+    /// Finds the hosts that have a component, and gives components a second copy.
+    pub fn artifacts(&self) -> ArtifactCopies<'_> {
+        ArtifactCopies { mesh: self }
+    }
+
+    /// Sends requests to the admin API of other hosts.
+    pub fn peers(&self) -> Peers<'_> {
+        Peers { mesh: self }
+    }
+
+    /// This host's control store or copy of it, and how it relates to those of other hosts.
+    pub fn records(&self) -> Records<'_> {
+        Records { mesh: self }
+    }
+
+    /// This host among the controllers that share the control store.
+    pub fn controllers(&self) -> Controllers<'_> {
+        Controllers { mesh: self }
+    }
+
+    /// Chooses and finds the hosts that have the data of providers.
+    pub fn homes(&self) -> Homes<'_> {
+        Homes { mesh: self }
+    }
+
+    /// Finds another process that runs under this host's name.
+    pub fn identity(&self) -> Identity<'_> {
+        Identity { mesh: self }
+    }
+
+    /// Collects facts about the lattice, and keeps traces on all hosts.
+    pub fn monitor(&self) -> LatticeMonitor<'_> {
+        LatticeMonitor { mesh: self }
+    }
+
+    /// The providers that this host uses on other hosts, and those that it serves to them.
+    pub fn providers(&self) -> SharedProviders<'_> {
+        SharedProviders { mesh: self }
     }
 
     /// This host's region and zone.
@@ -171,15 +225,12 @@ impl Mesh {
 
     /// The hosts that run what is placed on `hosts`, or on all hosts if that is `None`.
     pub fn group(&self, namespace: &str, hosts: Option<Arc<BTreeSet<HostName>>>) -> Arc<HostGroup> {
-        self.groups.of(namespace, hosts)
+        self.roster.groups.of(namespace, hosts)
     }
 
     /// The hosts that have the control store, if they are known.
     pub fn controller(&self) -> Option<Arc<HostGroup>> {
-        self.controller
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.roster.controller.lock().clone()
     }
 
     /// Addresses the controller without knowing which host that is. `None` while this host is not connected.
@@ -193,12 +244,12 @@ impl Mesh {
     /// A host by its name, for requests to the host itself and not to an actor.
     pub fn host(&self, name: &HostName) -> Arc<HostGroup> {
         let only = Arc::new(BTreeSet::from([name.clone()]));
-        self.groups.of(HOST_NAMESPACE, Some(only))
+        self.roster.groups.of(HOST_NAMESPACE, Some(only))
     }
 
     /// All hosts that are not gone, including this one once it has joined.
     pub fn members(&self) -> Arc<Vec<Member>> {
-        self.members.load_full()
+        self.roster.members.load_full()
     }
 
     /// The hosts that serve, by name. `None` while this host can't know: absence means nothing then.
@@ -230,7 +281,7 @@ impl Mesh {
 
     /// The same for a feature of another `level`.
     pub(crate) fn check_level_from(&self, level: u32, feature: &str) -> Result<(), String> {
-        match self.older_host(level) {
+        match self.controllers().older_host(level) {
             Some(old) => Err(format!(
                 "{old} runs a version that knows no {feature}: update it first"
             )),
@@ -255,13 +306,13 @@ impl Mesh {
     }
 
     fn knows_others(&self) -> bool {
-        !self.is_new() || self.was_first.load(Relaxed) || !self.sources().is_empty()
+        !self.is_new() || self.roster.was_first.load(Relaxed) || !self.artifacts().sources().is_empty()
     }
 
     /// Whether this host has had the newest records since it started. Before, it must not conclude from them that
     /// something is new.
     pub(crate) fn has_caught_up(&self) -> bool {
-        self.has_caught_up.load(Relaxed)
+        self.records.has_caught_up.load(Relaxed)
     }
 
     /// Waits until this host has had the newest records.
@@ -273,7 +324,7 @@ impl Mesh {
 
     /// Whether no other host was in the lattice when this one joined.
     fn was_first(&self) -> bool {
-        self.was_first.load(Relaxed)
+        self.roster.was_first.load(Relaxed)
     }
 
     /// Whether there may be hosts that have not reported to this one yet.
@@ -286,15 +337,18 @@ impl Mesh {
     /// What is wrong with the control store.
     fn control_fault(&self) -> Option<String> {
         if self.settings.controller {
-            return self.controllers_fault().or_else(|| self.records_fault());
+            return self
+                .controllers()
+                .controllers_fault()
+                .or_else(|| self.records().records_fault());
         }
-        let members = self.members.load();
+        let members = self.roster.members.load();
         let mut controllers = members
             .iter()
             .filter(|member| member.host.controller && member.standing != Standing::Leaving);
         let has_store = |member: &Member| member.details.is_member || member.details.level == 0;
         if controllers.clone().any(has_store) {
-            return self.records_fault();
+            return self.records().records_fault();
         }
         match controllers.next() {
             _ if self.is_new() => None,
@@ -316,7 +370,7 @@ impl Mesh {
         if joined.since.elapsed() < SETTLED_AFTER {
             return None;
         }
-        let members = self.members.load();
+        let members = self.roster.members.load();
         let other = members.iter().find(|member| {
             member.host.name == self.name.as_str()
                 && member.host.address != joined.address
@@ -335,14 +389,14 @@ impl Mesh {
         &self,
         placements: &BTreeMap<ActorName, Arc<BTreeSet<HostName>>>,
     ) -> BTreeMap<ActorName, u64> {
-        let there = self.names_of_members();
+        let there = self.homes().names_of_members();
         let nowhere = there.iter().flat_map(|there| {
             let nowhere = placements
                 .iter()
                 .filter(|(_, hosts)| !hosts.iter().any(|host| there.contains(host.as_str())));
             nowhere.map(|(actor, _)| actor.clone())
         });
-        self.unplaced.update(nowhere)
+        self.faults.unplaced.update(nowhere)
     }
 
     /// Why this host does not take part as it should, if so.
@@ -353,9 +407,9 @@ impl Mesh {
             }
             Some(_) => Some("the connection to NATS is lost: reconnecting".to_owned()),
             None => Some(
-                self.fault
+                self.faults
+                    .join
                     .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
                     .clone()
                     .unwrap_or_else(|| "not connected yet".to_owned()),
             ),
@@ -366,10 +420,10 @@ impl Mesh {
     pub(crate) fn last_error(&self) -> Option<(String, u64)> {
         let fault = self
             .fault()
-            .or_else(|| self.full_disk())
-            .or_else(|| self.oversized_message())
-            .or_else(|| self.silent_controller());
-        let mut last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner);
+            .or_else(|| self.controllers().full_disk())
+            .or_else(|| self.controllers().oversized_message())
+            .or_else(|| self.controllers().silent_controller());
+        let mut last_error = self.faults.last.lock();
         *last_error = fault.map(|fault| match last_error.take() {
             Some((before, since)) if before == fault => (before, since),
             _ => (fault, seconds_now()),
@@ -410,7 +464,7 @@ impl<K> Default for FirstSeen<K> {
 impl<K: Ord + Clone> FirstSeen<K> {
     /// Replaces it by what is found `now`.
     fn update(&self, now: impl Iterator<Item = K>) -> BTreeMap<K, u64> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let before = std::mem::take(&mut *known);
         let since = |key: K| {
             let since = before.get(&key).copied().unwrap_or_else(seconds_now);

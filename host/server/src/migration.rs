@@ -6,11 +6,9 @@
 //! the host may be killed at any moment: its next run continues.
 
 mod begin;
-pub(crate) mod copy;
 mod data;
 mod files;
 mod hosts;
-pub(crate) mod objects;
 mod prepare;
 mod same;
 mod schema;
@@ -19,10 +17,11 @@ mod triggers;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -30,24 +29,24 @@ use tokio_util::sync::CancellationToken;
 use weft_capabilities::sql::schema::Migration;
 use weft_capabilities::{Backoff, TablesError, error_chain};
 use weft_compose::capability::{has_files, is_single_host};
+use weft_compose::encoding::{decode, encode};
 use weft_compose::migration::{Action, BackendConfig, MigrationRecord, Observed, Step, next};
-use weft_compose::record::{AppRecord, ProviderRecord, decode, encode};
+use weft_compose::record::{AppRecord, ProviderRecord};
 use weft_compose::{HostName, ProviderName, key};
 use weft_lattice::control::{CommitError, ControlStore, Expected, ReadError, Transaction};
 use weft_lattice::envelope::Standing;
 
 pub(crate) use self::begin::{BeginError, MigrationOptions};
-use self::copy::{Copied, Scope};
 use self::data::tables_of;
+use crate::copy::keys::{Copied, Scope};
+use crate::copy::{PAUSE_TIMEOUT, objects};
 use crate::deploy::Deployer;
 use crate::mesh::Mesh;
 use crate::mesh::homes::home_record;
-use crate::reconcile::Progress;
+use crate::progress::Progress;
 
 /// How often the other hosts are checked while a migration waits for them.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long writes are paused in one try: less than a write waits for the end of a pause, so that none has to fail.
-pub(crate) const PAUSE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How often a controller checks whether it has become the leader, which drives migrations.
 const LEADER_LOOK: Duration = Duration::from_secs(1);
 /// The pause after a failure. It doubles with each one, up to the maximum.
@@ -62,8 +61,6 @@ const TOO_LARGE: &str = "all rows must be compared while statements wait, and th
 const FILE_TOO_LARGE: &str = "the file must be compared while statements wait, and it is too large for the time that such a wait \
                               may take: while nobody writes, use `weft provider backup`, and then `weft provider restore` with \
                               --to HOST and --force";
-/// Rounds of copying what was written meanwhile, before writes are paused however much is left.
-pub(crate) const ROUNDS_MAX: usize = 20;
 
 /// The state of the migrations that this host drives, for the admin API and metrics.
 #[derive(Debug, Default)]
@@ -101,7 +98,7 @@ impl Migrations {
     }
 
     fn with_reports<T>(&self, run: impl FnOnce(&mut BTreeMap<ProviderName, Report>) -> T) -> T {
-        run(&mut self.reports.lock().unwrap_or_else(PoisonError::into_inner))
+        run(&mut self.reports.lock())
     }
 
     fn update(&self, provider: &ProviderName, change: impl FnOnce(&mut Report)) {
@@ -145,7 +142,7 @@ enum DriveError {
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error(transparent)]
-    Record(#[from] weft_compose::record::RecordError),
+    Record(#[from] weft_compose::encoding::RecordError),
     #[error(transparent)]
     Commit(#[from] CommitError),
     #[error("failed to copy")]
@@ -255,7 +252,7 @@ impl Migrator {
 
     /// Whether this host drives the migrations of the lattice.
     fn leads(&self) -> bool {
-        self.mesh.as_ref().is_none_or(|mesh| mesh.leads())
+        self.mesh.as_ref().is_none_or(|mesh| mesh.controllers().leads())
     }
 
     /// Drives one migration until it ends, or another controller leads.
@@ -493,7 +490,9 @@ impl Migrator {
     /// The host with the data of a backend, if it is another one.
     fn other_home(&self, of: &BackendConfig) -> Option<HostName> {
         let mesh = self.mesh.as_ref().filter(|_| is_single_host(&of.backend))?;
-        mesh.home_of(of.host.as_ref()).filter(|home| *home != mesh.name)
+        mesh.homes()
+            .home_of(of.host.as_ref())
+            .filter(|home| *home != mesh.name)
     }
 
     /// The address of the host that gets the data, if it is another one that is there.

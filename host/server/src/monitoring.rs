@@ -5,25 +5,28 @@ mod readings;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use weft_api::{HostFacts, NatsFacts};
 use weft_capabilities::Usage;
 use weft_compose::ProviderName;
-use weft_observability::HostMetrics;
 use weft_observability::stats::{History, STEP_S, Sample, Series, Total};
+use weft_observability::trace::Tracer;
+use weft_observability::{HostMetrics, Telemetry};
 use weft_runtime::clock::unix_seconds;
 use weft_runtime::provider::data_path;
 use weft_runtime::system::may_swap;
 
-use crate::admin::HostStatus;
 use crate::data::DataDir;
+use crate::deploy::Deployer;
 use crate::events::Marks;
 use crate::ingress::tls::Certificates;
 use crate::mesh::seconds_now;
+use crate::status::HostStatus;
 
 /// What is new is measured within this time.
 const TICK: Duration = Duration::from_secs(5);
@@ -35,10 +38,13 @@ const RECENT_ROUNDS: usize = 15;
 const STORES_AT_ONCE: usize = 16;
 
 pub(crate) struct Monitoring {
+    status: Arc<HostStatus>,
+    deployer: Deployer,
+    tracer: Tracer,
     metrics: HostMetrics,
     data: PathBuf,
     providers: PathBuf,
-    pub(crate) certificates: OnceLock<Arc<Certificates>>,
+    certificates: Option<Arc<Certificates>>,
     history: Mutex<History>,
     measured: Mutex<Measured>,
 }
@@ -60,10 +66,6 @@ struct Disk {
     available: u64,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Disk {
     fn of(path: &std::path::Path) -> Option<Self> {
         let blocks = rustix::fs::statvfs(path).ok()?;
@@ -83,29 +85,36 @@ impl Disk {
 }
 
 impl Monitoring {
-    pub(crate) fn new(metrics: HostMetrics, data: &DataDir) -> Self {
+    pub(crate) fn new(
+        status: Arc<HostStatus>,
+        deployer: Deployer,
+        certificates: Option<Arc<Certificates>>,
+        telemetry: &Telemetry,
+        data: &DataDir,
+    ) -> Self {
         Self {
-            metrics,
+            status,
+            deployer,
+            tracer: telemetry.tracer(),
+            metrics: telemetry.metrics().clone(),
             data: data.path().to_owned(),
             providers: data.providers(),
-            certificates: OnceLock::new(),
+            certificates,
             history: Mutex::new(History::new(seconds_now())),
             measured: Mutex::default(),
         }
     }
-}
 
-impl HostStatus {
     /// Measures, and retains traces, until it is dropped.
-    pub(crate) async fn run_monitoring(self: Arc<Self>) {
-        let mesh = self.mesh.as_deref();
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mesh = self.status.mesh.as_deref();
         let own_traces = self.tracer.run(|roots| async move {
             if let Some(mesh) = mesh {
-                mesh.announce_traces(roots).await;
+                mesh.monitor().announce_traces(roots).await;
             }
         });
         let other_traces =
-            futures::future::OptionFuture::from(mesh.map(|mesh| mesh.retain_traces(self.tracer)));
+            futures::future::OptionFuture::from(mesh.map(|mesh| mesh.monitor().retain_traces(self.tracer)));
         tokio::join!(self.take_samples(), self.measure(), own_traces, other_traces);
     }
 
@@ -116,17 +125,19 @@ impl HostStatus {
         });
         loop {
             tokio::time::sleep(Duration::from_millis(step_ms - now_ms() % step_ms)).await;
-            lock(&self.monitoring.history).push((now_ms() + step_ms / 2) / step_ms * STEP_S, self.totals());
+            self.history
+                .lock()
+                .push((now_ms() + step_ms / 2) / step_ms * STEP_S, self.totals());
         }
     }
 
     /// The samples of the last hour, up to this moment.
     pub(crate) fn samples(&self) -> Vec<Arc<Sample>> {
-        lock(&self.monitoring.history).samples(seconds_now() + 1, &self.totals())
+        self.history.lock().samples(seconds_now() + 1, &self.totals())
     }
 
     fn totals(&self) -> Vec<(Series, Total)> {
-        let (mut totals, guards) = (self.monitoring.metrics.totals(), self.deployer.progress().guards);
+        let (mut totals, guards) = (self.metrics.totals(), self.deployer.progress().guards);
         totals.extend(guards.iter().map(|(name, guard)| {
             (
                 Series::Provider(name.as_str().into()),
@@ -150,28 +161,29 @@ impl HostStatus {
             measured
                 .stores
                 .extend(sizes.buffer_unordered(STORES_AT_ONCE).collect::<Vec<_>>().await);
-            if let Some(mesh) = self.mesh.as_ref().filter(|_| is_round) {
-                measured.servers_heard = Some(mesh.servers_heard().await);
-                if let Some(facts) = mesh.nats_facts(None) {
+            if let Some(mesh) = self.status.mesh.as_ref().filter(|_| is_round) {
+                measured.servers_heard = Some(mesh.monitor().servers_heard().await);
+                if let Some(facts) = mesh.monitor().nats_facts(None) {
                     measured.nats.truncate(RECENT_ROUNDS);
                     measured.nats.push_front(facts);
                 }
             }
             if let Some(mesh) = self
+                .status
                 .mesh
                 .as_ref()
                 .filter(|_| is_round || measured.clock_skew.is_none())
             {
-                measured.clock_skew = mesh.clock_skew().await;
+                measured.clock_skew = mesh.monitor().clock_skew().await;
             }
             measured.marks.update(self.deployer.control()).await;
-            lock(&self.monitoring.measured).clone_from(&measured);
+            self.measured.lock().clone_from(&measured);
         }
     }
 
     async fn usage(&self, name: ProviderName) -> Option<Usage> {
         let desired = self.deployer.progress().desired;
-        let Some(path) = data_path(desired.providers.get(&name)?, &self.monitoring.providers) else {
+        let Some(path) = data_path(desired.providers.get(&name)?, &self.providers) else {
             let guard = self.deployer.progress().guards.get(&name)?.clone();
             return guard.usage().await;
         };
@@ -185,8 +197,13 @@ impl HostStatus {
     }
 
     fn nats_facts(&self) -> Option<NatsFacts> {
-        let measured = lock(&self.monitoring.measured);
-        let mut facts = self.mesh.as_ref()?.nats_facts(measured.servers_heard)?;
+        let measured = self.measured.lock();
+        let mut facts = self
+            .status
+            .mesh
+            .as_ref()?
+            .monitor()
+            .nats_facts(measured.servers_heard)?;
         if let Some(old) = measured.nats.get(RECENT_ROUNDS) {
             facts.slow_consumers = facts.slow_consumers.saturating_sub(old.slow_consumers);
             facts.errors = facts.errors.saturating_sub(old.errors);
@@ -196,15 +213,10 @@ impl HostStatus {
 
     /// What this host knows about its environment.
     pub(crate) fn facts(&self) -> HostFacts {
-        let disk = Disk::of(&self.monitoring.data);
-        let certificates = self
-            .monitoring
-            .certificates
-            .get()
-            .into_iter()
-            .flat_map(|all| all.expiries());
+        let disk = Disk::of(&self.data);
+        let certificates = self.certificates.iter().flat_map(|all| all.expiries());
         HostFacts {
-            host: self.host_id.clone(),
+            host: self.status.host_id.clone(),
             time_ms: Timestamp::now().as_millisecond(),
             clock_skew_ms: 0,
             disk_bytes: disk.map(Disk::size),

@@ -21,9 +21,8 @@ mod snapshot;
 mod triggers;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -39,17 +38,17 @@ use weft_compose::{ActorName, AppName, ProviderName};
 use weft_http::HttpClient;
 use weft_lattice::control::{ControlStore, Index, ReadError, Watch};
 use weft_observability::HostMetrics;
-use weft_runtime::actor::{Actor, ActorInfo};
+use weft_runtime::actor::Actor;
+use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::artifact::Components;
 use weft_runtime::instance::idle::ReusableSlots;
-use weft_runtime::provider::{Backend, Guard, MEMORY, Provider, ProviderError, SecretValues, data_path};
+use weft_runtime::provider::{Backend, MEMORY, Provider, ProviderError, SecretValues, data_path};
 use weft_runtime::quota::{Quota, Quotas};
 use weft_runtime::state::State;
 
 pub(crate) use self::files::{Replacement, refuse_during_migration};
-use self::placing::{PendingHosts, PlacementTracker};
-use self::probes::CanaryStatus;
+use self::placing::PlacementTracker;
 use self::rollouts::Rollouts;
 pub(crate) use self::scope::link_subject;
 use crate::command::ProviderProcesses;
@@ -57,6 +56,7 @@ use crate::desired::Desired;
 use crate::ingress::invoker::Invoker;
 use crate::ingress::triggers::{Context, Triggers};
 use crate::mesh::{Mesh, ProviderLocation, ServedProvider, seconds_now, store_name};
+use crate::progress::{Condition, Progress};
 use crate::secret::Vault;
 use crate::secret::opened::{Expanded, OpenSecrets, redacted};
 
@@ -67,40 +67,6 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// How long a host that starts waits for the newest records before it serves what it has: less than HTTP waits for it.
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
-
-/// A part of the desired state that this host could not apply.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Condition {
-    /// The app that it concerns, if it is only one.
-    pub app: Option<AppName>,
-    /// The object that it concerns, for example `actor default/shop/catalog`.
-    pub subject: String,
-    /// The reason.
-    pub reason: String,
-    /// When it began, in seconds since 1970.
-    pub since: u64,
-    /// How often it was tried since then.
-    pub attempts: Option<u64>,
-}
-
-impl From<Condition> for weft_api::Condition {
-    fn from(condition: Condition) -> Self {
-        Self {
-            app: condition.app.map(|app| app.to_string()),
-            subject: condition.subject,
-            reason: condition.reason,
-            hosts: Vec::new(),
-            since: condition.since,
-            attempts: condition.attempts,
-        }
-    }
-}
-
-impl fmt::Display for Condition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.subject, self.reason)
-    }
-}
 
 /// A condition found in the current round, without its start time.
 struct NewCondition {
@@ -117,37 +83,6 @@ impl NewCondition {
             reason,
         }
     }
-}
-
-/// How far this host has applied the desired state.
-#[derive(Debug, Clone, Default)]
-pub struct Progress {
-    /// The number of completed rounds.
-    pub(crate) rounds: u64,
-    /// The index of the control store that the last round has reconciled, counted as the store does. What could not be
-    /// applied is a condition, and does not hold it back: a host is ready once it serves everything else.
-    pub(crate) reconciled: Index,
-    /// The index up to which this host has applied every step of migrations, counted as the store does. It stays behind
-    /// `reconciled` while a step fails here, since migrations continue when each host has reported the step as applied.
-    pub(crate) applied: Index,
-    /// Parts of the desired state that could not be applied.
-    pub(crate) conditions: Vec<Condition>,
-    /// The desired state.
-    pub(crate) desired: Arc<Desired>,
-    /// Health and write control of each provider that is open here.
-    pub(crate) guards: Arc<BTreeMap<ProviderName, Guard>>,
-    /// The same for the targets of migrations.
-    pub(crate) targets: Arc<BTreeMap<ProviderName, Guard>>,
-    /// The quotas of namespaces, with their use.
-    pub(crate) quotas: Arc<Quotas>,
-    /// Actors that do not run yet on all hosts on which they are placed.
-    pub(crate) pending_hosts: Arc<BTreeMap<ActorName, PendingHosts>>,
-    /// How the revisions that are being rolled out do here.
-    pub(crate) canaries: Arc<BTreeMap<AppName, Arc<CanaryStatus>>>,
-    /// The processes of external providers on this host.
-    pub(crate) commands: Option<Arc<ProviderProcesses>>,
-    /// The lattice, whose faults are reported as conditions.
-    pub(crate) mesh: Option<Weak<Mesh>>,
 }
 
 /// The reconciler of a host.
@@ -394,8 +329,10 @@ impl Reconciler {
             quotas: self.quotas.clone(),
             pending_hosts: Arc::new(self.placing.pending_hosts()),
             canaries: Arc::new(self.rollouts.statuses()),
-            commands: self.commands.clone(),
-            mesh: self.mesh.as_ref().map(Arc::downgrade),
+            live: Some(Arc::new(conditions::LiveConditions {
+                commands: self.commands.clone(),
+                mesh: self.mesh.as_ref().map(Arc::downgrade),
+            })),
         });
         Ok((index, succeeded))
     }
@@ -502,7 +439,7 @@ impl Reconciler {
         let provider = provider.reopen(record);
         Some(match &self.mesh {
             Some(mesh) if provider.provided.is_none() && !provider.is_remote() => {
-                provider.served_by(|backend| mesh.provided(backend))
+                provider.served_by(|backend| mesh.providers().provided(backend))
             }
             _ => provider,
         })
@@ -523,16 +460,18 @@ impl Reconciler {
                 let messaging = Backend::Messaging(Arc::new(mesh.messaging(&record.name)));
                 Ok(Ok(Provider::from_backend(record, messaging)))
             }
-            Some(mesh) if pinned && mesh.is_home(record).is_none() => {
+            Some(mesh) if pinned && mesh.homes().is_home(record).is_none() => {
                 let reason = "which host has its data is known once this controller has joined the others";
                 Ok(Err(ProviderError::refused(record, reason.to_owned())))
             }
-            Some(mesh) if record.backend == OUTSIDE || pinned && mesh.is_home(record) == Some(false) => {
+            Some(mesh)
+                if record.backend == OUTSIDE || pinned && mesh.homes().is_home(record) == Some(false) =>
+            {
                 let at = match pinned {
                     true => ProviderLocation::Host(record.host.clone()),
                     false => ProviderLocation::External,
                 };
-                let used = mesh.use_provider(record, at, is_target);
+                let used = mesh.providers().use_provider(record, at, is_target);
                 let used = used.map_err(|reason| ProviderError::refused(record, reason));
                 Ok(used.and_then(|(remote, held)| Provider::remote(record, remote, held)))
             }
@@ -548,7 +487,7 @@ impl Reconciler {
                 let opened = tokio::task::spawn_blocking(move || Provider::open(wanted.record(), &folder));
                 let opened = opened.await?;
                 Ok(opened.map(|provider| match mesh {
-                    Some(mesh) if pinned => provider.served_by(|backend| mesh.provided(backend)),
+                    Some(mesh) if pinned => provider.served_by(|backend| mesh.providers().provided(backend)),
                     _ => provider,
                 }))
             }
@@ -605,7 +544,7 @@ impl Reconciler {
         for (_, store, target) in self.targets.iter().filter_map(served) {
             all.insert(store, target);
         }
-        mesh.serve_providers(all);
+        mesh.providers().serve_providers(all);
     }
 
     /// Closes the retiring providers whose last invocation has ended.
@@ -729,7 +668,8 @@ impl Reconciler {
 /// Whether two records mean the same store, as far as their backends' names tell.
 fn is_same_store(mesh: Option<&Mesh>, a: &ProviderRecord, b: &ProviderRecord) -> bool {
     (&a.name, a.capability, &a.backend) == (&b.name, b.capability, &b.backend)
-        && mesh.is_none_or(|mesh| mesh.home_of(a.host.as_ref()) == mesh.home_of(b.host.as_ref()))
+        && mesh
+            .is_none_or(|mesh| mesh.homes().home_of(a.host.as_ref()) == mesh.homes().home_of(b.host.as_ref()))
 }
 
 /// Waits until the desired state changes. Commits to the journal need no round, and count as applied at once.

@@ -27,6 +27,23 @@ pub(crate) struct Shutdown {
     pub end: CancellationToken,
 }
 
+impl Shutdown {
+    /// Runs a task without which the host can't work. If it panics, the host stops.
+    pub(crate) fn spawn_essential(
+        &self,
+        what: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.servers.spawn(crate::panics::essential(what, task));
+    }
+
+    /// Runs a task that is dropped in the last stage of a stop.
+    pub(crate) fn spawn_until_end(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.servers
+            .spawn(self.end.clone().run_until_cancelled_owned(task));
+    }
+}
+
 /// Signals within this time count as one. Ctrl-C reaches a whole process group, and the program that started the host
 /// (npm, `timeout`) passes it on as well.
 const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(500);

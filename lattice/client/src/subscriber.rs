@@ -10,12 +10,13 @@ use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
 use std::hash::BuildHasher as _;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use async_nats::{HeaderMap, HeaderValue, Message, SubscribeError, UnsubscribeError};
 use futures::{FutureExt as _, Stream, StreamExt as _};
+use parking_lot::Mutex;
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
@@ -76,10 +77,6 @@ impl Source {
         self.received += 1;
         Some(message)
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl State {
@@ -166,7 +163,7 @@ impl State {
 impl Subscriber {
     /// The next message, and the connection that it arrived on. Cancel-safe.
     pub async fn next_with_connection(&mut self) -> Option<(Message, Arc<Connection>)> {
-        poll_fn(|cx| lock(&self.0).poll_next(cx)).await
+        poll_fn(|cx| self.0.lock().poll_next(cx)).await
     }
 
     /// Unsubscribes. Messages that have arrived can still be read; those in transit are lost.
@@ -187,7 +184,7 @@ impl Subscriber {
 
     async fn end(&mut self, after: Option<u64>) -> Result<(), UnsubscribeError> {
         let mut sources = {
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             state.is_ending = true;
             std::mem::take(&mut state.sources)
         };
@@ -197,7 +194,7 @@ impl Subscriber {
                 None => source.messages.drain().await?,
             }
         }
-        lock(&self.0).sources = sources;
+        self.0.lock().sources = sources;
         Ok(())
     }
 }
@@ -206,7 +203,7 @@ impl Stream for Subscriber {
     type Item = Message;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Message>> {
-        let polled = lock(&self.0).poll_next(cx);
+        let polled = self.0.lock().poll_next(cx);
         polled.map(|received| received.map(|(message, _)| message))
     }
 }
@@ -244,7 +241,7 @@ impl Subscriptions {
     pub(crate) async fn repeat_on(&self, new: &Arc<Connection>) -> Moving {
         for state in self.0.iter().filter_map(Weak::upgrade) {
             let (subject, group) = {
-                let mut state = lock(&state);
+                let mut state = state.lock();
                 // What has arrived by now has no copy on `new`.
                 if let Some(source) = state.empty_newest() {
                     source.is_old = true;
@@ -253,7 +250,7 @@ impl Subscriptions {
             };
             // It fails if the new connection is lost already, which its owner learns by an event.
             if let Ok(source) = Source::new(new.clone(), &subject, group.as_deref()).await {
-                let mut state = lock(&state);
+                let mut state = state.lock();
                 if !state.is_ending {
                     state.sources.push(source);
                     state.waker.wake_by_ref();
@@ -272,7 +269,7 @@ impl Moving {
     pub(crate) async fn leave(&self, old: &Arc<Connection>, barrier: impl Future<Output = ()>) {
         let mut groups = Vec::new();
         for shared in self.0.iter().filter_map(Weak::upgrade) {
-            let mut state = lock(&shared);
+            let mut state = shared.lock();
             let Some(mut source) = state.take(old) else {
                 continue;
             };
@@ -292,7 +289,7 @@ impl Moving {
         barrier.await;
         for (state, mut source) in groups {
             if let Some(state) = state.upgrade() {
-                lock(&state).empty(&mut source);
+                state.lock().empty(&mut source);
             }
         }
     }
@@ -300,7 +297,7 @@ impl Moving {
     /// Skips the duplicates that have arrived, however much later a subscription is read, and expects no more.
     pub(crate) fn finish(self) {
         for state in self.0.iter().filter_map(Weak::upgrade) {
-            let mut state = lock(&state);
+            let mut state = state.lock();
             if !state.seen.is_empty() {
                 state.empty_newest();
                 state.seen = HashMap::new();

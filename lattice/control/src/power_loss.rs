@@ -8,9 +8,10 @@
 //! checks what a [`Disk::restart`] returns.
 
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use redb::StorageBackend;
 
 /// What a disk writes atomically, in bytes. Less than a page of redb, so that pages are torn too.
@@ -137,12 +138,12 @@ impl Disk {
         let waited = self
             .0
             .changed
-            .wait_timeout_while(self.lock(), SYNC_WAIT_MAX, none);
-        !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
+            .wait_while_for(&mut self.lock(), none, SYNC_WAIT_MAX);
+        !waited.timed_out()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 }
 
@@ -195,8 +196,7 @@ impl StorageBackend for Disk {
         state.step().1?;
         state.syncs_waiting += 1;
         self.0.changed.notify_all();
-        let held = self.0.changed.wait_while(state, |state| state.syncs_held);
-        let mut state = held.unwrap_or_else(PoisonError::into_inner);
+        self.0.changed.wait_while(&mut state, |state| state.syncs_held);
         state.syncs_waiting -= 1;
         state.powered()?;
         let State { safe, unsynced, .. } = &mut *state;

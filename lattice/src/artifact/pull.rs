@@ -13,9 +13,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use sha2::{Digest as _, Sha256};
+use weft_util::Backoff;
 
 use super::{ArtifactDigest, FetchError, PAUSE_MAX, Part, REPLY_MAX, Shared, Stored, TRIES_MAX, WINDOW};
-use crate::backoff::Backoff;
 use crate::envelope::{
     ArtifactOperation, ArtifactReply, ArtifactRequest, EnvelopeError, Failure, FailureKind,
 };
@@ -249,7 +249,7 @@ impl ChunkReader<'_> {
             if tries == TRIES_MAX {
                 return Err(error);
             }
-            backoff.wait().await;
+            tokio::time::sleep(backoff.next_exact()).await;
             tries += 1;
         }
     }

@@ -4,9 +4,10 @@
 //! far behind has to read the store again. Must not know where events come from.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{Event, Index};
@@ -44,7 +45,7 @@ impl History {
 
     /// Adds the event of the next index.
     pub fn push(&self, event: Event) {
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         debug_assert_eq!(event.index.0, kept.last.0 + 1, "events have no gaps");
         kept.last = event.index;
         kept.bytes += bytes_of(&event);
@@ -58,7 +59,7 @@ impl History {
 
     /// Drops all events, since the store got to `index` in another way. Watches then have to read it again.
     pub fn reset(&self, index: Index) {
-        *self.lock() = Retained {
+        *self.kept.lock() = Retained {
             events: VecDeque::new(),
             bytes: 0,
             last: index,
@@ -67,7 +68,7 @@ impl History {
 
     /// The event after `index`, or `None` if there is none yet.
     fn after(&self, index: Index) -> Result<Option<Arc<Event>>, WatchError> {
-        let kept = self.lock();
+        let kept = self.kept.lock();
         if index == kept.last {
             return Ok(None);
         }
@@ -79,10 +80,6 @@ impl History {
             Some(event) => Ok(Some(event.clone())),
             None => Err(WatchError::Compacted { from: index }),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Retained> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

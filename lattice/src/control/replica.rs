@@ -7,11 +7,12 @@ mod follow;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
 use self::follow::AllRecords;
@@ -145,7 +146,7 @@ impl Replica {
 
     /// Sets how many controllers decide on the copied store, unless that is 0. Returns whether it has changed.
     pub fn set_voters(&self, voters: usize) -> bool {
-        let mut copy = self.0.copy.write().unwrap_or_else(PoisonError::into_inner);
+        let mut copy = self.0.copy.write();
         let has_changed = voters != 0 && copy.voters != voters;
         if has_changed {
             copy.voters = voters;
@@ -217,7 +218,7 @@ impl Replica {
             voters,
         } = all;
         let moment = {
-            let mut copy = self.0.copy.write().unwrap_or_else(PoisonError::into_inner);
+            let mut copy = self.0.copy.write();
             let old = &copy.position;
             let goes_on = old.store.is_empty() || old.store == position.store && position.index > old.index;
             *copy = Copy {
@@ -237,7 +238,7 @@ impl Replica {
     /// Applies changes, the last one of `epoch`. Returns whether they directly follow the copy's index.
     fn apply(&self, events: &[Arc<Event>], epoch: u64) -> bool {
         let moment = {
-            let mut copy = self.0.copy.write().unwrap_or_else(PoisonError::into_inner);
+            let mut copy = self.0.copy.write();
             for event in events {
                 if event.index.0 != copy.position.index.0 + 1 {
                     return false;
@@ -258,7 +259,7 @@ impl Replica {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Copy> {
-        self.0.copy.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.copy.read()
     }
 }
 

@@ -4,10 +4,12 @@
 //! cancels and probes silent hosts; it ends with the last clone of the client.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -451,21 +453,17 @@ impl PendingCall {
 
 impl Shared {
     pub(super) fn peers(&self) -> Vec<Arc<Peer>> {
-        let mut peers = self.lock_peers();
+        let mut peers = self.peers.lock();
         peers.retain(|_, peer| peer.strong_count() > 0);
         peers.values().filter_map(Weak::upgrade).collect()
     }
 
-    fn lock_peers(&self) -> MutexGuard<'_, BTreeMap<Address, Weak<Peer>>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn find_peer(&self, address: &Address) -> Option<Arc<Peer>> {
-        self.lock_peers().get(address)?.upgrade()
+        self.peers.lock().get(address)?.upgrade()
     }
 
     fn peer(&self, address: &Address) -> Result<Arc<Peer>, SubjectError> {
-        let mut peers = self.lock_peers();
+        let mut peers = self.peers.lock();
         if let Some(peer) = peers.get(address).and_then(Weak::upgrade) {
             return Ok(peer);
         }
@@ -477,7 +475,7 @@ impl Shared {
 
     fn subject_peer(&self, subject: &Subject) -> Arc<Peer> {
         let address = Address::of_subject(subject);
-        let mut peers = self.lock_peers();
+        let mut peers = self.peers.lock();
         if let Some(peer) = peers.get(&address).and_then(Weak::upgrade) {
             return peer;
         }

@@ -3,13 +3,15 @@
 //! Owns the ids of seen requests and the running calls. A call that completes in the first poll needs no task.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{self, AbortHandle, Abortable, BoxFuture};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::debug;
@@ -314,7 +316,7 @@ impl Server {
     }
 
     fn call_table(&self) -> MutexGuard<'_, CallTable> {
-        self.0.call_table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.call_table.lock()
     }
 
     fn reply(&self, id: InvocationId, outcome: Result<Bytes, Failure>, clock_ms: Option<u64>) -> Reply {

@@ -1,10 +1,11 @@
 //! One end of a stream: received data, credit for sending, and how the stream ends.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -116,15 +117,11 @@ impl End {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Binds this end to the stream `id` with `peer`, in place of an earlier one. Fails if that stream exists already.
     pub(super) fn route_to(self: &Arc<Self>, id: StreamId, peer: &Address) -> bool {
         let subject = self.shared.subjects.stream(peer.as_str());
         let subject = subject.expect("an address is a token, as it was made as one");
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut table = self.shared.table();
         if let Some(old) = state.route.take() {
             table.remove(&(old.id, self.side));
@@ -143,20 +140,21 @@ impl End {
     }
 
     pub(super) fn is_with(&self, peer: &Address) -> bool {
-        self.lock()
+        self.state
+            .lock()
             .route
             .as_ref()
             .is_some_and(|route| route.peer == *peer)
     }
 
     pub(super) fn is_unused(&self) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         !state.used && state.reset.is_none()
     }
 
     /// Grants the other end as much credit as there is room for.
     pub(super) fn grant(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.granted = state.granted.max(state.read + self.window);
         self.send_control(&mut state, FrameKind::Credit, None);
     }
@@ -180,7 +178,7 @@ impl End {
 
     /// Processes a frame of the other end.
     pub(super) fn receive(&self, number: u64, kind: FrameKind) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.reset.is_some() {
             return;
         }
@@ -256,7 +254,7 @@ impl End {
 
     /// Aborts the stream in both directions, and notifies the other end.
     pub(super) fn reset_here(&self, why: &str) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.reset.is_none() {
             self.fail(&mut state, why);
         }
@@ -264,14 +262,14 @@ impl End {
 
     /// Notes that the stream's call has ended. From then on, silence means that the other end has gone.
     pub(super) fn call_ended(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.call_running = false;
         state.last_received = Instant::now();
     }
 
     /// Ends the stream without a message, if the other end never used it.
     pub(super) fn discard(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.used && state.reset.is_none() {
             state.reset = Some("it was not taken".into());
         }
@@ -279,7 +277,7 @@ impl End {
 
     /// Called every second: sends keep-alives, and notices that the other end has gone.
     pub(super) fn check_liveness(&self, now: Instant) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.reset.is_some() {
             return;
         }
@@ -295,7 +293,7 @@ impl End {
 
     /// The next data, if any; the inner `None` is the end.
     pub(super) fn next_data(&self) -> Option<Result<Option<Bytes>, StreamError>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(why) = &state.reset {
             return Some(Err(StreamError::Reset(why.clone())));
         }
@@ -313,7 +311,7 @@ impl End {
 
     /// The next frame with `data` as a message, once there is credit for it, and its subject.
     pub(super) fn data_frame(&self, data: &Bytes) -> Option<Result<(Subject, Bytes), StreamError>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(why) = &state.reset {
             return Some(Err(StreamError::Reset(why.clone())));
         }
@@ -327,7 +325,7 @@ impl End {
 
     /// The message that ends this direction. It needs no credit, but the other end must be there.
     pub(super) fn end_frame(&self) -> Option<Result<(Subject, Bytes), StreamError>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(why) = &state.reset {
             return Some(Err(StreamError::Reset(why.clone())));
         }
@@ -354,7 +352,7 @@ impl End {
 
     /// The reading half was dropped: a reset, unless everything was read.
     pub(super) fn close_reader(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.reset.is_none() && !(state.ended && state.unread.is_empty()) {
             self.fail(&mut state, "its reader has gone");
         }
@@ -363,7 +361,7 @@ impl End {
 
     /// The user dropped the writing half: the stream is reset unless it was finished.
     pub(super) fn close_writer(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.reset.is_none() && !state.finished {
             self.fail(&mut state, "its writer has gone");
         }

@@ -11,12 +11,13 @@ mod network;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
+use parking_lot::{Mutex, MutexGuard};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::{Notify, Semaphore};
@@ -150,7 +151,7 @@ impl Sim {
     }
 
     fn lock(&self) -> MutexGuard<'_, Network> {
-        self.0.network.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.network.lock()
     }
 
     fn send(&self, from: usize, flight: Flight) {

@@ -14,14 +14,16 @@ mod send;
 mod serve;
 mod settings;
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_nats::{Event, StatusCode};
 use bytes::Bytes;
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -233,7 +235,7 @@ impl NatsTransport {
     }
 
     fn tasks(&self) -> Tasks<'_> {
-        Tasks(self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner))
+        Tasks(self.0.tasks.lock())
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -244,7 +246,7 @@ impl NatsTransport {
 }
 
 /// The tasks of a connection, which end with it.
-struct Tasks<'t>(std::sync::MutexGuard<'t, JoinSet<()>>);
+struct Tasks<'t>(parking_lot::MutexGuard<'t, JoinSet<()>>);
 
 impl Tasks<'_> {
     fn shutdown_now(mut self) {

@@ -1,13 +1,14 @@
 //! Hosts with a small test service, on any transport.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{
@@ -16,6 +17,7 @@ use weft_lattice::rpc::{
 use weft_lattice::stream::{Binder, Duplex, Streams};
 use weft_lattice::subject::{Address, Subjects};
 use weft_lattice::transport::{Served, Transport};
+use weft_servers::eventually;
 
 /// Replies with the request's body. `sleep` takes as many ms as it says, `pause` 10 ms, `large` replies with as many
 /// bytes as it says, `copy` returns what arrives on the stream.
@@ -35,7 +37,7 @@ fn number(body: &[u8]) -> u64 {
 impl Echo {
     fn enter(&self, body: &Bytes) {
         self.executed.fetch_add(1, Ordering::Relaxed);
-        *self.bodies.lock().unwrap().entry(body.clone()).or_default() += 1;
+        *self.bodies.lock().entry(body.clone()).or_default() += 1;
     }
 }
 
@@ -186,15 +188,14 @@ impl Host {
     /// Calls `host` until it replies: NATS servers need some time to exchange their subscriptions.
     pub(crate) async fn until_answered_by(&self, host: &Host) {
         let targets = self.targets(&[host]);
-        let mut last = None;
-        for _ in 0..600 {
-            match self.call(&targets, "echo", "ready", Duration::from_secs(1)).await {
-                Ok(_) => return,
-                Err(failure) => last = Some(failure),
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        panic!("{} does not answer {}: {last:?}", host.address, self.address);
+        eventually(
+            &format!("{} answers {}", host.address, self.address),
+            async || {
+                let answered = self.call(&targets, "echo", "ready", Duration::from_secs(1)).await;
+                answered.map_err(|failure| failure.to_string())
+            },
+        )
+        .await;
     }
 
     pub(crate) async fn call(

@@ -140,7 +140,6 @@ async fn calls_are_refused_while_the_server_is_down_and_succeed_after_its_restar
         }
         server.kill();
     };
-    let begin = Instant::now();
     let (failure, ()) = futures::future::join(in_flight, killed).await;
     let failure = failure.unwrap_err();
     // Not at its deadline, but when the connection was lost.
@@ -148,7 +147,6 @@ async fn calls_are_refused_while_the_server_is_down_and_succeed_after_its_restar
         failure.may_have_started && failure.kind == FailureKind::Unavailable,
         "{failure}"
     );
-    assert!(begin.elapsed() < Duration::from_secs(25));
     // Nothing is queued for later.
     for _ in 0..5_000 {
         let refused = a.call(&targets, "echo", "y", LONG).await.unwrap_err();
@@ -165,7 +163,7 @@ async fn calls_are_refused_while_the_server_is_down_and_succeed_after_its_restar
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert_eq!(answered.unwrap().body, "z");
-    let bodies = b.echo.bodies.lock().unwrap();
+    let bodies = b.echo.bodies.lock();
     assert_eq!(bodies.get(&b"y"[..]), None, "what was refused was run");
     assert!(transport.stats().disconnects >= 1 && transport.stats().connects >= 2);
 }

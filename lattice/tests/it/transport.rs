@@ -11,6 +11,7 @@ use weft_lattice::subject::{Subject, Subjects};
 use weft_lattice::testing::sim::{Faults, Sim};
 use weft_lattice::transport::memory::Hub;
 use weft_lattice::transport::{Handler, Serving, Transport, TransportError};
+use weft_servers::eventually;
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -80,14 +81,13 @@ async fn request(
 
 /// Sends until nobody serves: that takes a moment if a server is in between.
 async fn until_nobody_serves(transport: &dyn Transport, subject: &Subject) {
-    let short = Duration::from_millis(500);
-    for _ in 0..100 {
-        let asked = transport.request(subject, Bytes::from_static(b"x"), short).await;
-        if asked == Err(TransportError::NoResponders(subject.clone())) {
-            return;
-        }
-    }
-    panic!("somebody still serves {subject}");
+    eventually(&format!("nobody serves {subject}"), async || {
+        let asked = transport
+            .request(subject, Bytes::from_static(b"x"), Duration::from_millis(500))
+            .await;
+        asked == Err(TransportError::NoResponders(subject.clone()))
+    })
+    .await;
 }
 
 /// Two hosts of the same lattice behave as [`Transport`] says.

@@ -7,12 +7,13 @@ pub(crate) mod export;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use parking_lot::Mutex;
 
 use super::Value;
 use super::text::prometheus_word;
-use crate::lock;
 
 /// Series of one actor.
 const ACTOR_SERIES_MAX: usize = 200;
@@ -170,7 +171,7 @@ impl GuestMetrics {
                 "values are finite, counters only rise, and a histogram has at most 32 ascending bounds",
             );
         }
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         if let Some(total) = all.get_mut(key) {
             *total = added
                 .combined(total, |added, total| added + total, u64::saturating_add)
@@ -188,13 +189,13 @@ impl GuestMetrics {
     }
 
     pub(super) fn all(&self) -> BTreeMap<SeriesKey, Measurement> {
-        lock(&self.0).clone()
+        self.0.lock().clone()
     }
 }
 
 impl Drop for GuestMetrics {
     fn drop(&mut self) {
-        SERIES.fetch_sub(lock(&self.0).len(), Relaxed);
+        SERIES.fetch_sub(self.0.lock().len(), Relaxed);
     }
 }
 

@@ -4,8 +4,10 @@
 //! snapshot.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
 
 use super::actor::{self, ActorMetrics, SharedMeasures};
 use super::buckets::*;
@@ -21,7 +23,6 @@ use super::quota::{self, QuotaReport};
 use super::readings::Readings;
 use super::snapshot::{Attributes, Family, Point, PointValue, Value};
 use crate::attributes::*;
-use crate::lock;
 use crate::stats::{Series, Total};
 
 /// The number of actors that have series of their own. Others share the overflow series.
@@ -138,11 +139,11 @@ impl<F: ?Sized> Default for Observer<F> {
 
 impl<F: ?Sized> Observer<F> {
     fn set(&self, f: Box<F>) {
-        *lock(&self.0) = Some(f);
+        *self.0.lock() = Some(f);
     }
 
     fn ask<T>(&self, ask: impl FnOnce(&F) -> T) -> Option<T> {
-        lock(&self.0).as_deref().map(ask)
+        self.0.lock().as_deref().map(ask)
     }
 }
 
@@ -197,7 +198,7 @@ impl HostMetrics {
     /// The same name returns the same object for as long as somebody holds it; then its series end. Beyond
     /// [`ACTORS_MAX`] names at once, all others share one object.
     pub fn actor(&self, name: &str) -> Arc<ActorMetrics> {
-        let mut actors = lock(&self.0.actors);
+        let mut actors = self.0.actors.lock();
         if let Some(actor) = actors.get(name).and_then(Weak::upgrade) {
             return actor;
         }
@@ -250,7 +251,7 @@ impl HostMetrics {
     /// Counts a request that the host answered without calling a guest, for a reason such as `no-route` or
     /// `head-too-large`.
     pub fn request_rejected(&self, reason: &'static str) {
-        *lock(&self.0.requests_rejected).entry(reason).or_default() += 1;
+        *self.0.requests_rejected.lock().entry(reason).or_default() += 1;
     }
 
     /// Counts a panic of one of this host's threads or tasks. Each is a defect of the host, whatever its input was.
@@ -280,12 +281,12 @@ impl HostMetrics {
 
     /// Adds a closure that reports numbers at each collection, on the thread that collects.
     pub fn observe(&self, f: impl Fn(&mut Readings) + Send + 'static) {
-        lock(&self.0.readers).push(Box::new(f));
+        self.0.readers.lock().push(Box::new(f));
     }
 
     /// All that was recorded of the invocations, routes and calls of each actor.
     pub fn totals(&self) -> Vec<(Series, Total)> {
-        let actors: Vec<_> = lock(&self.0.actors).values().filter_map(Weak::upgrade).collect();
+        let actors: Vec<_> = self.0.actors.lock().values().filter_map(Weak::upgrade).collect();
         actors.iter().flat_map(|actor| actor.totals()).collect()
     }
 
@@ -506,7 +507,8 @@ impl HostMetrics {
         );
         family(
             &HTTP_REQUESTS_REJECTED,
-            lock(&host.requests_rejected)
+            host.requests_rejected
+                .lock()
                 .iter()
                 .map(|(reason, count)| number(labelled(WEFT_REASON, reason), *count))
                 .collect(),
@@ -579,19 +581,19 @@ impl HostMetrics {
             families.extend(mesh.families(point));
         }
         let mut readings = Readings::new(host.since);
-        lock(&host.readers).iter().for_each(|read| read(&mut readings));
+        host.readers.lock().iter().for_each(|read| read(&mut readings));
         families.extend(readings.into_families());
         families
     }
 
     /// What guests have recorded themselves.
     pub(crate) fn of_guests(&self) -> Vec<GuestSeries> {
-        let actors: Vec<_> = lock(&self.0.actors).values().filter_map(Weak::upgrade).collect();
+        let actors: Vec<_> = self.0.actors.lock().values().filter_map(Weak::upgrade).collect();
         actors.iter().filter_map(|actor| actor.guest_series()).collect()
     }
 
     fn actor_families(&self) -> Vec<Family> {
-        let mut actors: Vec<_> = lock(&self.0.actors).values().filter_map(Weak::upgrade).collect();
+        let mut actors: Vec<_> = self.0.actors.lock().values().filter_map(Weak::upgrade).collect();
         actors.push(Arc::clone(&self.0.overflow));
         actor::families(&actors)
     }

@@ -6,9 +6,11 @@
 //! threads contend, and a request records six. These cost 16 to 34 ns either way, and no more with a second reader
 //! (`examples/record_cost.rs` measures both; docs/monitoring.md has the figures).
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
 
 /// One more than the longest list of bounds.
 pub(crate) const BUCKETS_MAX: usize = 18;
@@ -112,7 +114,7 @@ impl Histogram {
         self.record(value);
         // Any recent one will do, so nobody waits for the lock.
         if let Some(span) = timing.span
-            && let Ok(mut exemplars) = self.exemplars.get_or_init(Box::default).try_lock()
+            && let Some(mut exemplars) = self.exemplars.get_or_init(Box::default).try_lock()
         {
             let bucket = self.bounds.partition_point(|bound| *bound < value);
             exemplars[bucket] = Some(Exemplar {
@@ -136,7 +138,7 @@ impl Histogram {
             exemplars: self
                 .exemplars
                 .get()
-                .map(|last| crate::lock(last).to_vec())
+                .map(|last| last.lock().to_vec())
                 .unwrap_or_default(),
         };
         for shard in self.shards.get().into_iter().flatten() {

@@ -1,17 +1,19 @@
 //! The bounded queue of spans or log lines, and the task that sends them in batches.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Client, Export, Source};
+use crate::InitError;
 use crate::environment::Environment;
-use crate::{InitError, lock};
 
 /// A batch ends at this size, well below the 4 MiB that a gRPC receiver accepts.
 const BATCH_BYTES_MAX: usize = 2 << 20;
@@ -93,7 +95,7 @@ impl<T: Item> Queue<T> {
             return;
         }
         let item = item();
-        let mut items = lock(&self.items);
+        let mut items = self.items.lock();
         items.push_back(item);
         if items.len() == 1 || items.len() == self.settings.batch_len {
             self.grown.notify_one();
@@ -141,7 +143,7 @@ impl<T: Item> Queue<T> {
     }
 
     fn len(&self) -> usize {
-        lock(&self.items).len()
+        self.items.lock().len()
     }
 
     /// Waits until a batch is full, or its first item has waited long enough.
@@ -157,7 +159,7 @@ impl<T: Item> Queue<T> {
     }
 
     fn take_batch(&self) -> Vec<T> {
-        let (mut items, mut batch, mut bytes) = (lock(&self.items), Vec::new(), 0);
+        let (mut items, mut batch, mut bytes) = (self.items.lock(), Vec::new(), 0);
         while batch.len() < self.settings.batch_len
             && bytes < BATCH_BYTES_MAX
             && let Some(item) = items.pop_front()

@@ -5,13 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{InvocationId, Tracer};
-use crate::lock;
 
 /// Requests of an actor that are retained per second. In an outage they all look alike.
 const PER_SECOND_MAX: u32 = 10;
@@ -46,7 +45,7 @@ impl Retention {
     /// Whether another request of `actor` is retained.
     pub(super) fn admit(&self, actor: &str, now: Instant) -> bool {
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(actor);
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let budget = &mut state.budgets[hash as usize % BUDGETS];
         budget.take_if(|(since, _)| now.saturating_duration_since(*since).as_secs() > 0);
         let (_, used) = budget.get_or_insert((now, 0));
@@ -57,7 +56,7 @@ impl Retention {
     }
 
     pub(super) fn request(&self, root: InvocationId, is_own: bool) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.wanted.len() < WANTED_MAX && state.wanted.insert(root, SEARCHES).is_none() && is_own {
             state.unannounced.push(root);
         }
@@ -79,7 +78,7 @@ impl Tracer {
         loop {
             recorder.retention.requested.notified().await;
             while self.search() {
-                let roots = std::mem::take(&mut lock(&recorder.retention.state).unannounced);
+                let roots = std::mem::take(&mut recorder.retention.state.lock().unannounced);
                 if !roots.is_empty() {
                     announce(roots).await;
                 }
@@ -92,7 +91,7 @@ impl Tracer {
     pub(crate) fn search(self) -> bool {
         let Some(recorder) = self.0 else { return false };
         let mut roots = Vec::new();
-        lock(&recorder.retention.state).wanted.retain(|root, searches| {
+        recorder.retention.state.lock().wanted.retain(|root, searches| {
             roots.push(*root);
             *searches -= 1;
             *searches > 0
@@ -109,6 +108,6 @@ impl Tracer {
     /// The numbers of failed and slow requests that were skipped, and that were retained.
     pub(crate) fn retention_counts(self) -> [u64; 2] {
         self.0
-            .map_or([0; 2], |recorder| lock(&recorder.retention.state).counts)
+            .map_or([0; 2], |recorder| recorder.retention.state.lock().counts)
     }
 }

@@ -1,10 +1,10 @@
 //! The newest spans, up to a fixed number. Memory is allocated as they come.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 use super::{InvocationId, SpanRecord};
-use crate::lock;
 
 /// Spans are divided by their request, so that threads seldom wait for each other or for a search.
 const SHARDS: usize = 16;
@@ -38,7 +38,7 @@ impl Ring {
 
     pub(super) fn push(&self, span: SpanRecord) {
         if self.is_used() {
-            let mut shard = lock(&self.shards[shard_of(span.at.root)].0);
+            let mut shard = self.shards[shard_of(span.at.root)].0.lock();
             if shard.len() == self.shard_len {
                 shard.pop_front();
             }
@@ -51,7 +51,9 @@ impl Ring {
         let mut found = Vec::new();
         for shard in &self.shards {
             found.extend(
-                lock(&shard.0)
+                shard
+                    .0
+                    .lock()
                     .iter()
                     .rev()
                     .filter(|span| wanted(span))
@@ -66,7 +68,10 @@ impl Ring {
     pub(super) fn extract(&self, roots: &[InvocationId], take: impl Fn(&SpanRecord)) {
         for (number, shard) in self.shards.iter().enumerate() {
             if roots.iter().any(|root| shard_of(*root) == number) {
-                lock(&shard.0).retain(|span| roots.binary_search(&span.at.root).map(|_| take(span)).is_err());
+                shard
+                    .0
+                    .lock()
+                    .retain(|span| roots.binary_search(&span.at.root).map(|_| take(span)).is_err());
             }
         }
     }

@@ -3,14 +3,16 @@
 use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::guest::{GuestDetails, GuestSpan, NAME_LEN_MAX};
 use super::{Kind, Name, Position, Recorder, SpanRecord};
 use crate::metrics::{Outcome, Timing, Value};
-use crate::{TraceContext, lock, truncated};
+use crate::{TraceContext, truncated};
 
 /// The longest cause and the longest text of an attribute, in bytes: guests and clients write them.
 const TEXT_LEN_MAX: usize = 512;
@@ -106,7 +108,7 @@ impl Span {
     /// Puts it below a span of a guest.
     pub fn set_parent(&self, id: u64) {
         if let Some((_, record)) = &self.recording {
-            lock(record).parent_id = id;
+            record.lock().parent_id = id;
         }
     }
 
@@ -132,7 +134,7 @@ impl Span {
             },
             guest.time.end,
         );
-        let mut record = lock(record);
+        let mut record = record.lock();
         (record.at.span_id, record.parent_id) = (guest.id, guest.parent.unwrap_or(self.at.span_id));
         if span.is_described(recorder, &record) {
             record.details.get_or_insert_default().guest = Some(Box::new(GuestDetails::of(&guest)));
@@ -202,7 +204,7 @@ impl Span {
         let Some((recorder, record)) = &self.recording else {
             return;
         };
-        let mut record = lock(record);
+        let mut record = record.lock();
         if self.is_described(recorder, &record) {
             let bounded = attributes().map(|(key, value)| match value {
                 Value::Shared(text) if text.len() > TEXT_LEN_MAX => {
@@ -219,7 +221,7 @@ impl Span {
         let Some((_, record)) = &self.recording else {
             return;
         };
-        let mut record = lock(record);
+        let mut record = record.lock();
         if record.cause().is_none() {
             record.details.get_or_insert_default().cause = truncated(&cause.to_string(), TEXT_LEN_MAX);
         }
@@ -244,7 +246,7 @@ impl Span {
         let Some((recorder, record)) = &self.recording else {
             return timing;
         };
-        let mut record = lock(record);
+        let mut record = record.lock();
         let is_slow = record.status == 0 && timing.duration >= recorder.slow;
         // Zero means that it has not ended.
         record.duration = timing.duration.max(Duration::from_nanos(1));
@@ -275,13 +277,13 @@ impl Drop for Span {
         let Some((_, record)) = &mut self.recording else {
             return;
         };
-        if record.get_mut().is_ok_and(|record| record.duration.is_zero()) {
+        if record.get_mut().duration.is_zero() {
             self.end(Outcome::Cancelled, Instant::now());
         }
         let Some((recorder, record)) = self.recording.take() else {
             return;
         };
-        let mut record = record.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let mut record = record.into_inner();
         if let Some((_, queue)) = recorder.export.as_ref().filter(|_| self.is_sampled) {
             if let Some(state) = self
                 .trace

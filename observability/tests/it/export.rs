@@ -260,7 +260,9 @@ async fn shutdown_ends_within_its_limit_if_the_collector_never_answers() {
         start(&[("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint)], LogFormat::Text).unwrap();
     drop(request(&telemetry, None));
     let _logs = tracing::dispatcher::set_default(&dispatch);
-    let begun = Instant::now();
+    // From here on, the clock jumps to the next timer whenever the runtime is idle.
+    tokio::time::pause();
+    let begun = tokio::time::Instant::now();
     telemetry.shutdown().await;
     let waited = begun.elapsed();
     assert!(waited < Duration::from_secs(7), "{waited:?}");

@@ -2,8 +2,9 @@
 
 use std::convert::Infallible;
 use std::io::Read as _;
-use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU16;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -50,7 +52,7 @@ impl Receiver {
                 }
                 let (head, body) = request.into_parts();
                 let body = body.collect().await.unwrap_or_default().to_bytes();
-                stored.lock().unwrap().push(Request::from_parts(head, body));
+                stored.lock().push(Request::from_parts(head, body));
                 Ok::<_, Infallible>(
                     Response::builder()
                         .status(status)
@@ -118,7 +120,7 @@ async fn all_signals_arrive_over_http_with_whole_headers() {
     tracing::dispatcher::with_default(&dispatch, || tracing::info!("a line"));
     telemetry.shutdown().await;
 
-    let mut requests = receiver.requests.lock().unwrap();
+    let mut requests = receiver.requests.lock();
     requests.sort_by_key(|request| request.uri().to_string());
     let paths: Vec<_> = requests.iter().map(|request| request.uri().path()).collect();
     assert_eq!(paths, ["/as/given", "/otlp/v1/logs", "/otlp/v1/traces"]);
@@ -162,11 +164,7 @@ async fn receiver_with_a_private_certificate_gets_data_only_if_that_is_trusted()
             match start(&variables, LogFormat::Text) {
                 Ok((telemetry, ..)) => {
                     telemetry.shutdown().await;
-                    assert_eq!(
-                        Some(receiver.requests.lock().unwrap().len()),
-                        requests,
-                        "{protocol}"
-                    );
+                    assert_eq!(Some(receiver.requests.lock().len()), requests, "{protocol}");
                 }
                 Err(error) => assert!(
                     requests.is_none() && error.to_string().contains("CERTIFICATE"),
@@ -262,7 +260,7 @@ async fn receiver_behind_a_proxy_gets_the_client_certificate() {
                 ("OTEL_EXPORTER_OTLP_CLIENT_KEY", key),
             ];
             start(&variables, LogFormat::Text).unwrap().0.shutdown().await;
-            assert_eq!(receiver.requests.lock().unwrap().len(), requests, "{protocol}");
+            assert_eq!(receiver.requests.lock().len(), requests, "{protocol}");
             assert!(
                 proxy.log().contains(&format!("CONNECT {target} ")),
                 "{}",

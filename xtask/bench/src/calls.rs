@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use wasmtime::component::Linker;
 use wasmtime::{Result, bail};
-use weft_compose::record::LinkTarget;
+use weft_compose::LinkTarget;
 
 use crate::bare::{Bare, BareState, component};
 use crate::rounds::{Pairs, round, us};

@@ -13,7 +13,9 @@ use wasmtime::error::Context as _;
 use wasmtime::{Result, ensure};
 use weft_capabilities::key_value::Bucket;
 use weft_compose::Capability;
-use weft_compose::record::{LinkTarget, ProviderRecord, VERSION};
+use weft_compose::LinkTarget;
+use weft_compose::encoding::VERSION;
+use weft_compose::record::ProviderRecord;
 use weft_runtime::provider::Provider;
 
 use crate::rounds::{Pairs, round, us};

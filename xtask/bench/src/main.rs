@@ -33,7 +33,7 @@ static ALLOCATOR: memory::Allocator = memory::Allocator;
 const USAGE: &str = "usage: weft-bench invocation|calls|capabilities|servers|objects WEFT GUEST_FOLDER DATA_FOLDER ROUNDS\n       weft-bench waiting WEFT GUEST_FOLDER DATA_FOLDER INSTANCES\n       weft-bench planner ROUNDS\n       weft-bench hold ADDRESS/PATH REQUESTS";
 
 fn main() -> Result<()> {
-    memory::disable_huge_pages();
+    weft_runtime::platform::disable_huge_pages();
     let args: Vec<String> = std::env::args().skip(1).collect();
     let runtime = Builder::new_current_thread().enable_all().build()?;
     if let [part, url, requests] = &args[..]

@@ -9,26 +9,31 @@ use std::time::Instant;
 use wasmtime::component::{Component, ComponentExportIndex, ComponentNamedList, Instance, Lift, Lower};
 use wasmtime::error::Context as _;
 use wasmtime::{Result, Store, ensure};
-use weft_compose::record::{LinkRecord, LinkTarget, VERSION};
-use weft_compose::{ActorName, Limits, ProviderName};
+use weft_compose::encoding::VERSION;
+use weft_compose::record::LinkRecord;
+use weft_compose::{ActorName, Limits, LinkTarget, ProviderName};
 use weft_host::data::DataDir;
 use weft_http::HttpClient;
 use weft_observability::trace::{Kind, Name, Tracer};
 use weft_observability::{HostMetrics, LogFormat, Telemetry, TelemetryConfig};
-use weft_runtime::actor::{Actor, ActorInfo};
+use weft_runtime::actor::Actor;
+use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::admission::PoolSlots;
-use weft_runtime::call::{Step, run};
+use weft_runtime::artifact::lazy::LazyComponent;
+use weft_runtime::call::run;
+use weft_runtime::callee::ActorIndex;
+use weft_runtime::component::ComponentBytes;
 use weft_runtime::component::aot::AotCache;
 use weft_runtime::component::compile::Compiler;
-use weft_runtime::component::lazy::LazyComponent;
-use weft_runtime::component::{ComponentBytes, Loader};
 use weft_runtime::engine::{Engine, Profile};
 use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::invocation::{Call, Metered};
 use weft_runtime::link::{LinkTable, Targets};
+use weft_runtime::loader::Loader;
 use weft_runtime::provider::Provider;
 use weft_runtime::routes::Routes;
-use weft_runtime::state::{ActorIndex, ActorState, State, indices};
+use weft_runtime::state::{ActorState, State, indices};
+use weft_runtime::step::Step;
 use weft_runtime::store::InstanceState;
 use weft_runtime::system::SystemFacts;
 
@@ -112,7 +117,7 @@ impl Weft {
         let index = indices(actors.iter().map(|(_, actor)| &actor.info.name));
         let known = actors.iter().map(|(_, actor)| {
             let name = &actor.info.name;
-            (name.clone(), (index[name], actor.component.clone()))
+            (name.clone(), (index[name], &actor.component.description))
         });
         let known = known.collect();
         let http = HttpClient::new(Vec::new());
@@ -124,7 +129,7 @@ impl Weft {
             quotas: &Default::default(),
         };
         let mut states = Vec::new();
-        for (guest, actor) in actors {
+        for (guest, actor) in actors.iter().cloned() {
             let own = links.iter().filter(|(from, ..)| *from == guest);
             let own: Vec<_> = own.map(link_record).collect::<Result<_>>()?;
             let component = &actor.component.description;

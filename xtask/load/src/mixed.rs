@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -98,7 +99,7 @@ pub(crate) async fn run(address: SocketAddr, duration: Duration) -> Value {
         }
     }
     while clients.join_next().await.is_some() {}
-    let tallies = tallies.lock().unwrap_or_else(PoisonError::into_inner);
+    let tallies = tallies.lock();
     let told = tallies.iter().map(|(kind, tally)| {
         let told = json!({
             "ok": tally.ok, "failed": tally.failed, "failures": tally.failures,
@@ -127,7 +128,7 @@ async fn visits(
             Err(_) => Err(anyhow::anyhow!("no answer within {} s", PATIENCE.as_secs())),
         };
         {
-            let mut tallies = tallies.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut tallies = tallies.lock();
             let tally = tallies.entry(kind).or_default();
             tally.slowest = tally.slowest.max(started.elapsed());
             match ended {

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use http::Uri;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -51,7 +52,7 @@ pub(crate) async fn run(flow: Flow) -> Value {
         connections.spawn(connection(flow.clone(), started, next.clone(), ends.clone()));
     }
     while connections.join_next().await.is_some() {}
-    let mut ends = ends.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut ends = ends.lock();
     let unanswered = ends.unanswered;
     let statuses = ends
         .by_status
@@ -89,7 +90,7 @@ async fn connection(flow: Arc<Flow>, started: Instant, next: Arc<AtomicU64>, end
         };
         let answer = tokio::time::timeout(PATIENCE, answer).await.ok().flatten();
         let micros = u32::try_from(due.elapsed().as_micros()).unwrap_or(u32::MAX);
-        let mut ends = ends.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ends = ends.lock();
         match answer {
             Some((status, _)) => ends.by_status.entry(status).or_default().push(micros),
             None => {

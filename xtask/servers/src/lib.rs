@@ -20,6 +20,7 @@ mod redis;
 mod registry;
 mod s3;
 mod tinyproxy;
+mod wait;
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
@@ -44,6 +45,7 @@ pub use crate::redis::Redis;
 pub use crate::registry::Registry;
 pub use crate::s3::{S3, S3At};
 pub use crate::tinyproxy::Tinyproxy;
+pub use crate::wait::{Check, eventually, when};
 
 /// The longest that a server may take to start or stop on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);

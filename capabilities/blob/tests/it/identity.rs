@@ -1,7 +1,8 @@
 //! The identities that platforms give containers. Their services are played by a server with their documented answers.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use weft_blob::{CloudBlobStore, CloudOptions, Service};
@@ -34,7 +35,7 @@ async fn serve(listener: TcpListener, last: Arc<Mutex<String>>) {
             Some("/tenant/oauth2/v2.0/token") => (200, ENTRA),
             _ => (404, ""),
         };
-        *last.lock().unwrap() = request;
+        *last.lock() = request;
         let answer = format!(
             "HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
             body.len()
@@ -116,7 +117,7 @@ async fn requests_have_the_identity_of_the_container_unless_a_key_is_configured(
             matches!(found, Err(BlobError::NoSuchContainer)),
             "{variables}: {found:?}"
         );
-        let request: String = last.lock().unwrap().clone();
+        let request: String = last.lock().clone();
         assert!(
             expected.iter().all(|part| request.contains(part)),
             "{variables}: {request}"

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::ops::{Bound, Range};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt, stream};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::BYTES_MAX_DEFAULT;
 use crate::blob_store::{
@@ -81,7 +82,7 @@ impl Default for MemoryBlobStore {
 
 impl Inner {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn open(&self) -> Result<MutexGuard<'_, State>, BlobError> {

@@ -1,11 +1,12 @@
 //! In-process messaging, for tests and for a single host.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::{
@@ -50,7 +51,7 @@ impl MemoryMessaging {
     }
 
     fn open(&self) -> Result<MutexGuard<'_, Broker>, MessagingError> {
-        let broker = lock(&self.0);
+        let broker = self.0.lock();
         if broker.closed {
             return Err(MessagingError::Closed);
         }
@@ -223,7 +224,7 @@ impl Messaging for MemoryMessaging {
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
-        let mut broker = lock(&self.0);
+        let mut broker = self.0.lock();
         broker.closed = true;
         broker.listeners.clear();
         broker.requests.clear();
@@ -234,13 +235,9 @@ impl Messaging for MemoryMessaging {
 impl<F: FnOnce(&mut Broker) + Send> Drop for Guard<F> {
     fn drop(&mut self) {
         if let (Some(broker), Some(leave)) = (self.0.upgrade(), self.1.take()) {
-            leave(&mut lock(&broker));
+            leave(&mut broker.lock());
         }
     }
-}
-
-fn lock(broker: &Mutex<Broker>) -> MutexGuard<'_, Broker> {
-    broker.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -254,9 +251,9 @@ mod tests {
         let listens = broker.subscribe(&scope, Listen::to("a")).await.unwrap();
         let asks = broker.request(&scope, Message::new("a", "?"), Duration::from_secs(60));
         assert!(asks.now_or_never().is_none());
-        assert!(lock(&broker.0).requests.is_empty());
+        assert!(broker.0.lock().requests.is_empty());
         drop(listens);
-        assert!(lock(&broker.0).listeners.is_empty());
+        assert!(broker.0.lock().listeners.is_empty());
     }
 
     #[tokio::test]

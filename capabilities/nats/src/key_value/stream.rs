@@ -6,11 +6,11 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_nats::HeaderMap;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::BucketOptions;
@@ -154,7 +154,7 @@ impl Stream {
             return true;
         }
         {
-            let mut looked = self.looked.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut looked = self.looked.lock();
             if looked.elapsed() < LOOK_EVERY {
                 return false;
             }

@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 use weft_capabilities::{BlobError, BlobStore, Container, Listing, Object, conformance};
 use weft_nats::{NatsBlobStore, NatsOptions, ObjectOptions, Storage};
-use weft_servers::Nats;
+use weft_servers::{Nats, eventually};
 
 use super::{LONG, ask, bare};
 
@@ -51,7 +51,10 @@ fn open_graceless(server: &Nats) -> NatsBlobStore {
 /// Creates a container.
 async fn with_container(store: &NatsBlobStore) -> Container {
     let container = Container::scoped("default", "shop", "pictures").unwrap();
-    until(async || store.create_container(&container).await.is_ok()).await;
+    eventually("the store reaches the expected state", async || {
+        store.create_container(&container).await.is_ok()
+    })
+    .await;
     container
 }
 
@@ -76,18 +79,6 @@ async fn all(store: &dyn BlobStore, object: &Object) -> Result<Vec<u8>, BlobErro
 /// Bytes that depend on their position and on `seed`.
 fn pattern(len: usize, seed: usize) -> Vec<u8> {
     (0..len).map(|n| ((n / 7 + seed) % 251) as u8).collect()
-}
-
-/// Waits until the condition is true.
-async fn until(mut is_so: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !is_so().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(LONG, waiting)
-        .await
-        .expect("the expected state was not reached");
 }
 
 /// The only stream of the server.
@@ -321,7 +312,10 @@ async fn forged_object_metadata_cannot_purge_or_read_other_objects() {
     );
     put(&store, &odd, b"x").await.unwrap();
     put(&store, &odd, b"y").await.unwrap();
-    until(async || nuids(&client).await.len() == 2).await;
+    eventually("the store reaches the expected state", async || {
+        nuids(&client).await.len() == 2
+    })
+    .await;
     assert_eq!(all(&store, &kept).await.unwrap(), b"kept");
 }
 
@@ -390,7 +384,10 @@ async fn reading_a_replaced_and_purged_object_fails_without_wrong_bytes() {
     let mut read = store.read(&object, 0..u64::MAX).await.unwrap();
     put(&store, &object, &pattern(20 * CHUNK, 2)).await.unwrap();
     let client = bare(&server).await;
-    until(async || nuids(&client).await.len() == 1).await;
+    eventually("the store reaches the expected state", async || {
+        nuids(&client).await.len() == 1
+    })
+    .await;
     let mut len = 0;
     let error = loop {
         match read.chunks.try_next().await {
@@ -432,7 +429,10 @@ async fn concurrent_writes_of_one_object_leave_only_the_winners_bytes() {
     }
     let stores = tasks.join_all().await;
     let client = bare(&server).await;
-    until(async || nuids(&client).await.len() == 1).await;
+    eventually("the store reaches the expected state", async || {
+        nuids(&client).await.len() == 1
+    })
+    .await;
     let read = all(&stores[0], &object).await.unwrap();
     assert!(
         (0..3).any(|host| read == pattern(CHUNK + 1, host)),
@@ -451,10 +451,18 @@ async fn abandoned_object_leaves_no_chunks_in_nats() {
         for _ in 0..3 {
             writer.write(vec![1; 1 << 20].into()).await.unwrap();
         }
-        until(async || nuids(&client).await.len() == 1).await;
+        eventually("the store reaches the expected state", async || {
+            nuids(&client).await.len() == 1
+        })
+        .await;
         drop(writer);
         match closes {
-            false => until(async || nuids(&client).await.is_empty()).await,
+            false => {
+                eventually("the store reaches the expected state", async || {
+                    nuids(&client).await.is_empty()
+                })
+                .await
+            }
             true => {
                 store.close().await;
                 assert!(nuids(&client).await.is_empty(), "closing left unused chunks");
@@ -476,7 +484,10 @@ async fn cancelled_commit_of_an_object_completes_or_leaves_no_chunks() {
         drop(tokio::time::timeout(wait, writer.commit(&object)).await);
     }
     put(&store, &object, b"last").await.unwrap();
-    until(async || nuids(&client).await.len() == 1).await;
+    eventually("the store reaches the expected state", async || {
+        nuids(&client).await.len() == 1
+    })
+    .await;
     assert_eq!(nuids(&client).await.len(), 1);
 }
 
@@ -519,7 +530,10 @@ async fn sweep_purges_only_leftovers_of_killed_hosts() {
     put(&store, &container.object("new").unwrap(), b"new")
         .await
         .unwrap();
-    until(async || nuids(&client).await.len() == 5).await;
+    eventually("the store reaches the expected state", async || {
+        nuids(&client).await.len() == 5
+    })
+    .await;
     let stay = nuids(&client).await;
     assert!(left.iter().all(|nuid| !stay.contains(nuid)), "{stay:?}");
     assert!(stay.contains(&theirs));
@@ -550,7 +564,10 @@ async fn object_being_written_during_a_server_crash_fails_and_stays_invisible() 
     server.restart();
     let error = writer.commit(&object).await;
     assert!(error.is_err(), "an incomplete object was committed");
-    until(async || store.object_info(&object).await.is_ok()).await;
+    eventually("the store reaches the expected state", async || {
+        store.object_info(&object).await.is_ok()
+    })
+    .await;
     assert_eq!(all(&store, &object).await.unwrap(), b"before");
     put(&store, &object, b"after").await.unwrap();
     assert_eq!(all(&store, &object).await.unwrap(), b"after");
@@ -593,7 +610,10 @@ async fn nats_server_crash_under_load_loses_and_mixes_no_acknowledged_object() {
         tokio::time::sleep(Duration::from_millis(60)).await;
         server.kill();
         server.restart();
-        until(async || store.container_info(&container).await.is_ok()).await;
+        eventually("the store reaches the expected state", async || {
+            store.container_info(&container).await.is_ok()
+        })
+        .await;
     }
     let last = tokio::time::timeout(LONG, tasks.join_all()).await.unwrap();
     assert!(last.iter().all(Option::is_some), "no write succeeded");
@@ -615,7 +635,10 @@ async fn full_object_bucket_refuses_writes_and_keeps_its_objects() {
     let error = put(&store, &large, &vec![1; 4 << 20]).await.unwrap_err();
     assert!(matches!(error, BlobError::Full), "{error:?}");
     assert_eq!(all(&store, &small).await.unwrap(), b"small");
-    until(async || nuids(&client).await.len() == 1).await;
+    eventually("the store reaches the expected state", async || {
+        nuids(&client).await.len() == 1
+    })
+    .await;
     put(&store, &large, &vec![1; 1 << 20]).await.unwrap();
 }
 
@@ -634,7 +657,10 @@ async fn an_object_over_the_limit_is_refused_and_leaves_nothing() {
         "{error:?}"
     );
     let client = bare(&server).await;
-    until(async || nuids(&client).await.is_empty()).await;
+    eventually("the store reaches the expected state", async || {
+        nuids(&client).await.is_empty()
+    })
+    .await;
     put(&store, &object, &vec![1; 1 << 20]).await.unwrap();
 }
 
@@ -701,7 +727,10 @@ async fn call_to_a_suspended_server_ends_at_its_timeout() {
     let store = open_with(&options, ObjectOptions::default());
     let container = with_container(&store).await;
     let object = container.object("o").unwrap();
-    until(async || put(&store, &object, b"x").await.is_ok()).await;
+    eventually("the store reaches the expected state", async || {
+        put(&store, &object, b"x").await.is_ok()
+    })
+    .await;
     server.freeze();
     let asked = tokio::time::timeout(LONG, store.list_objects(&container, Listing::default()));
     let error = asked.await.unwrap().unwrap_err();
@@ -710,7 +739,10 @@ async fn call_to_a_suspended_server_ends_at_its_timeout() {
     let error = error.unwrap().unwrap_err();
     assert!(matches!(error, BlobError::Unavailable(_)), "{error:?}");
     server.thaw();
-    until(async || all(&store, &object).await.is_ok_and(|bytes| bytes == b"x")).await;
+    eventually("the store reaches the expected state", async || {
+        all(&store, &object).await.is_ok_and(|bytes| bytes == b"x")
+    })
+    .await;
 }
 
 #[tokio::test]

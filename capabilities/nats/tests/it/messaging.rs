@@ -1,9 +1,10 @@
 //! Messaging, with and without JetStream.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use weft_capabilities::messaging::{Delivery, Listen, Subscription};
 use weft_capabilities::{Message, Messaging, MessagingError, Scope, conformance};
@@ -65,7 +66,7 @@ async fn nats_messaging_passes_the_conformance_suite() {
         let server = Nats::start("");
         let ends: (Arc<dyn Messaging>, Arc<dyn Messaging>) =
             (Arc::new(core(&server)), Arc::new(core(&server)));
-        servers.lock().unwrap().push(server);
+        servers.lock().push(server);
         ends
     })
     .await;
@@ -84,7 +85,7 @@ async fn jetstream_messaging_passes_the_conformance_suite() {
         let server = Nats::start_with_jetstream("");
         let end = || Arc::new(kept_with(&server, stream.clone()));
         let ends: (Arc<dyn Messaging>, Arc<dyn Messaging>) = (end(), end());
-        servers.lock().unwrap().push(server);
+        servers.lock().push(server);
         ends
     })
     .await;

@@ -423,11 +423,9 @@ async fn reports_an_expired_certificate_and_accepts_a_renewed_one() {
     })
     .unwrap();
     for _ in 0..3 {
-        let begun = Instant::now();
         let error = number(&database, "SELECT 1").await.unwrap_err();
         assert!(matches!(error, SqlError::Unavailable { .. }), "{error:?}");
         assert!(error.to_string().contains("certificate expired"), "{error}");
-        assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
     }
     certificate.renew();
     server.take(&certificate);

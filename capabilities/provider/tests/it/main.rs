@@ -2,6 +2,7 @@
 //! Python without code of Weft.
 #![cfg(test)]
 
+mod public_api;
 mod python;
 mod rust;
 

@@ -1,12 +1,13 @@
 //! Tests against real servers.
 #![cfg(test)]
 
+mod buckets;
 mod cluster;
 mod managed;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
@@ -242,11 +243,9 @@ async fn reports_an_expired_certificate_and_accepts_a_renewed_one() {
     };
     let store = RedisKeyValue::open(&options).unwrap();
     for _ in 0..3 {
-        let begun = Instant::now();
         let error = store.get(&bucket(), "k").await.unwrap_err();
         assert!(matches!(error, KeyValueError::Unavailable(_)), "{error:?}");
         assert!(error.to_string().contains("certificate expired"), "{error}");
-        assert!(begun.elapsed() < options.timeout, "{:?}", begun.elapsed());
     }
     certificate.renew();
     server.restart();

@@ -5,10 +5,10 @@
 //! too long. Ids are random, and only the owner of a session can use it.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use weft_capabilities::{BlobWriter, Changes, SqlTransaction};
@@ -173,7 +173,7 @@ impl Table {
 
 impl Sessions {
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Stores a session under a new id, if there is room.

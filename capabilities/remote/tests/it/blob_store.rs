@@ -15,9 +15,10 @@ use weft_lattice::rpc::{MonotonicClock, Server};
 use weft_lattice::subject::{Address, Subjects};
 use weft_lattice::transport::memory::Hub;
 use weft_remote::{BLOB_STORE, Backend, IDLE_MAX, Provided, Remote, RemoteBlobStore};
+use weft_servers::eventually;
 
 use crate::hosts::{Pair, User};
-use crate::wire::{Always, Wit, agree_with_the_wit, hex, invocation, overheard, root};
+use crate::wire::{Always, Wit, agree_with_the_wit, hex, invocation, is_valid, overheard, root};
 
 fn container() -> Container {
     Container::scoped("default", "shop", "c").unwrap()
@@ -44,16 +45,6 @@ async fn whole(read: BlobRead) -> Result<usize, BlobError> {
     read.chunks
         .try_fold(0, async |len, chunk| Ok(len + chunk.len()))
         .await
-}
-
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    for _ in 0..2_000 {
-        if is_so() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    panic!("timed out waiting until {what}");
 }
 
 /// A blob store in a folder with one container, its client on another host, and its server.
@@ -121,15 +112,15 @@ async fn abandoned_remote_write_is_removed_on_the_providers_host() {
     }
     assert_eq!((shelf.provided.stats().objects, shelf.staged()), (1, 1));
     drop(writer);
-    until("it is let go of", || shelf.provided.stats().objects == 0).await;
-    until("its file is gone", || shelf.staged() == 0).await;
+    eventually("it is let go of", async || shelf.provided.stats().objects == 0).await;
+    eventually("its file is gone", async || shelf.staged() == 0).await;
 
     put(&shelf.remote, &object("o"), 4).await;
     let mut read = shelf.remote.read(&object("o"), 0..u64::MAX).await.unwrap();
     read.chunks.try_next().await.unwrap();
     assert_eq!(shelf.provided.stats().objects, 1);
     drop(read);
-    until("it is let go of", || shelf.provided.stats().objects == 0).await;
+    eventually("it is let go of", async || shelf.provided.stats().objects == 0).await;
     assert_eq!(shelf.names().await, ["o"]);
 }
 
@@ -146,7 +137,7 @@ async fn remote_reads_and_writes_end_when_their_caller_host_is_gone() {
     assert_eq!(shelf.provided.stats().objects, 2);
     shelf.provided.peer_gone(&shelf.pair.user.address);
     assert_eq!(shelf.provided.stats().objects, 0);
-    until("its file is gone", || shelf.staged() == 0).await;
+    eventually("its file is gone", async || shelf.staged() == 0).await;
     read.chunks.try_next().await.unwrap();
     assert!(is_gone(&read.chunks.try_next().await));
     let committed = writer.commit(&object("lost")).await;
@@ -381,7 +372,7 @@ async fn out_of_order_chunk_ends_the_remote_write() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
-    /// Random arguments and random answers.
+    /// Random arguments and random answers are errors, unless they happen to have the types in the WIT.
     #[test]
     fn malformed_blob_store_requests_are_errors(args in proptest::collection::vec(any::<u8>(), 0..200), at in 0..16_usize) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -392,21 +383,22 @@ proptest! {
                 "let-go",
             ];
             let provided = Provided::new(memory(), "r", 1 << 20);
-            let _ = provided.call(invocation(BLOB_STORE, names[at], args.clone().into())).await;
+            let wit = Wit::read();
+            let called = provided.call(invocation(BLOB_STORE, names[at], args.clone().into())).await;
+            assert!(called.is_err() || is_valid(&wit.function(BLOB_STORE, names[at]).0, &args), "{}", names[at]);
+            let is_answer = |function| is_valid(&wit.function(BLOB_STORE, function).1, &args);
 
             let hub = Hub::new();
             let (subjects, address) = (Subjects::new("one").unwrap(), Address::new("h", 1).unwrap());
-            let service = Arc::new(Always(args.into()));
+            let service = Arc::new(Always(args.clone().into()));
             let server = Server::new(address.clone(), MonotonicClock::starting_at(1), service, None);
             let transport = hub.join();
             let _served = server.serve(&transport, &subjects, "default").await.unwrap();
             let remote = User::start(hub.join()).remote("p");
             remote.set_host(&address).unwrap();
             let store = RemoteBlobStore::new(remote);
-            let _ = store.object_info(&object("o")).await;
-            if let Ok(read) = store.read(&object("o"), 0..10).await {
-                let _ = whole(read).await;
-            }
+            assert!(store.object_info(&object("o")).await.is_err() || is_answer("object-info"));
+            assert!(store.read(&object("o"), 0..10).await.is_err() || is_answer("read"));
         });
     }
 }

@@ -1,12 +1,13 @@
 //! Two hosts: one serves providers, and the other calls them.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use weft_capabilities::{BlobStore, KeyValue, Sql};
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{Client, Invocation, Locality, MonotonicClock, Server, Service};
@@ -21,7 +22,7 @@ struct Providers(Mutex<HashMap<String, Provided>>);
 
 impl Service for Providers {
     fn call(&self, invocation: Invocation) -> BoxFuture<'static, Result<Bytes, Failure>> {
-        let provided = self.0.lock().unwrap().get(&invocation.target).cloned();
+        let provided = self.0.lock().get(&invocation.target).cloned();
         match provided {
             Some(provided) => provided.call(invocation),
             None => async { Err(Failure::not_started(FailureKind::NotFound, "no such provider")) }.boxed(),
@@ -68,14 +69,14 @@ impl Owner {
     pub(crate) fn provide(&self, name: &str, backend: Backend) -> Provided {
         let provided = Provided::new(backend, self.address.as_str(), self.message_len_max);
         let target = format!("default/test/{name}");
-        self.providers.0.lock().unwrap().insert(target, provided.clone());
+        self.providers.0.lock().insert(target, provided.clone());
         provided
     }
 
     /// Simulates a killed process: it answers nothing any more.
     pub(crate) fn kill(self) {
         drop(self.served);
-        self.providers.0.lock().unwrap().clear();
+        self.providers.0.lock().clear();
     }
 }
 

@@ -5,4 +5,5 @@ mod blob_store;
 mod conformance;
 mod faults;
 mod hosts;
+mod remote_messaging;
 mod wire;

@@ -4,12 +4,13 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use proptest::prelude::*;
 use tokio::time::Instant;
 use weft_capabilities::{Bucket, KeyValue, MemoryKeyValue, Sql, SqlValue, Watch};
@@ -108,9 +109,7 @@ impl Service for Overheard {
         let answer = self.0.call(invocation);
         async move {
             let answer = answer.await?;
-            said.lock()
-                .unwrap()
-                .push((interface, function, args, answer.clone()));
+            said.lock().push((interface, function, args, answer.clone()));
             Ok(answer)
         }
         .boxed()
@@ -138,8 +137,13 @@ pub(crate) async fn overheard<T>(
     (talk(remote).await, said)
 }
 
+/// Whether the general codec reads `bytes` as values of these types. The providers' own codec is independent of it.
+pub(crate) fn is_valid(types: &[Type], bytes: &[u8]) -> bool {
+    codec::decode_all("value", types, bytes, &Limits::default()).is_ok()
+}
+
 pub(crate) fn agree_with_the_wit(said: &Said, wit: &Wit) -> Vec<String> {
-    let said = said.lock().unwrap();
+    let said = said.lock();
     for (interface, function, args, results) in said.iter() {
         let types = wit.function(interface, function);
         for (ty, bytes) in [(types.0, args), (types.1, results)] {
@@ -322,7 +326,7 @@ async fn wire_document_shows_the_actual_bytes_of_key_value_and_sql_calls() {
     let row = |(_, function, args, results): &(String, String, Bytes, Bytes)| {
         format!("| {function} | `{}` | `{}` |", hex(args), hex(results))
     };
-    rows.extend(said.lock().unwrap().iter().map(row));
+    rows.extend(said.lock().iter().map(row));
     let folder = tempfile::tempdir().unwrap();
     let database = SqliteSql::open(&folder.path().join("a"), SqliteOptions::default()).unwrap();
     let provided = Provided::new(Backend::Sql(Arc::new(database)), "run-1", 1 << 20);
@@ -438,7 +442,7 @@ async fn wire_document_shows_the_actual_messages_of_a_watch() {
         );
     })
     .await;
-    let said = said.lock().unwrap();
+    let said = said.lock();
     let asked = |function: &str| said.iter().find(|(_, said, ..)| said == function).unwrap();
     let (.., args, began) = asked("begin");
     assert_eq!(hex(args), hex(&begin));
@@ -507,7 +511,7 @@ async fn call_outside_the_interface_is_refused_as_not_started() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
-    /// Random arguments and random answers.
+    /// Random arguments and random answers are errors, unless they happen to have the types in the WIT.
     #[test]
     fn malformed_requests_are_errors(args in proptest::collection::vec(any::<u8>(), 0..200), at in 0..24_usize) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -519,19 +523,22 @@ proptest! {
             let function = names[at % names.len()];
             let interface = if at % names.len() < 10 { KEY_VALUE } else { weft_remote::PARTS };
             let provided = Provided::new(Backend::KeyValue(Arc::new(MemoryKeyValue::default())), "r", 1 << 20);
-            let _ = provided.call(invocation(interface, function, args.clone().into())).await;
+            let wit = Wit::read();
+            let called = provided.call(invocation(interface, function, args.clone().into())).await;
+            assert!(called.is_err() || is_valid(&wit.function(interface, function).0, &args), "{function}");
+            let is_answer = |function| is_valid(&wit.function(KEY_VALUE, function).1, &args);
 
             let hub = Hub::new();
             let (subjects, address) = (Subjects::new("one").unwrap(), Address::new("h", 1).unwrap());
-            let service = Arc::new(Always(args.into()));
+            let service = Arc::new(Always(args.clone().into()));
             let server = Server::new(address.clone(), MonotonicClock::starting_at(1), service, None);
             let transport = hub.join();
             let _served = server.serve(&transport, &subjects, "default").await.unwrap();
             let remote = User::start(hub.join()).remote("p");
             remote.set_host(&address).unwrap();
             let store = RemoteKeyValue::new(remote);
-            let _ = store.get(&bucket(), "k").await;
-            let _ = store.get_many(&bucket(), &["k".to_owned()]).await;
+            assert!(store.get(&bucket(), "k").await.is_err() || is_answer("get"));
+            assert!(store.get_many(&bucket(), &["k".to_owned()]).await.is_err() || is_answer("get-many"));
         });
     }
 }

@@ -3,16 +3,41 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::capability::Capability;
-use crate::fault::{FaultKind, Span, Spanned, Suggestion};
-use crate::link::check_target;
-use crate::manifest::read::Reader;
-use crate::manifest::read::value::Fields;
+use crate::fault::FaultKind;
+use crate::link::{LinkTarget, check_target};
 use crate::manifest::{Actor, Link, Provider};
-use crate::name::{AppName, ProviderName};
-use crate::record::LinkTarget;
+use crate::name::AppName;
 use crate::trigger::{DeclaredTrigger, TriggerKind};
+use crate::yaml::reader::Reader;
+use crate::yaml::value::Fields;
 
 impl Reader {
+    /// Checks that each provider is backed up to a blob store that lasts.
+    pub(super) fn check_backups(&mut self, providers: &BTreeMap<String, Provider>) {
+        for backup in providers.values().filter_map(|provider| provider.backup.as_ref()) {
+            let Some(target) = providers.get(backup.value.to.name()) else {
+                continue;
+            };
+            let is_plain = target
+                .config
+                .get("layout")
+                .is_some_and(|layout| layout == "plain");
+            let reason = match target.backend.value.as_str() {
+                _ if target.capability != Capability::BlobStore => "it is not a blob store",
+                "memory" => "its data is lost when its host stops",
+                _ if is_plain => "it has `layout: plain`, with which actors could read the backups",
+                // Each backup of the target would contain all earlier backups.
+                _ if target.backup.is_some() => "it is backed up itself",
+                _ => continue,
+            };
+            let text = format!(
+                "`{}` cannot receive backups, because {reason}: name another provider",
+                backup.value.to.name()
+            );
+            self.faults.push(backup.span, || FaultKind::Found(text));
+        }
+    }
+
     /// Checks that each link's target exists and is of the kind that its interface needs.
     pub(super) fn check_links(
         &mut self,
@@ -68,40 +93,5 @@ impl Reader {
             }
         }
         triggers
-    }
-
-    /// The capability of a provider of this app, if it is not `needed`. A provider that does not exist is a fault.
-    pub(crate) fn mismatched_capability(
-        &mut self,
-        provider: &Spanned<ProviderName>,
-        needed: Capability,
-    ) -> Option<Capability> {
-        let name = &provider.value;
-        if name.namespace() != self.namespace || name.app() != self.app {
-            return None;
-        }
-        self.known_provider(name.name(), provider.span);
-        let serves = *self.capabilities.get(name.name())?;
-        (serves != needed).then_some(serves)
-    }
-
-    pub(super) fn known_actor(&mut self, name: &str, span: Span) {
-        if !self.actors.contains(name) {
-            self.faults.push(span, || FaultKind::UnknownActor {
-                app: "this app".to_owned(),
-                actor: name.to_owned(),
-                near: Suggestion::of(name, self.actors.iter().map(String::as_str)),
-            });
-        }
-    }
-
-    pub(crate) fn known_provider(&mut self, name: &str, span: Span) {
-        if !self.providers.contains(name) {
-            self.faults.push(span, || FaultKind::UnknownProvider {
-                app: "this app".to_owned(),
-                provider: name.to_owned(),
-                near: Suggestion::of(name, self.providers.iter().map(String::as_str)),
-            });
-        }
     }
 }

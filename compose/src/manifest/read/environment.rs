@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::Reader;
 use crate::fault::Spanned;
 use crate::manifest::keys::{ARGUMENT_LEN_MAX, COMPONENT_LEN_MAX};
-use crate::manifest::tree::Entry;
 use crate::mount::Mount;
+use crate::yaml::reader::Reader;
+use crate::yaml::tree::Entry;
 
 impl Reader {
     pub(super) fn actor_env(&mut self, entry: Option<&Entry>) -> BTreeMap<String, String> {

@@ -191,7 +191,7 @@ pub(crate) fn component(
     allow_http: &[AllowPattern],
     registries: &Registries,
 ) -> Result<Deployment, Failure> {
-    let component = registry::component(file, registries)?;
+    let component = source::component(file, registries)?;
     let label = generate::label(file);
     let route = if only { "/".to_owned() } else { format!("/{label}") };
     let manifest = generate::manifest(&component, &route, limits, allow_http)
@@ -238,7 +238,7 @@ pub(crate) fn with_components(
         if !actor.files.is_empty() && actor.stored_files().is_none() {
             match packing::pack(folder, &actor.files, registries) {
                 Ok(packed) => drop(files.insert(key_of_files(name), packed)),
-                Err((span, reason)) => {
+                Err(packing::PackError { span, reason }) => {
                     faults.push(manifest.fault(span, FaultKind::Found(reason)).render(text))
                 }
             }
@@ -258,7 +258,7 @@ pub(crate) fn with_components(
                 })
             }
             ComponentRef::Oci(reference) => {
-                registry::pull(reference, registries).map_err(|failure| failure.message)
+                source::pull(reference, registries).map_err(|failure| failure.message)
             }
         };
         match read {

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use weft_compose::LinkTarget;
 use weft_compose::capability::LATTICE;
 use weft_compose::manifest::{Actor, ComponentRef, HostSelector, Link, Manifest, Provider};
 use weft_compose::name::{DEFAULT_NAMESPACE, label_from};
 use weft_compose::platform::{Need, is_of_spin, need, only_backend};
-use weft_compose::record::LinkTarget;
 use weft_compose::{
     ActorName, AllowPattern, Capability, InterfacePattern, Limits, NameError, ProviderName, RouteRecord,
     Trigger,

@@ -34,11 +34,11 @@ impl Overrides {
     /// Reads the manifest in `file`, and applies these. Returns it with its text.
     pub(crate) fn apply(&self, file: &Path) -> Result<(Manifest, String), Failure> {
         if self.is_empty() {
-            return app_files::parsed(file);
+            return files::parsed(file);
         }
-        let mut texts = vec![(file.display().to_string(), app_files::text(file)?)];
+        let mut texts = vec![(file.display().to_string(), files::text(file)?)];
         for file in &self.overlays {
-            texts.push((file.display().to_string(), app_files::text(file)?));
+            texts.push((file.display().to_string(), files::text(file)?));
         }
         for set in &self.set {
             let refused = |why: &str| Failure::text(Exit::Usage, format!("--set {set}: {why}"));

@@ -28,18 +28,25 @@ struct Packer {
     len: u64,
 }
 
-/// Packs `mounts`, whose sources are relative to `folder`. An error has the position of its entry.
+/// The files of an actor can't be packed.
+pub(crate) struct PackError {
+    /// The position of the entry in the manifest.
+    pub(crate) span: Span,
+    pub(crate) reason: String,
+}
+
+/// Packs `mounts`, whose sources are relative to `folder`.
 pub(crate) fn pack(
     folder: &Path,
     mounts: &[Spanned<Mount>],
     registries: &Registries,
-) -> Result<ComponentBytes, (Span, String)> {
+) -> Result<ComponentBytes, PackError> {
     let mut packer = Packer::default();
     for Spanned { value, span } in mounts {
         if let Mount::Exclude(pattern) = value {
             packer
                 .excluded
-                .push(matcher(&joined([pattern])).map_err(|text| (*span, text))?);
+                .push(matcher(&joined([pattern])).map_err(|reason| PackError { span: *span, reason })?);
         }
     }
     for Spanned { value, span } in mounts {
@@ -50,7 +57,10 @@ pub(crate) fn pack(
             true => packer.add_artifact(source, path.as_deref().unwrap_or_default(), registries),
             false => packer.add_local(&Path::new(".").join(folder), source, path.as_deref()),
         };
-        added.map_err(|text| (*span, format!("failed to pack {source}: {text}")))?;
+        added.map_err(|text| PackError {
+            span: *span,
+            reason: format!("failed to pack {source}: {text}"),
+        })?;
     }
     let mut bytes = wasm_encoder::Component::HEADER.to_vec();
     for (path, content) in packer.files {
@@ -64,7 +74,10 @@ pub(crate) fn pack(
         let text = format!(
             "expected at most {FILES_MAX} files and folders, with paths of 1 to {PATH_LEN_MAX} bytes, and no file in the place of a folder"
         );
-        return Err((mounts.first().map(|mount| mount.span).unwrap_or_default(), text));
+        return Err(PackError {
+            span: mounts.first().map(|mount| mount.span).unwrap_or_default(),
+            reason: text,
+        });
     }
     Ok(ComponentBytes {
         path: "the files".into(),
@@ -163,7 +176,7 @@ impl Packer {
     }
 
     fn add_artifact(&mut self, reference: &str, to: &str, registries: &Registries) -> Result<(), String> {
-        let artifact = registry::pull(reference, registries).map_err(|failure| failure.message)?;
+        let artifact = source::pull(reference, registries).map_err(|failure| failure.message)?;
         for (path, content) in
             entries(&artifact.bytes).ok_or("it has no files: make one with `weft push FOLDER --to`")?
         {

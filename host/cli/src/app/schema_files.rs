@@ -88,7 +88,7 @@ pub(crate) fn read(folder: &Path, backend: &str) -> Result<Vec<SchemaFile>, Fail
             );
             return Err(Failure::text(Exit::Input, text));
         }
-        let text = app_files::text_of("the migration", &file.path)?;
+        let text = files::text_of("the migration", &file.path)?;
         let mut read = forward::read(&file.name, &text, dialect, file.was_read());
         if let Some(read) = &mut read {
             read.problem = read.problem.take().or_else(|| doubt(file, &names));

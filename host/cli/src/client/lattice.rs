@@ -14,12 +14,11 @@ use http_body_util::{BodyExt as _, Full};
 use tokio::time::{Instant, sleep, timeout};
 use wasmtime_wasi_http::Error;
 use weft_host::admin::forward::is_made_once;
-use weft_host::admin::lattice::call;
 use weft_host::deploy::repeat::{REQUEST_ID, RequestId};
-use weft_host::mesh::LatticeSettings;
+use weft_host::lattice_http::send;
 use weft_host::mesh::continuation::{CONTINUATION, CONTINUATION_FUNCTION, PARTS};
-use weft_host::mesh::http::send;
 use weft_host::mesh::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HOST_TARGET};
+use weft_host::mesh::{LatticeSettings, api_call};
 use weft_lattice::envelope::{Failure as CallFailure, FailureKind, Header, HttpRequest, HttpResponse};
 use weft_lattice::rpc::{Candidate, Client, Locality, MonotonicClock, Targets};
 use weft_lattice::stream::Streams;
@@ -158,7 +157,7 @@ async fn send_to_controller(
         let request = request
             .clone()
             .map(|body| body.map_err(|never| -> Error { match never {} }));
-        match send(&reach, call(HOST_TARGET, &caller()), false, request).await {
+        match send(&reach, api_call(HOST_TARGET, &caller()), false, request).await {
             Ok((response, _)) => return Ok(response.map(Body::new)),
             Err(failure) => {
                 let first = || (Instant::now(), failure.to_string());
@@ -183,7 +182,7 @@ async fn find(
     let (at, deadline) = (client.subject_targets(subject), Instant::now() + within);
     let mut asked = FuturesUnordered::new();
     loop {
-        let mut question = call(target, &caller());
+        let mut question = api_call(target, &caller());
         (question.interface, question.deadline) = (ADDRESS.to_owned(), deadline);
         asked.push(client.call(&at, question));
         if let Ok(Some(answer)) = timeout(FIND_INTERVAL, asked.next()).await {
@@ -257,7 +256,7 @@ async fn send_with_namespace_rights(
     };
     request.headers_mut().insert(PARTS, HeaderValue::from_static("1"));
     let target = format!("{namespace}/weft/api");
-    let mut asked = call(&target, &caller());
+    let mut asked = api_call(&target, &caller());
     asked.body = encoded(request).await?;
     let asking = client.subject_targets(subject.clone());
     let answered = tokio::select! {
@@ -320,7 +319,7 @@ impl ResponseParts {
         let Some(rest) = self.rest.take() else {
             return Ok(None);
         };
-        let mut asked = call(&self.target, &caller());
+        let mut asked = api_call(&self.target, &caller());
         asked.function = CONTINUATION_FUNCTION.to_owned();
         asked.body = rest;
         asked.deadline = tokio::time::Instant::now() + PART_TIMEOUT;

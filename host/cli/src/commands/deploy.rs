@@ -1,6 +1,6 @@
 //! The commands that change what is deployed.
 
-pub(crate) mod app;
+pub(crate) mod apply;
 pub(crate) mod artifacts;
 pub(crate) mod delete;
 pub(crate) mod link;

@@ -10,11 +10,10 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
+use weft_servers::eventually;
 
 use crate::support::guests::{ECHO, FAULT};
-use crate::support::{
-    AppFile, Reply, WAIT_MAX, Weft, empty, get, guest, http1, http2, request, send, wait_until,
-};
+use crate::support::{AppFile, Reply, WAIT_MAX, Weft, empty, get, guest, http1, http2, request, send};
 
 /// Sends raw `requests` and returns everything that the host sends until it closes the connection.
 async fn raw(weft: &Weft, requests: &str) -> String {
@@ -86,7 +85,7 @@ async fn responses_that_must_have_no_body_have_none_whatever_the_guest_writes() 
             written += usize::from(announces) * 2;
         }
     }
-    wait_until("all guests have written to the end", || {
+    eventually("all guests have written to the end", async || {
         times(&weft, "written: true, finished: true") == written
     })
     .await;
@@ -106,7 +105,10 @@ async fn guest_finishes_its_work_after_the_response_for_every_method_and_status(
             }
         }
     }
-    wait_until("all work is done", || times(&weft, "the work is done") == count).await;
+    eventually("all work is done", async || {
+        times(&weft, "the work is done") == count
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -150,7 +152,7 @@ async fn bytes_beyond_the_announced_length_are_logged_even_if_the_response_is_co
     let texts = over_both(&weft, "/length?announce=5&write=10&ms=500").await;
     let whole = Some("xxxxx".to_owned());
     assert_eq!(texts, [whole.clone(), whole]);
-    wait_until("both are in the log", || {
+    eventually("both are in the log", async || {
         times(&weft, "a content-length of 5 and wrote 10 bytes") == 2
     })
     .await;
@@ -236,7 +238,10 @@ async fn an_unfinished_body_is_logged_and_breaks_off_if_it_was_dropped() {
     ] {
         let texts = over_both(&weft, &format!("/unfinished?end={end}")).await;
         assert_eq!(texts, [text.clone(), text], "{end}");
-        wait_until(&format!("`{end}` is in the log"), || times(&weft, told) == count).await;
+        eventually(&format!("`{end}` is in the log"), async || {
+            times(&weft, told) == count
+        })
+        .await;
         // The client has all that was announced.
         let texts = over_both(&weft, &format!("/unfinished?end={end}&length=1")).await;
         assert_eq!(texts, [whole.clone(), whole.clone()], "{end}");

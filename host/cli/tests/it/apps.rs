@@ -30,9 +30,10 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use weft_servers::eventually;
 
 use crate::support::guests::{CONFIG, KV};
-use crate::support::{AppFile, Weft, guest, wait_until};
+use crate::support::{AppFile, Weft, guest};
 
 /// The path by which a manifest names a guest.
 fn component(name: &str) -> String {
@@ -98,7 +99,7 @@ impl Load {
     /// Waits until `answers` more responses have arrived.
     async fn more(&self, answers: usize) {
         let wanted = self.answers.get() + answers;
-        wait_until("more answers came", || self.answers.get() >= wanted).await;
+        eventually("more answers came", async || self.answers.get() >= wanted).await;
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use weft_runtime::component::ComponentBytes;
 use weft_runtime::component::description::Description;
-use weft_servers::Registry;
+use weft_servers::{Registry, eventually};
 
 use crate::support::guests::{self, ECHO, FAULT, HELLO};
 use crate::support::{AppFile, Weft, command, guest, weft};
@@ -218,7 +218,7 @@ async fn components_of_earlier_revisions_are_kept_until_their_app_is_deleted() {
 
     done(&on(&host, &["delete", "app", "hello"]));
     // A component stays in use until its last invocation has ended.
-    crate::support::wait_until("all are gone", || {
+    eventually("all are gone", async || {
         done(&on(&host, &["artifacts", "gc"]));
         kept().is_empty()
     })

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use tempfile::TempDir;
+use weft_servers::{eventually, when};
 
 use crate::support::guests::{CALLEE, CALLER, CONFIG, FAULT, HELLO};
 use crate::support::{AppFile, WAIT_MAX, Weft, get, guest};
@@ -25,14 +26,10 @@ const EVICTED_IDLE: &str = "weft_component_evictions_total{weft_reason=\"idle\"}
 const EVICTED_BOUND: &str = "weft_component_evictions_total{weft_reason=\"bound\"} ";
 
 async fn wait_for_metric(weft: &Weft, series: &str, wanted: impl Fn(u64) -> bool) {
-    let holds = async {
-        while !wanted(metric(weft, series).await) {
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(WAIT_MAX, holds)
-        .await
-        .unwrap_or_else(|_| panic!("waited in vain for {series}"));
+    eventually(series, async || {
+        when(metric(weft, series).await, |value| wanted(*value))
+    })
+    .await;
 }
 
 /// Starts a host that serves what is already deployed in a data folder.

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
+use weft_servers::eventually;
 
 use crate::support::guests::{FAULT, HELLO, LOGGER};
-use crate::support::{WAIT_MAX, Weft, empty, http1, request, wait_until};
+use crate::support::{WAIT_MAX, Weft, empty, http1, request};
 
 /// The status and the problem code of the response for `path`.
 async fn problem(weft: &Weft, path: &str) -> (u16, String) {
@@ -135,7 +136,7 @@ async fn calls_over_the_concurrency_limit_queue_and_those_over_the_queue_get_503
     let shed = async {
         let path = weft.data.path().join("admin.sock");
         let has_waiting = || crate::support::over_unix(&path, "/v1/actors").contains("\"waiting\":1");
-        wait_until("a call waits", has_waiting).await;
+        eventually("a call waits", async || has_waiting()).await;
         weft.get("/ok").await
     };
     let (running, waiting, shed) = tokio::join!(running, waiting, shed);
@@ -190,7 +191,7 @@ async fn guest_lines_carry_the_actor_and_the_level() {
     let weft = Weft::start(&[LOGGER, FAULT], &[]);
     assert_eq!(weft.get("/logger/logging").await.status, 200);
     assert_eq!(weft.get("/fault/log?n=1&len=5").await.status, 200);
-    wait_until("all lines are there", || {
+    eventually("all lines are there", async || {
         let log = weft.log();
         let has = |source: &str, level: &str| {
             log.lines()

@@ -10,8 +10,10 @@ mod one;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
+use weft_servers::eventually;
+
 use crate::support::guests::{HELLO, HOSTILE};
-use crate::support::{AppFile, Reply, Weft, guest, wait_until};
+use crate::support::{AppFile, Reply, Weft, guest};
 
 /// The minimum number of responses from the other actor during an attack.
 const ANSWERS_MIN: usize = 20;
@@ -105,7 +107,7 @@ routes:
     /// Waits until no instance is live and no more files are open than at the start.
     async fn wait_for_released_resources(&self) {
         self.weft.wait_until_idle().await;
-        wait_until("as few files are open as before", || {
+        eventually("as few files are open as before", async || {
             self.weft.open_files() <= self.files
         })
         .await;

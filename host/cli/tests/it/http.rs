@@ -11,6 +11,7 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use weft_servers::eventually;
 
 use crate::support::guests::{ECHO, HELLO, HELLO_JS, HELLO_PYTHON};
 use crate::support::{Reply, WAIT_MAX, Weft, empty, full, http1, http2, request, send};
@@ -121,7 +122,8 @@ fn mebibytes(count: usize) -> http_body_util::combinators::UnsyncBoxBody<Bytes, 
 
 #[tokio::test]
 async fn upload_of_a_gigabyte_takes_bounded_memory() {
-    let weft = Weft::start(&[ECHO], &[]);
+    // An unoptimized build copies bytes into a guest one by one, which counts as the guest's processor time.
+    let weft = Weft::start(&[ECHO], &["--cpu-time", "100s", "--timeout", "100s"]);
     weft.get("/headers").await;
     let before = weft.memory_kib("VmHWM");
     let reply = send(
@@ -314,7 +316,7 @@ async fn client_that_sends_its_body_bytewise_is_disconnected_and_frees_the_actor
 async fn connection_over_the_limit_gets_503_and_later_ones_are_served() {
     let weft = Weft::start(&[HELLO], &["--connections", "1"]);
     let held = TcpStream::connect(weft.http).await.unwrap();
-    crate::support::wait_until("the connection is counted", || {
+    eventually("the connection is counted", async || {
         let path = weft.data.path().join("admin.sock");
         crate::support::over_unix(&path, "/v1/host").contains("\"connections\":1")
     })
@@ -326,7 +328,7 @@ async fn connection_over_the_limit_gets_503_and_later_ones_are_served() {
         "{answer}"
     );
     drop(held);
-    crate::support::wait_until("the connection is gone", || {
+    eventually("the connection is gone", async || {
         let path = weft.data.path().join("admin.sock");
         crate::support::over_unix(&path, "/v1/host").contains("\"connections\":0")
     })
@@ -366,7 +368,6 @@ mod tls {
     use rustls::pki_types::{CertificateDer, ServerName};
 
     use super::*;
-    use crate::support::wait_until;
 
     fn write_pair(dir: &Path, file: &str, name: &str) -> CertificateDer<'static> {
         let made = rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
@@ -449,7 +450,7 @@ mod tls {
         );
 
         std::fs::write(dir.path().join("a.pem"), "damaged").unwrap();
-        wait_until("the damage is told", || {
+        eventually("the damage is told", async || {
             weft.log()
                 .contains("failed to reload a certificate: the old one stays in use")
         })

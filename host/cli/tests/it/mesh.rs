@@ -29,6 +29,7 @@ mod rollouts;
 mod schedules;
 mod schema;
 mod secrets;
+mod start_and_stop;
 mod stores;
 mod tokens;
 mod top;
@@ -45,7 +46,7 @@ use weft_lattice::envelope::FailureKind;
 use weft_lattice::rpc::{Call, Client, Locality, MonotonicClock};
 use weft_lattice::subject::{Address, Subjects};
 use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
-use weft_servers::{Nats, Postgres};
+use weft_servers::{Nats, Postgres, eventually, when};
 
 use crate::support::guests::{CALLEE, CALLER, ECHO, HELLO, KV, POSTGRES, SQL};
 use crate::support::{AppFile, WAIT_MAX, Weft, guest, over_unix, weft};
@@ -92,15 +93,10 @@ impl Lattice {
     /// Waits until every host sees `count` members.
     async fn wait_for_members(&self, count: usize) {
         for host in &self.hosts {
-            let mut seen = 0;
-            for _ in 0..600 {
-                seen = hosts_of(host).await.len();
-                if seen == count {
-                    break;
-                }
-                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-            }
-            assert_eq!(seen, count, "{}", host.log());
+            eventually(&format!("a host sees {count} hosts"), async || {
+                when(hosts_of(host).await.len(), |seen| *seen == count)
+            })
+            .await;
         }
     }
 

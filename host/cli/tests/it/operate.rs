@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use serde_json::Value;
 use weft_observability::test_collector::TestCollector;
+use weft_servers::eventually;
 
 use crate::support::guests::{ECHO, FAULT, HELLO, KV, REPLY};
 use crate::support::{
-    AppFile, WAIT_MAX, Weft, command, empty, get, guest, http1, over_unix, request, send, wait_until, weft,
+    AppFile, WAIT_MAX, Weft, command, empty, get, guest, http1, over_unix, request, send, weft,
 };
 
 /// Longer than the time within which two signals count as one.
@@ -42,7 +43,7 @@ async fn sigterm_finishes_running_requests_and_exits_0() {
     let stop = async {
         weft.wait_until_live(1).await;
         weft.signal("-TERM");
-        wait_until("it is not ready", || weft.log().contains("draining")).await;
+        eventually("it is not ready", async || weft.log().contains("draining")).await;
         let ready = loop {
             let ready = get(weft.monitor, "/ready").await;
             if ready.status != 200 {

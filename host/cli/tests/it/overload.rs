@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use serde_json::Value;
+use weft_servers::eventually;
 
 use crate::support::guests::{CALLEE, CALLER, FAULT, HELLO};
-use crate::support::{AppFile, Weft, empty, guest, http1, over_unix, request, wait_until};
+use crate::support::{AppFile, Weft, empty, guest, http1, over_unix, request};
 
 fn component(name: &str) -> String {
     guest(name).display().to_string()
@@ -24,9 +25,9 @@ fn told(weft: &Weft, of: &str, name: &str) -> Value {
 }
 
 async fn wait_for(weft: &Weft, actor: &str, running: u64, waiting: u64) {
-    wait_until(
+    eventually(
         &format!("{running} calls of {actor} run and {waiting} wait"),
-        || {
+        async || {
             let actor = told(weft, "actors", actor);
             actor["running"] == running && actor["waiting"] == waiting
         },

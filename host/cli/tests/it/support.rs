@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -17,11 +17,13 @@ use http_body_util::{BodyExt as _, Empty, Full, StreamBody};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
+use weft_servers::{eventually, when};
 
 /// How long a test waits for anything before it fails.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -202,7 +204,7 @@ impl Weft {
         let kept = stderr.clone();
         let log = std::thread::spawn(move || {
             for line in log.lines().map_while(Result::ok) {
-                let mut kept = kept.lock().unwrap();
+                let mut kept = kept.lock();
                 kept.push_str(&line);
                 kept.push('\n');
             }
@@ -212,7 +214,7 @@ impl Weft {
         stdout.read_line(&mut line).unwrap();
         if line.is_empty() {
             log.join().unwrap();
-            panic!("weft did not start: {}", stderr.lock().unwrap());
+            panic!("weft did not start: {}", stderr.lock());
         }
         let rest = std::thread::spawn(move || {
             let _ = stdout.read_to_end(&mut Vec::new());
@@ -239,12 +241,15 @@ impl Weft {
 
     /// What the host has logged so far.
     pub(crate) fn log(&self) -> String {
-        self.stderr.lock().unwrap().clone()
+        self.stderr.lock().clone()
     }
 
     /// Waits until the log contains `text`.
     pub(crate) async fn wait_for_log(&self, text: &str) {
-        wait_until(&format!("the log has `{text}`"), || self.log().contains(text)).await;
+        eventually(&format!("the log has `{text}`"), async || {
+            self.log().contains(text)
+        })
+        .await;
     }
 
     pub(crate) async fn get(&self, path: &str) -> Reply {
@@ -291,19 +296,16 @@ impl Weft {
 
     /// Repeats a command until its stdout has `text`, and returns that.
     pub(crate) async fn cli_until(&self, args: &[&str], text: &str) -> String {
-        let started = std::time::Instant::now();
-        loop {
-            let told = String::from_utf8(self.try_cli(args).await.stdout).unwrap();
-            if told.contains(text) {
-                return told;
-            }
-            assert!(
-                started.elapsed() < WAIT_MAX,
-                "`{text}` is not in: {told}\n{}",
-                self.log()
-            );
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        eventually(
+            &format!("`weft {}` prints `{text}`", args.join(" ")),
+            async || {
+                when(
+                    String::from_utf8(self.try_cli(args).await.stdout).unwrap(),
+                    |printed| printed.contains(text),
+                )
+            },
+        )
+        .await
     }
 
     /// The response to a GET of the admin API.
@@ -385,12 +387,12 @@ impl Weft {
 
     /// Waits until no instance is live.
     pub(crate) async fn wait_until_idle(&self) {
-        wait_until("no instance is live", || self.live_instances() == 0).await;
+        eventually("no instance is live", async || self.live_instances() == 0).await;
     }
 
     /// Waits until `count` instances are live.
     pub(crate) async fn wait_until_live(&self, count: u64) {
-        wait_until(&format!("{count} instances are live"), || {
+        eventually(&format!("{count} instances are live"), async || {
             self.live_instances() == count
         })
         .await;
@@ -401,6 +403,9 @@ impl Drop for Weft {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+        if std::thread::panicking() {
+            eprintln!("--- the log of {}\n{}", self.ready["host"], self.log());
+        }
     }
 }
 
@@ -445,15 +450,6 @@ pub(crate) fn assert_all_ok(replies: &[Reply]) {
 #[track_caller]
 pub(crate) fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "`{part}` is not in: {text}");
-}
-
-/// Polls until `holds` returns true.
-pub(crate) async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < WAIT_MAX, "waited in vain until {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 /// Sends a GET over the admin socket and returns the body of the response.

@@ -5,9 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 
+use parking_lot::Mutex;
 use weft_compose::AppName;
 use weft_observability::metrics::AppSlotsReport;
 
@@ -65,7 +67,7 @@ impl PoolSlots {
 
     /// Reduces the pool to `slots`, and the reservations with it. Calls that run are not affected.
     pub(crate) fn shrink_to(&self, slots: u32) {
-        let asked = self.0.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        let asked = self.0.asked.lock();
         let (root, nested) = shares(slots);
         for (len, common, wanted) in [
             (&self.0.root_len, &self.0.root, root),
@@ -82,7 +84,7 @@ impl PoolSlots {
     /// If an app gets fewer than it requests, this is logged, and [`Self::report`] shows it. A raised reservation
     /// applies at once: until calls that ran before have ended, more slots may be in use than the share has.
     pub fn reserve(&self, asked: &BTreeMap<AppName, Option<u32>>) {
-        let mut last = self.0.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.asked.lock();
         last.clone_from(asked);
         self.apply(asked);
     }
@@ -93,7 +95,7 @@ impl PoolSlots {
             divide(root_len, root_len, asked),
             divide(self.0.nested_len.load(Relaxed), root_len, asked),
         );
-        let mut apps = self.0.apps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut apps = self.0.apps.lock();
         for name in asked.keys() {
             if let Entry::Vacant(entry) = apps.entry(name.clone()) {
                 entry.insert(Arc::default());
@@ -137,14 +139,14 @@ impl PoolSlots {
 
     /// The share of the slots for root calls that is in use, from 0 to 1.
     pub fn utilization(&self) -> f64 {
-        let apps = self.0.apps.lock().unwrap_or_else(PoisonError::into_inner);
+        let apps = self.0.apps.lock();
         let used: f64 = apps.values().map(|app| f64::from(app.root.used())).sum();
         used / f64::from(self.0.root_len.load(Relaxed))
     }
 
     /// Reserved and used slots of each app, for root calls and for nested calls.
     pub fn report(&self) -> Vec<AppSlotsReport> {
-        let apps = self.0.apps.lock().unwrap_or_else(PoisonError::into_inner);
+        let apps = self.0.apps.lock();
         let report = apps.iter().map(|(name, app)| AppSlotsReport {
             app: name.as_str().into(),
             root_reserved: app.root.reserved().into(),
@@ -156,7 +158,7 @@ impl PoolSlots {
     }
 
     pub(super) fn app(&self, name: &AppName) -> Arc<AppSlots> {
-        let mut apps = self.0.apps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut apps = self.0.apps.lock();
         apps.entry(name.clone()).or_default().clone()
     }
 
@@ -176,7 +178,7 @@ impl PoolSlots {
     pub(super) fn serve<T>(&self, with: impl FnOnce(&mut CallQueues, &mut Answers) -> T) -> T {
         let mut answers = Answers::new();
         let done = {
-            let mut queues = self.0.queues.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queues = self.0.queues.lock();
             with(&mut queues, &mut answers)
         };
         for (caller, answer) in answers {

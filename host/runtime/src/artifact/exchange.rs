@@ -167,17 +167,17 @@ impl Drop for PartFile {
 #[cfg(test)]
 mod tests {
     use std::collections::HashMap;
-    use std::sync::Mutex;
     use std::time::{Duration, SystemTime};
 
+    use parking_lot::Mutex;
     use weft_observability::HostMetrics;
 
     use super::super::{ArtifactError, Fetch, Residency};
     use super::*;
-    use crate::component::Loader;
     use crate::component::aot::AotCache;
     use crate::component::compile::Compiler;
     use crate::engine::{Engine, Profile};
+    use crate::loader::Loader;
     use crate::system::SystemFacts;
 
     fn open(folder: &Path) -> Arc<Components> {
@@ -261,7 +261,7 @@ mod tests {
         ];
         let pins = Arc::new(Mutex::new(HashMap::from([(pinned, vec!["a/b/c".to_owned()])])));
         let shared = pins.clone();
-        components.set_pins(move || shared.lock().unwrap().clone());
+        components.set_pins(move || shared.lock().clone());
         components.set_bytes_max(8);
         put(&components, b"cccc", 300).await;
         let there = |digest| components.has(digest);
@@ -270,7 +270,7 @@ mod tests {
         let large = put(&components, b"large enough", 0).await;
         assert!(there(large) && !there(older) && there(pinned));
         // It is not pinned any more, and by then not the oldest.
-        pins.lock().unwrap().clear();
+        pins.lock().clear();
         components.set_bytes_max(20);
         put(&components, b"dd", 0).await;
         assert!(there(pinned) && there(large));
@@ -289,7 +289,6 @@ mod tests {
             let found = self
                 .0
                 .lock()
-                .unwrap()
                 .iter()
                 .find(|bytes| Digest::of(bytes) == digest)
                 .copied();
@@ -316,7 +315,7 @@ mod tests {
         components.set_fetch(other.clone());
         let unread = components.bytes_of(digest).await.unwrap_err();
         assert!(matches!(unread, ArtifactError::Fetch { .. }), "{unread}");
-        other.0.lock().unwrap().push(BYTES);
+        other.0.lock().push(BYTES);
         assert_eq!(components.bytes_of(digest).await.unwrap().bytes, BYTES);
         fs::write(components.path(digest, "wasm"), b"\0asm\x0d\0\x01\0 and less").unwrap();
         assert_eq!(components.bytes_of(digest).await.unwrap().bytes, BYTES);

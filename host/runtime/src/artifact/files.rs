@@ -10,8 +10,8 @@ use std::{fs, io};
 use wasmparser::{Parser, Payload};
 use weft_compose::mount::is_normal;
 
+use super::lazy::LazyComponent;
 use super::{ArtifactError, Components};
-use crate::component::lazy::LazyComponent;
 use crate::digest::Digest;
 
 /// What precedes a file's path in the name of its section.

@@ -5,7 +5,8 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
 use futures::future::BoxFuture;
@@ -15,7 +16,7 @@ use wasmtime::component::{
 };
 use wasmtime::{AsContextMut as _, StoreContextMut};
 
-use crate::component::abi::Abi;
+use crate::engine::Abi;
 use crate::invocation::Call;
 use crate::store::{InstanceState, current_call};
 

@@ -3,7 +3,7 @@
 //! Owns the step from a guest's request to the platform's client, and the conversion of its errors for the guest.
 //! Without a link every request is denied.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::{HeaderName, Request, Uri};
@@ -13,13 +13,13 @@ use wasmtime::component::Linker;
 use wasmtime_wasi_http::p3::bindings::http::client::HostWithStore as _;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttp, WasiHttpHooks, WasiHttpView};
 use weft_compose::AllowPattern;
-use weft_http::{HttpClient, HttpError, Options, Policy, Verdict};
+use weft_http::{HttpError, Options, Policy, Verdict};
 use weft_observability::metrics::Operation;
 
 use super::function::begin_async;
 use super::operation::Running;
 use crate::invocation::Call;
-use crate::link::Import;
+use crate::link::{HttpLink, Import};
 use crate::store::InstanceState;
 
 const HANDLER: Import = Import::of_platform("wasi:http/outgoing-handler");
@@ -30,33 +30,6 @@ const CHUNK_LEN_MAX: usize = 64 << 10;
 type Done = Box<dyn Future<Output = Result<(), Error>> + Send>;
 type Response = http::Response<WasiBody>;
 type SendFuture = Box<dyn Future<Output = Result<(Response, Done), Error>> + Send>;
-
-/// The destinations that an actor's requests may have, and the client that sends them.
-#[derive(Clone)]
-pub struct HttpLink {
-    /// The client of the host.
-    pub client: HttpClient,
-    /// The allowed destinations.
-    pub allow: Arc<[AllowPattern]>,
-}
-
-impl HttpLink {
-    /// Whether a pattern matches a destination.
-    pub(super) fn lists(&self, scheme: &str, host: &str, port: u16) -> bool {
-        self.allow
-            .iter()
-            .any(|pattern| pattern.matches(scheme, host, port))
-    }
-
-    /// Whether an address of a listed host is public, or listed itself.
-    pub(super) fn may_reach(&self, scheme: &str, address: SocketAddr) -> bool {
-        weft_http::address::is_public(address.ip())
-            || self
-                .allow
-                .iter()
-                .any(|pattern| pattern.names_address(scheme, address.ip(), address.port()))
-    }
-}
 
 /// Replaces the library's `send` by one that tells the hooks whose request it is.
 pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {

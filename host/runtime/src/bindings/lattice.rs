@@ -7,13 +7,12 @@ use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource, ResourceType};
 use weft_compose::{InterfacePattern, platform};
 
+use crate::component::description::LINK_CHOICE;
 use crate::store::InstanceState;
 
-/// The interface that an actor imports to select links.
-pub const INTERFACE: &str = "wasmcloud:bus/lattice";
 /// The version whose function can't return an error.
 const WITHOUT_ERROR: &str = "1.0.0";
-const VERSIONS: &[&str] = platform::versions(INTERFACE);
+const VERSIONS: &[&str] = platform::versions(LINK_CHOICE);
 
 type Context<'a> = StoreContextMut<'a, InstanceState>;
 
@@ -22,7 +21,7 @@ pub(crate) struct CallTarget(String);
 
 pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
     for version in VERSIONS {
-        let mut lattice = linker.instance(&format!("{INTERFACE}@{version}"))?;
+        let mut lattice = linker.instance(&format!("{LINK_CHOICE}@{version}"))?;
         lattice.resource(
             "call-target-interface",
             ResourceType::host::<CallTarget>(),

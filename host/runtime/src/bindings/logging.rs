@@ -5,7 +5,8 @@ use wasmtime::component::{ComponentType, Lift, Linker};
 
 use weft_compose::platform;
 
-use crate::store::{InstanceState, LogLine, current_call};
+use crate::invocation::LogLine;
+use crate::store::{InstanceState, current_call};
 
 const INTERFACE: &str = "wasi:logging/logging";
 const VERSIONS: &[&str] = platform::versions(INTERFACE);

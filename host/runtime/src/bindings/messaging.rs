@@ -17,10 +17,10 @@ use weft_observability::trace::{Parent, Position, Span};
 
 use super::function::Interface;
 use super::operation::Running;
-use crate::call::remote::{context_of, wire_trace};
 use crate::invocation::Call;
 use crate::link::{Import, Links, MessagingLink};
 use crate::store::{InstanceState, current_call};
+use crate::trace_context::{context_of, wire_trace};
 
 const CONSUMED: Import = Import::of_platform("wasmcloud:messaging/consumer");
 

@@ -4,7 +4,6 @@
 
 mod metrics;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::Value as Json;
@@ -17,8 +16,8 @@ use self::wit::wasi::otel::logs::LogRecord;
 use self::wit::wasi::otel::tracing::{SpanContext, SpanData, SpanKind, Status, TraceFlags};
 use self::wit::wasi::otel::types::KeyValue;
 use super::function::Interface;
-use crate::invocation::Call;
-use crate::store::{LogLine, current_call};
+use crate::invocation::{Call, LogLine};
+use crate::store::current_call;
 
 /// Spans of one invocation: they share a ring with those of all others.
 const SPANS_MAX: usize = 256;
@@ -37,24 +36,6 @@ mod wit {
             }
         ",
     });
-}
-
-/// The ids of an invocation's own spans in the order of their start, and whether each has ended.
-#[derive(Default)]
-pub(crate) struct GuestSpans(Mutex<Vec<(u64, bool)>>);
-
-impl GuestSpans {
-    fn lock(&self) -> MutexGuard<'_, Vec<(u64, bool)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The running span that started last.
-    pub(crate) fn innermost(&self) -> Option<u64> {
-        self.lock()
-            .iter()
-            .rfind(|(_, has_ended)| !has_ended)
-            .map(|(id, _)| *id)
-    }
 }
 
 pub(super) fn add(interface: &mut Interface<'_>, name: &str) -> wasmtime::Result<()> {
@@ -202,7 +183,7 @@ fn log(call: &Call, record: LogRecord) {
     }
     let scope = record
         .instrumentation_scope
-        .map(|scope| weft_compose::fault::excerpt(&scope.name));
+        .map(|scope| weft_compose::text::excerpt(&scope.name));
     call.log(LogLine {
         level,
         source: "wasi:otel",

@@ -11,11 +11,8 @@ use weft_secrets::Secret;
 
 use super::function::{Interface, begin_async, define, handle, method, plain, resource};
 use super::operation::observed;
-use crate::component::abi::Abi;
+use crate::engine::Abi;
 use crate::invocation::Call;
-
-/// The interface that is imported once for each secret, under its key.
-pub(crate) const LABELLED: &str = "wasmcloud:secrets/secret@2.1.0";
 
 #[derive(Debug, ComponentType, Lift, Lower)]
 #[component(variant)]

@@ -5,23 +5,23 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use wasmtime::component::{Linker, Resource};
 use wasmtime_wasi::p2::bindings::sockets::network::{ErrorCode, IpAddress};
 use wasmtime_wasi::p2::{Network, Pollable, subscribe};
 use wasmtime_wasi::p3::bindings::sockets as p3;
 use wasmtime_wasi::sockets::SocketAddrUse;
-use weft_compose::fault::excerpt;
+use weft_compose::text::excerpt;
 use weft_observability::metrics::Operation;
 
 use super::function::{Context, Started, define, handle, resource};
-use super::http_client::HttpLink;
 use super::operation::observed;
-use crate::actor::ActorInfo;
-use crate::component::abi::Abi;
+use crate::actor_info::ActorInfo;
+use crate::engine::Abi;
 use crate::invocation::Call;
-use crate::link::NameIndex;
+use crate::link::{HttpLink, NameIndex};
 use crate::store::InstanceState;
 
 /// Names that one invocation may resolve: each datagram is compared with all of them.
@@ -51,7 +51,7 @@ impl SocketPolicy {
     }
 
     fn names(&self) -> MutexGuard<'_, BTreeMap<String, Vec<IpAddr>>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.names.lock()
     }
 
     pub(super) fn forget_names(&self) {

@@ -12,11 +12,11 @@ mod sqlite;
 
 use wasmtime::component::types::{ComponentFunc, ComponentItem};
 use wasmtime::component::{Type, Val};
-use weft_compose::fault::excerpt;
+use weft_compose::text::excerpt;
 
-pub(crate) use self::servers::Servers;
 use super::function::{Interface, resource};
-use crate::component::abi::Abi;
+use crate::component::inspect::is_variables;
+use crate::engine::Abi;
 use crate::invocation::Call;
 use crate::link::Links;
 
@@ -87,10 +87,6 @@ pub(super) fn labelled<'a, T>(
 
 pub(super) fn is_refused(name: &str) -> bool {
     matches!(name, "mqtt" | "mysql")
-}
-
-pub(crate) fn is_variables(import: &str) -> bool {
-    import.contains("/variables@")
 }
 
 /// Adds an interface whose functions all return an error.

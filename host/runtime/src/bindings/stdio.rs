@@ -5,16 +5,16 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::AsyncWrite;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream, Pollable, StreamResult};
 
-use crate::invocation::Call;
-use crate::store::LogLine;
+use crate::invocation::{Call, LogLine};
 
 /// A longer line is cut into pieces of this length, so that one line can't fill the log.
 const LINE_LEN_MAX: usize = 8 << 10;
@@ -83,7 +83,7 @@ impl Stdio {
     }
 
     fn lines(&self) -> MutexGuard<'_, Lines> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,7 +4,7 @@ use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance};
 use wasmtime_wasi::I32Exit;
 
-use super::Step;
+use crate::step::Step;
 use crate::store::InstanceState;
 
 /// The interface of commands.

@@ -6,8 +6,9 @@ use weft_observability::metrics::{CallPath, Outcome, Timing, Value};
 use weft_observability::trace::{Kind, Name, Span, service_name};
 
 use super::ImportedFunction;
-use crate::actor::ActorInfo;
-use crate::invocation::{Call, CallError};
+use crate::actor_info::ActorInfo;
+use crate::error::CallError;
+use crate::invocation::Call;
 
 /// A call that is recorded when it is dropped.
 pub(super) struct Observed<'a> {

@@ -3,15 +3,16 @@
 //! Owns the conversion between failures on the wire and errors of callers. [`weft_lattice::rpc`] selects the host to
 //! call, and retries after a failure.
 
-use weft_lattice::envelope::{Failure, FailureKind, Trace};
+use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{self, Ring};
-use weft_observability::TraceContext;
 use weft_observability::metrics::{CallPath, ShedReason};
-use weft_observability::trace::{InvocationId, Parent, Position, Span};
+use weft_observability::trace::Span;
 
 use super::SerializableStep;
+use crate::error::{CallError, ErrorKind};
 use crate::group::RemoteActor;
-use crate::invocation::{Call, CallError, ErrorKind};
+use crate::invocation::Call;
+use crate::trace_context::wire_trace;
 use crate::value::wire::LazySignature;
 
 /// Calls `function` of `interface` of an actor on another host.
@@ -66,39 +67,6 @@ pub fn path(ring: Ring) -> CallPath {
         Ring::Region => CallPath::Region,
         Ring::Far => CallPath::Far,
     }
-}
-
-/// What a call within `span` says about its trace.
-pub fn wire_trace(span: &Span) -> Trace {
-    let (context, at) = (span.context(), span.at());
-    let state = context
-        .as_ref()
-        .and_then(|context| context.state.as_ref()?.to_str().ok());
-    Trace {
-        state: state.unwrap_or_default().to_owned(),
-        parent: context.map(|context| context.to_string()).unwrap_or_default(),
-        span: Some((at.root.0.to_be_bytes(), at.span_id)),
-    }
-}
-
-/// The parent of a call from the wire. An invalid context is ignored.
-pub fn parent_of(trace: Option<&Trace>) -> Parent {
-    let position = |(root, span_id)| Position {
-        root: InvocationId(u128::from_be_bytes(root)),
-        span_id,
-    };
-    Parent {
-        trace: trace.and_then(|trace| context_of(&trace.parent, &trace.state)),
-        at: trace.and_then(|trace| trace.span).map(position),
-    }
-}
-
-pub(crate) fn context_of(parent: &str, state: &str) -> Option<TraceContext> {
-    let mut context = TraceContext::parse(parent.as_bytes())?;
-    context.state = http::HeaderValue::from_str(state)
-        .ok()
-        .filter(|state| !state.is_empty());
-    Some(context)
 }
 
 /// The caller's error for a call that failed on another host.

@@ -15,10 +15,11 @@ use weft_lattice::codec::{Type, Value};
 
 mod conversion;
 
-use super::{ImportedFunction, SerializableStep, Step, call};
+use super::{ImportedFunction, SerializableStep, call};
 use crate::bindings::function::{HeapLen, begin_async};
 use crate::component::imports::Function;
 use crate::spy::json_of_value;
+use crate::step::Step;
 use crate::store::{InstanceState, current_call};
 use crate::value::ValueError;
 use crate::value::wire::{LazySignature, Signature, WireError};

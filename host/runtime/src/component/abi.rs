@@ -1,24 +1,13 @@
 //! Decides from a component's bytes which engine runs it, and makes the last release candidate of WASI 0.3 link.
 
-use serde::{Deserialize, Serialize};
 use wasmparser::{Parser, Payload, Validator};
 use weft_compose::platform::LAST_CANDIDATE;
 
 use super::inspect::SYNC_FEATURES;
+use crate::engine::Abi;
 
 /// [`LAST_CANDIDATE`] as build metadata. The linker takes that for 0.3.0, and it differs from a second import of 0.3.0.
 const LINKED_CANDIDATE: &str = "0.3.0+rc-2026-03-15";
-
-/// How a component or a function is called.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Abi {
-    /// One call at a time, as in WASI 0.2.
-    #[default]
-    Sync,
-    /// With an event loop, streams and futures, as in WASI 0.3.
-    Async,
-}
 
 impl Abi {
     /// What a component needs. Does not read its code. For an invalid one, the answer has no meaning.

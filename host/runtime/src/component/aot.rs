@@ -11,7 +11,6 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -26,6 +25,7 @@ use super::compile::{CompileError, Compiler};
 use super::shared::SharedCode;
 use crate::digest::{Digest, hex};
 use crate::engine::Engine;
+use crate::platform;
 
 /// Bytes of machine code in the cache. A plain component has 0.2 to 0.5 MB of it, so this is several thousand. What is
 /// mapped stays usable after its file was removed.
@@ -219,7 +219,7 @@ impl AotCache {
         }
         // For `trim`. If this fails, the file only looks older than it is.
         let _ = file.set_modified(SystemTime::now());
-        let same_file = format!("/proc/self/fd/{}", file.as_raw_fd());
+        let same_file = platform::path_of_open_file(&file);
         // SAFETY: the bytes were written by this host's own compile process, as only the holder of the host key can
         // create the authentication code that was just checked, and only this user can write to the folder.
         Ok(unsafe { Component::deserialize_file(engine.wasmtime(), same_file) })

@@ -17,10 +17,11 @@ use weft_observability::HostMetrics;
 use weft_observability::metrics::CompileOutcome;
 
 use super::ComponentBytes;
-use super::abi::{Abi, rename_candidates};
+use super::abi::rename_candidates;
 use super::rewrite::{reserved_export, rewrite};
 use super::shared::SharedCode;
-use crate::engine::{Profile, compile_engine};
+use crate::engine::{Abi, Profile, compile_engine};
+use crate::platform;
 
 /// Wall time for one component: a 115 MB one takes some 25 s on a laptop.
 pub(super) const WALL_TIME_MAX: Duration = Duration::from_secs(300);
@@ -237,12 +238,13 @@ fn bound_this_process() {
             eprintln!("failed to bound the compile process: {error}");
         }
     };
-    bound(Resource::As, ADDRESS_SPACE_MAX);
+    if platform::LIMITS_ADDRESS_SPACE {
+        bound(Resource::As, ADDRESS_SPACE_MAX);
+    }
     bound(Resource::Cpu, CPU_SECONDS_MAX);
     bound(Resource::Core, 0);
-    // If a cgroup runs out of memory, the kernel must end this process and not the host. Systems without the file
-    // can't.
-    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    // If a cgroup runs out of memory, the kernel must end this process and not the host.
+    platform::yield_to_others_when_out_of_memory();
     // Serving has priority. Failing to lower this process's priority is no reason not to compile.
     let _ = rustix::process::nice(10);
 }

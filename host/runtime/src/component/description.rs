@@ -2,7 +2,7 @@
 //!
 //! Owns what is stored of a component that is not loaded: enough to check and resolve links without its machine code.
 //! The description is stored next to the component ([`crate::artifact`]), and depends on its bytes alone. Calls by
-//! reflection need the component itself ([`super::lazy`]).
+//! reflection need the component itself ([`crate::artifact::lazy`]).
 
 use serde::{Deserialize, Serialize};
 use wasmparser::Validator;
@@ -12,12 +12,15 @@ use wasmtime::component::Component;
 use wit_parser::decoding::{DecodedWasm, decode};
 use wit_parser::{Resolve, WorldItem, WorldKey};
 
-use super::abi::{Abi, original_name};
+use super::abi::original_name;
 use super::imports::{ActorImport, exported_functions, exported_interfaces};
 use super::inspect::{FEATURES, Provision, provision, provision_of, serves_http};
+use super::signature::Signature;
 use super::{ComponentBytes, wit};
-use crate::bindings::lattice;
-use crate::link::check::Signature;
+use crate::engine::Abi;
+
+/// The interface that an actor imports to select links.
+pub const LINK_CHOICE: &str = "wasmcloud:bus/lattice";
 
 /// The version of the format. A description of another version is regenerated from the component.
 const VERSION: u32 = 1;
@@ -213,7 +216,7 @@ impl Description {
 
     /// Whether it can select links by name.
     pub fn selects_links(&self) -> bool {
-        let choice = |name: &str| name.split('@').next() == Some(lattice::INTERFACE);
+        let choice = |name: &str| name.split('@').next() == Some(LINK_CHOICE);
         self.imports.iter().any(|import| choice(&import.name))
     }
 
@@ -231,7 +234,7 @@ impl Description {
     }
 
     /// The position of an exported function among all exported functions: its index in
-    /// [`LoadedComponent::functions`](super::LoadedComponent::functions).
+    /// [`LoadedComponent::functions`](crate::loader::LoadedComponent::functions).
     pub fn position(&self, interface: &str, function: &str) -> Option<usize> {
         let mut before = 0;
         for export in &self.exports {

@@ -8,7 +8,8 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::aot::authenticate;
 use crate::digest::hex;
@@ -37,7 +38,7 @@ impl FunctionCache {
 
     /// Removes the least recently read functions where there are too many.
     pub(super) fn trim(&self) {
-        for folder in self.grown.lock().unwrap_or_else(PoisonError::into_inner).drain() {
+        for folder in self.grown.lock().drain() {
             let entries = fs::read_dir(folder).into_iter().flatten().flatten();
             let mut files: Vec<_> = entries
                 .filter_map(|entry| Some((entry.metadata().ok()?, entry.path())))
@@ -78,10 +79,7 @@ impl wasmtime::CacheStore for FunctionCache {
             && self
                 .mac(&path, &code)
                 .is_some_and(|mac| fs::write(&path, [&mac[..], &code].concat()).is_ok());
-        self.grown
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(folder);
+        self.grown.lock().insert(folder);
         is_stored
     }
 }

@@ -6,17 +6,21 @@
 use std::fmt;
 
 use wasmparser::WasmFeatures;
-use wasmtime::component::{Component, types::ComponentItem};
+use wasmtime::component::Component;
+use wasmtime::component::types::ComponentItem;
 use weft_compose::Capability;
 use weft_compose::platform::{self, Need, Service, Versions, need};
 use wit_parser::decoding::{DecodedWasm, decode};
 use wit_parser::{InterfaceId, Resolve, Type, TypeDefKind, WorldItem, WorldKey};
 
 use super::ComponentBytes;
-use super::abi::{Abi, original_name};
+use super::abi::original_name;
 use super::imports::ActorImport;
-use crate::bindings::{secrets, spin};
 use crate::digest::Digest;
+use crate::engine::Abi;
+
+/// The interface that is imported once for each secret, under its key.
+pub(crate) const LABELLED_SECRET: &str = "wasmcloud:secrets/secret@2.1.0";
 
 /// The WebAssembly proposals that the engine supports: all that wasmtime enables by default in this build, which is
 /// without its features for garbage collection and threads.
@@ -96,7 +100,7 @@ pub fn provision(name: &str) -> Provision {
 pub(crate) fn provision_of(resolve: &Resolve, name: &str, item: &WorldItem) -> Provision {
     match (provision(name), item) {
         (Provision::Actor, WorldItem::Interface { id, .. })
-            if resolve.id_of(*id).as_deref() == Some(secrets::LABELLED) =>
+            if resolve.id_of(*id).as_deref() == Some(LABELLED_SECRET) =>
         {
             Provision::Platform
         }
@@ -168,7 +172,7 @@ pub fn unlinked(component: &Component, actors: &[ActorImport]) -> Vec<Unlinked> 
     component
         .component_type()
         .imports(engine)
-        .filter(|(_, item)| item.implements != Some(secrets::LABELLED))
+        .filter(|(_, item)| item.implements != Some(LABELLED_SECRET))
         .map(|(name, item)| (original_name(name), item))
         .filter(|(name, item)| match &item.ty {
             ComponentItem::ComponentInstance(instance) => {
@@ -263,9 +267,7 @@ pub fn inspect(component: &ComponentBytes) -> Result<Inspection, String> {
             let name = resolve_name(resolve, key);
             Import {
                 provision: match provision_of(resolve, &name, item) {
-                    Provision::Actor if is_replaceable(&name) && spin::is_variables(&name) => {
-                        Provision::Platform
-                    }
+                    Provision::Actor if is_replaceable(&name) && is_variables(&name) => Provision::Platform,
                     provision => provision,
                 },
                 capability: capability(&name),
@@ -332,6 +334,10 @@ fn needs_someone(resolve: &Resolve, item: &WorldItem) -> bool {
         WorldItem::Function(_) => true,
         WorldItem::Type { .. } => false,
     }
+}
+
+pub(crate) fn is_variables(import: &str) -> bool {
+    import.contains("/variables@")
 }
 
 #[cfg(test)]

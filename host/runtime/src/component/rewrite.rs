@@ -3,6 +3,8 @@
 //! Owns the decision whether they can, and what is added: an exported function that resets all globals and through
 //! which the host reaches the memory, and a reserve of pages. Memory can't shrink, so growth takes pages of the reserve,
 //! which every instance has from its start. [`module`] changes the core modules. It must not know instances or actors.
+//!
+//! A change of the output requires a new [`REWRITE_VERSION`](crate::engine::REWRITE_VERSION).
 
 mod module;
 
@@ -18,8 +20,6 @@ use super::inspect::FEATURES;
 use crate::engine::CORE_INSTANCES_MAX;
 use module::{Changes, Module};
 
-/// Part of the name under which machine code is cached. To be raised when the output changes.
-pub(crate) const VERSION: u32 = 1;
 /// The name of the added export, which the pages of the reserve follow.
 pub(crate) const EXPORT_PREFIX: &str = "weft-restore-pages";
 /// Bytes of a page of WebAssembly.

@@ -4,7 +4,7 @@
 
 use wit_parser::{Function, Resolve, Type, TypeDefKind};
 
-use crate::link::check::{FOREIGN, RESOURCE, Signature};
+use super::signature::{FOREIGN, RESOURCE, Signature};
 
 /// A function's parameters and result.
 pub(super) fn signature(resolve: &Resolve, function: &Function) -> Signature {
@@ -17,7 +17,7 @@ pub(super) fn signature(resolve: &Resolve, function: &Function) -> Signature {
     }
 }
 
-/// See [`crate::link::check::describe`].
+/// See [`super::signature::describe`].
 fn describe(resolve: &Resolve, ty: &Type) -> String {
     let id = match ty {
         Type::Bool => return "bool".to_owned(),

@@ -3,63 +3,24 @@
 //! Idle instances belong to the thread that they served on, where their memory is in the cache.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
-use tokio_util::sync::CancellationToken;
+use parking_lot::{Mutex, MutexGuard};
 use weft_compose::Limits;
 
 use super::LiveInstance;
 use crate::invocation::Call;
-use crate::memory::guests;
-use crate::state::State;
+use crate::memory::restored::{self, RestoredSlot, own_shard};
 
 /// Per cent of the pool that reusable instances may take, so that idle ones leave room for running ones.
 const REUSABLE_SHARE_PERCENT: u32 = 10;
-/// Restored instances that may wait for one thread, of all actors. More calls than that seldom end at once.
-const RESTORED_PER_SHARD_MAX: u32 = 128;
 /// How long a restored instance waits. For an actor that is called less often, new instances cost nothing that matters.
 const RESTORED_IDLE_MAX: Duration = Duration::from_secs(2);
-/// How often instances that were idle for too long are dropped.
-const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
-/// The restored instances that wait in each shard: one for the serving thread of each core, and one for a shared one.
-static RESTORED: LazyLock<Box<[RestoredCount]>> = LazyLock::new(|| {
-    let shards = 2 * std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    (0..shards).map(|_| RestoredCount::default()).collect()
-});
-
-/// Where they wait. Not found by way of a snapshot: a long call keeps an old one alive, with the actors that it had.
+/// Where restored instances wait. Not found by way of a snapshot: a long call keeps an old one alive, with the actors that it had.
 static RESTORING: Mutex<Vec<Weak<[Shard]>>> = Mutex::new(Vec::new());
-
-#[derive(Default)]
-#[repr(align(128))]
-struct RestoredCount(AtomicU32);
-
-/// Counts a restored instance while it waits.
-pub(super) struct RestoredSlot(&'static RestoredCount);
-
-impl RestoredSlot {
-    pub(super) fn take() -> Option<Self> {
-        let slot = Self(&RESTORED[own_shard()]);
-        let before = slot.0.0.fetch_add(1, Ordering::Relaxed);
-        (before < RESTORED_PER_SHARD_MAX).then_some(slot)
-    }
-}
-
-impl Drop for RestoredSlot {
-    fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-/// The number of restored instances that wait.
-pub(crate) fn restored_count() -> u64 {
-    let counts = RESTORED.iter().map(|count| count.0.load(Ordering::Relaxed));
-    counts.map(u64::from).sum()
-}
 
 /// Slots for reusable instances, over all actors of a host. An instance holds one from its first idle time to its end.
 #[derive(Clone)]
@@ -134,7 +95,7 @@ struct Shard(Mutex<VecDeque<Idle>>);
 
 impl Shard {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Idle>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -191,10 +152,18 @@ impl IdleInstances {
         })
     }
 
+    /// Drops the reused instances that may serve no call on the snapshot `snapshot`, or all if memory is short.
+    pub(crate) fn sweep(&self, snapshot: u64, is_memory_short: bool) {
+        retain(self.reused(), |idle| {
+            !is_memory_short && self.may_serve(idle, snapshot)
+        });
+    }
+
     pub(super) fn put(&self, live: LiveInstance, holds: Holds) {
         let shards = self.shards.get_or_init(|| {
-            let shards: Arc<[Shard]> = RESTORED.iter().map(|_| Shard::default()).collect();
+            let shards: Arc<[Shard]> = (0..restored::shards()).map(|_| Shard::default()).collect();
             if matches!(self.policy, Policy::Restore) {
+                restored::DROP_ALL.get_or_init(|| || retain_restored(|_| false));
                 restoring().push(Arc::downgrade(&shards));
             }
             shards
@@ -215,7 +184,7 @@ impl IdleInstances {
 }
 
 fn restoring() -> MutexGuard<'static, Vec<Weak<[Shard]>>> {
-    RESTORING.lock().unwrap_or_else(PoisonError::into_inner)
+    RESTORING.lock()
 }
 
 /// Drops all instances but those that are `wanted`.
@@ -240,40 +209,9 @@ fn retain_restored(wanted: impl Fn(&Idle) -> bool) {
     all.iter().for_each(|shards| retain(shards, &wanted));
 }
 
-/// Drops all restored instances, for a call that needs their slots or their memory. Whether there were any.
-pub(crate) fn drop_restored() -> bool {
-    let are_any = restored_count() > 0;
-    if are_any {
-        retain_restored(|_| false);
-    }
-    are_any
-}
-
-/// Drops idle instances and connections of all actors when their idle time is over, until `stop`.
-pub async fn sweep(state: Arc<ArcSwap<State>>, stop: CancellationToken) {
-    let mut every = tokio::time::interval(SWEEP_EVERY);
-    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    while stop.run_until_cancelled(every.tick()).await.is_some() {
-        let state = state.load_full();
-        let now = Instant::now();
-        let are_full = guests::are_full();
-        for actor in state.actors().iter().map(|state| &state.actor) {
-            actor.servers.sweep(now);
-            retain(actor.idle.reused(), |idle| {
-                !are_full && actor.idle.may_serve(idle, state.id())
-            });
-        }
-        retain_restored(|idle| now.saturating_duration_since(idle.since) <= RESTORED_IDLE_MAX);
-    }
-}
-
-/// The shard of this thread. Threads are numbered in the order of their first call.
-fn own_shard() -> usize {
-    static NEXT: AtomicUsize = AtomicUsize::new(0);
-    thread_local! {
-        static SHARD: usize = NEXT.fetch_add(1, Ordering::Relaxed) % RESTORED.len();
-    }
-    SHARD.with(|shard| *shard)
+/// Drops the restored instances of all actors that have waited for too long.
+pub(crate) fn sweep_restored(now: Instant) {
+    retain_restored(|idle| now.saturating_duration_since(idle.since) <= RESTORED_IDLE_MAX);
 }
 
 #[cfg(test)]
@@ -287,13 +225,5 @@ mod tests {
         assert_eq!((held.len(), slots.used()), (10, 10));
         drop(held);
         assert_eq!(slots.used(), 0);
-    }
-
-    #[test]
-    fn a_thread_keeps_a_bounded_number_of_restored_instances() {
-        let held: Vec<_> = std::iter::from_fn(RestoredSlot::take).take(1_000).collect();
-        assert_eq!((held.len(), restored_count()), (128, 128));
-        drop(held);
-        assert_eq!(restored_count(), 0);
     }
 }

@@ -5,12 +5,13 @@
 //! if they compute for long, and end with it.
 
 use std::pin::pin;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::task::{Context, Poll};
 
 use futures::StreamExt as _;
 use futures::future::{BoxFuture, Either, select};
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Call;
@@ -38,9 +39,7 @@ impl Call {
             let _ = done.send(result);
         };
         let new = self.runner().new_calls.0.get_or_init(Mutex::default);
-        new.lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(Box::pin(run));
+        new.lock().push(Box::pin(run));
         result.await?
     }
 }
@@ -51,7 +50,7 @@ impl NestedCalls {
     pub(super) fn poll(&mut self, new: &NewCalls, has_ended: bool, cx: &mut Context<'_>) {
         let Some(new) = new.0.get() else { return };
         let running = self.0.get_or_insert_default();
-        running.extend(new.lock().unwrap_or_else(PoisonError::into_inner).drain(..));
+        running.extend(new.lock().drain(..));
         if has_ended {
             running.clear();
         }

@@ -6,10 +6,11 @@
 //! counted. Restored instances that wait are dropped before anything is refused.
 //! It must not know who requests memory, nor what happens to a refused call.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
+use super::restored::drop_restored;
 use crate::cgroup::{Cgroups, MemoryBound};
-use crate::instance::idle::drop_restored;
 
 /// A plain guest touches less than a quarter of its memory's first bytes: its stack, its data and some of its heap.
 const TOUCHED_SHARE: u64 = 4;

@@ -8,11 +8,13 @@
 use std::collections::HashSet;
 use std::fmt;
 use std::hash::Hash;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 use tokio::time::timeout;
 
@@ -62,10 +64,6 @@ pub struct Gate<S: ?Sized, K> {
     tracked_writes: Mutex<TrackedWrites<K>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
     /// Creates a gate for `store`.
     pub fn new(store: Arc<S>, health: Arc<Health>) -> Arc<Self> {
@@ -100,7 +98,7 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
                 Err(_) => return false,
             },
         };
-        *lock(&self.tracked_writes) = TrackedWrites::default();
+        *self.tracked_writes.lock() = TrackedWrites::default();
         self.is_tracking.store(true, Relaxed);
         true
     }
@@ -112,12 +110,12 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
 
     /// Takes the tracked keys, and leaves none.
     pub fn take_tracked(&self) -> TrackedWrites<K> {
-        std::mem::take(&mut *lock(&self.tracked_writes))
+        std::mem::take(&mut *self.tracked_writes.lock())
     }
 
     /// Returns keys that could not be copied.
     pub fn restore_tracked(&self, not_copied: TrackedWrites<K>) {
-        let mut tracked = lock(&self.tracked_writes);
+        let mut tracked = self.tracked_writes.lock();
         tracked.keys.extend(not_copied.keys);
         tracked.overflow |= not_copied.overflow;
     }
@@ -125,13 +123,13 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
     /// Pauses writes, and returns when running ones have ended. If they do not end in time, it returns `false` and
     /// pauses none.
     pub async fn pause_writes(&self) -> bool {
-        if lock(&self.pause).is_some() {
+        if self.pause.lock().is_some() {
             return true;
         }
         let Ok(pause) = timeout(DRAIN_TIMEOUT, self.writes.clone().write_owned()).await else {
             return false;
         };
-        *lock(&self.pause) = Some(pause);
+        *self.pause.lock() = Some(pause);
         true
     }
 
@@ -145,12 +143,12 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
 
     /// Whether writes are paused.
     pub fn is_paused(&self) -> bool {
-        lock(&self.pause).is_some()
+        self.pause.lock().is_some()
     }
 
     /// Resumes writes; they are still tracked.
     pub fn resume_writes(&self) {
-        lock(&self.pause).take();
+        self.pause.lock().take();
     }
 
     /// Resumes writes, and stops tracking them.
@@ -190,7 +188,7 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
 
     /// Adds keys to the tracked ones.
     pub(super) fn track(&self, keys: impl Iterator<Item = K>) {
-        let mut tracked = lock(&self.tracked_writes);
+        let mut tracked = self.tracked_writes.lock();
         for key in keys {
             if tracked.keys.len() < TRACKED_KEYS_MAX {
                 tracked.keys.insert(key);

@@ -5,14 +5,15 @@
 //! successful calls make periodic checks unnecessary. Must not know what a backend does.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
-use weft_capabilities::{Backoff, error_chain};
-use weft_capabilities::{BlobError, KeyValueError, MessagingError, SqlError};
+use weft_capabilities::{Backoff, BlobError, KeyValueError, MessagingError, SqlError, error_chain};
 use weft_compose::ProviderName;
 use weft_observability::metrics::Latency;
 use weft_sqlite::DISK_FULL;
@@ -280,7 +281,7 @@ impl Health {
     }
 
     fn lock(&self) -> MutexGuard<'_, HealthState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Gives the backend time to start. Failed checks don't open the circuit meanwhile, so that calls succeed as soon as
@@ -371,7 +372,7 @@ impl Health {
     /// Logs a failed call. Guests don't get the cause, and a backend that passes the following check is not reported as
     /// down, so only this line has it.
     fn log_failure(&self, error: &impl BackendError) {
-        let mut logged = self.failure_logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.failure_logged.lock();
         if logged.is_none_or(|logged| logged.elapsed() >= FAILURE_LOG_INTERVAL) {
             *logged = Some(Instant::now());
             let (provider, reason) = (self.name.as_str(), cut(error.reason()));

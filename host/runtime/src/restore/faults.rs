@@ -6,10 +6,11 @@
 //! the process has no huge pages. What a debugger writes is not noticed.
 
 use std::future::poll_fn;
-use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::LazyLock;
 use std::thread::ThreadId;
+
+use crate::platform;
 
 /// Never inlined: a caller's fiber may resume on another thread, while the compiler takes the address of a thread-local
 /// for constant within a function.
@@ -20,11 +21,8 @@ fn this_thread() -> ThreadId {
 }
 
 static ARE_CONCLUSIVE: LazyLock<bool> = LazyLock::new(|| {
-    // SAFETY: this operation takes no pointer.
-    let are_huge_pages_off =
-        unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, 0_u64, 0_u64, 0_u64, 0_u64) } == 1;
     // A thread has had faults by the time it runs. A sandbox that imitates Linux may report none.
-    are_huge_pages_off && count().is_some_and(|count| count > 0)
+    platform::are_huge_pages_off() && platform::thread_page_faults().is_some_and(|count| count > 0)
 });
 
 /// The thread on which an invocation ran, if it was only one.
@@ -55,20 +53,12 @@ impl Faults {
         let is_here = |thread: &ThreadId| *ARE_CONCLUSIVE && *thread == this_thread();
         Some(Self {
             thread: ran_on.0.filter(is_here)?,
-            count: count()?,
+            count: platform::thread_page_faults()?,
         })
     }
 }
 
-fn count() -> Option<libc::c_long> {
-    let mut usage = MaybeUninit::uninit();
-    // SAFETY: the kernel fills `usage` if it returns 0.
-    let usage = unsafe {
-        (libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr()) == 0).then(|| usage.assume_init())
-    }?;
-    Some(usage.ru_minflt.wrapping_add(usage.ru_majflt))
-}
-
+#[cfg(target_os = "linux")]
 #[cfg(test)]
 pub(super) mod tests {
     use std::pin::pin;

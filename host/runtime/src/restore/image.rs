@@ -4,29 +4,21 @@
 //! pages have a copy of their own; only those can differ from the mapping. The image holds just the pages that were
 //! ever among them.
 
-use std::fs::File;
-use std::io;
 use std::ops::Range;
-use std::os::fd::AsRawFd as _;
 use std::sync::{LazyLock, OnceLock};
 
 use weft_observability::metrics::DiscardReason;
 
 use super::faults::{Faults, RanOn};
+use crate::platform::{Region, revert_to_mapping, scan_private_pages};
 
 /// Bytes that may be written back at once, and that an idle instance holds at most. With 128 for each thread, that is 1 GiB.
 const DIRTY_LEN_MAX: usize = 8 << 20;
 /// Ranges that one system call returns.
 const RANGES_PER_SCAN: usize = 32;
 
-static PAGEMAP: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/pagemap").ok());
 // SAFETY: `sysconf` has no preconditions.
 static PAGE_LEN: LazyLock<usize> = LazyLock::new(|| unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize);
-
-/// Opens the file that is scanned, while the process is sure to have a descriptor for it.
-pub(crate) fn prepare() {
-    LazyLock::force(&PAGEMAP);
-}
 
 /// The contents of a new instance's memory.
 pub(super) struct Image {
@@ -87,15 +79,6 @@ impl Image {
     }
 }
 
-/// Drops the private copy of a page.
-fn revert_to_mapping(page: &mut [u8]) -> io::Result<()> {
-    // SAFETY: on a private mapping this is a write to the page, which is borrowed exclusively and stays mapped.
-    match unsafe { libc::madvise(page.as_mut_ptr().cast(), page.len(), libc::MADV_DONTNEED) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
 /// The pages of one instance's memory that had a private copy at its last scan.
 #[derive(Default)]
 pub(super) struct DirtyPages {
@@ -118,7 +101,7 @@ impl DirtyPages {
         self.numbers.clear();
         self.len = 0;
         while !rest.is_empty() {
-            for region in scan(&mut rest, &mut found).map_err(|_| DiscardReason::Failed)? {
+            for region in scan_private_pages(&mut rest, &mut found).map_err(|_| DiscardReason::Failed)? {
                 let (start, end) = (region.start as usize - base, region.end as usize - base);
                 self.len += end - start;
                 if self.len > DIRTY_LEN_MAX {
@@ -131,65 +114,10 @@ impl DirtyPages {
     }
 }
 
-/// `struct page_region` of Linux.
-#[repr(C)]
-#[derive(Clone, Copy, Default)]
-struct Region {
-    start: u64,
-    end: u64,
-    categories: u64,
-}
-
-/// `struct pm_scan_arg` of Linux.
-#[repr(C)]
-#[derive(Default)]
-struct ScanArguments {
-    size: u64,
-    flags: u64,
-    start: u64,
-    end: u64,
-    walk_end: u64,
-    vec: u64,
-    vec_len: u64,
-    max_pages: u64,
-    category_inverted: u64,
-    category_mask: u64,
-    category_anyof_mask: u64,
-    return_mask: u64,
-}
-
-const PAGEMAP_SCAN: libc::Ioctl = libc::_IOWR::<ScanArguments>(b'f' as u32, 16);
-const PAGE_IS_FILE: u64 = 1 << 2;
-const PAGE_IS_PRESENT: u64 = 1 << 3;
-const PAGE_IS_SWAPPED: u64 = 1 << 4;
-const PAGE_IS_PFNZERO: u64 = 1 << 5;
-
-/// The first ranges of `addresses` that have private copies, in memory or in swap. Removes what it has looked at.
-fn scan<'a>(addresses: &mut Range<usize>, found: &'a mut [Region]) -> io::Result<&'a [Region]> {
-    let pagemap = PAGEMAP.as_ref().ok_or(io::ErrorKind::Unsupported)?;
-    let mut arguments = ScanArguments {
-        size: size_of::<ScanArguments>() as u64,
-        start: addresses.start as u64,
-        end: addresses.end as u64,
-        vec: found.as_mut_ptr().expose_provenance() as u64,
-        vec_len: found.len() as u64,
-        category_inverted: PAGE_IS_FILE | PAGE_IS_PFNZERO,
-        category_mask: PAGE_IS_FILE | PAGE_IS_PFNZERO,
-        category_anyof_mask: PAGE_IS_PRESENT | PAGE_IS_SWAPPED,
-        ..ScanArguments::default()
-    };
-    // SAFETY: the kernel writes only to `arguments` and to `found`, which have the layouts and the length that it is told.
-    let count = unsafe { libc::ioctl(pagemap.as_raw_fd(), PAGEMAP_SCAN, &raw mut arguments) };
-    let count = usize::try_from(count).map_err(|_| io::Error::last_os_error())?;
-    if arguments.walk_end <= arguments.start {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    addresses.start = arguments.walk_end as usize;
-    Ok(&found[..count])
-}
-
+#[cfg(target_os = "linux")]
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
     use std::io::Read as _;
 
     use super::*;

@@ -4,21 +4,23 @@
 //! can't be cancelled, so an instance with an abandoned request takes no new ones, and is dropped after the others.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use wasmtime::component::Accessor;
 
 use super::{Answer, Handler, Request, exchange, handler};
-use crate::component::lazy::ComponentGuard;
+use crate::artifact::lazy::ComponentGuard;
+use crate::error::{CallError, ErrorKind};
 use crate::instance::{LiveInstance, RanOn};
-use crate::invocation::record::{Record, classify};
-use crate::invocation::{Call, CallError, ErrorKind};
+use crate::invocation::Call;
+use crate::record::{Record, classify};
 use crate::store::InstanceState;
 
 /// How long an instance takes requests without being idle in between, so that its task has a deadline.
@@ -75,7 +77,7 @@ pub struct InstanceTask {
 impl SharedInstances {
     /// How many fewer instances there are than requests.
     pub(crate) fn instances_saved(&self) -> u64 {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         all.iter()
             .map(|listed| listed.instance.strong_count().saturating_sub(1) as u64)
             .sum()
@@ -85,7 +87,7 @@ impl SharedInstances {
     fn assign(&self, mut job: Job, component: ComponentGuard) -> (Arc<Shared>, Option<InstanceTask>) {
         let (actor, state, now) = (job.call.actor.clone(), job.call.state.id(), Instant::now());
         let limits = &actor.limits;
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|listed| listed.instance.strong_count() > 0);
         for listed in &mut *all {
             let has_room = listed.requests_left > 0

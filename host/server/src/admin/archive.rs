@@ -21,8 +21,8 @@ use futures::stream;
 use serde::de::IgnoredAny;
 use weft_api::{Import, Imported, MissingKey, RecordQuery, StoredRecord, StoredRecords};
 use weft_capabilities::error_chain;
+use weft_compose::encoding::decode;
 use weft_compose::key::{self, Key};
-use weft_compose::record::decode;
 use weft_compose::{HostName, SecretRecord};
 use weft_control::Store;
 use weft_lattice::artifact::{ArtifactDigest, Store as ArtifactStore, Stored};
@@ -113,7 +113,7 @@ pub(super) async fn records(
     State(admin): State<Admin>,
     Checked(Query(RecordQuery { after })): Checked<Query<RecordQuery>>,
 ) -> Result<Json<StoredRecords>, Problem> {
-    let control = admin.status.deployer.control();
+    let control = admin.services.deployer.control();
     if after.is_none() {
         // An archive has every change that was acknowledged before. Without a majority, it has what this host has.
         let _ = tokio::time::timeout(SYNC_WAIT, control.sync()).await;
@@ -152,7 +152,7 @@ pub(super) async fn component(
         .parse()
         .map_err(|error: DigestError| Problem::new(StatusCode::BAD_REQUEST, "digest", error.to_string()))?;
     let (components, artifact) = (
-        admin.status.deployer.components().clone(),
+        admin.services.deployer.components().clone(),
         ArtifactDigest::from(digest),
     );
     // A damaged one is deleted by this, and fetched as if it had been missing.
@@ -199,7 +199,7 @@ pub(super) async fn import(
 ) -> Result<Json<Imported>, Problem> {
     admin.refuse_when_draining()?;
     let bytes = body::read(body, IMPORT_LEN_MAX).await?;
-    let vault = admin.status.vault.clone();
+    let vault = admin.services.vault.clone();
     // Reading many records takes long.
     let parsed = tokio::task::spawn_blocking(move || {
         let (import, entries) = parse(&bytes)?;
@@ -212,8 +212,8 @@ pub(super) async fn import(
     })??;
     let (mesh, store) = store_of(&admin).await?;
     let (replaced, wanted) = plan(mesh, store, &import).await?;
-    let files = homes::ask_hosts(mesh, &admin.status.migrator.backups).await;
-    let now = admin.status.deployer.progress().desired;
+    let files = homes::ask_hosts(mesh, &admin.services.migrator.backups).await;
+    let now = admin.services.deployer.progress().desired;
     let adapted = homes::adapt(entries, Index(import.index), &mesh.name, &now, &files);
     let (entries, notes) =
         adapted.map_err(|detail| Problem::new(StatusCode::CONFLICT, "conflict", detail))?;
@@ -280,8 +280,8 @@ async fn store_of(admin: &Admin) -> Result<(&Mesh, &Store), Problem> {
         return refused("no-lattice", detail.to_owned());
     };
     // Right after its start, a host does not know yet which others have records.
-    let _ = mesh.settled_empty_store_fault().await;
-    let (Some(store), Some(status)) = (mesh.store(), mesh.controllers()) else {
+    let _ = mesh.records().settled_empty_store_fault().await;
+    let (Some(store), Some(status)) = (mesh.controllers().store(), mesh.controllers().status()) else {
         return refused("records", "this host does not have the control store".to_owned());
     };
     if status.members.len() > 1 {

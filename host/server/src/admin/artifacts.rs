@@ -46,7 +46,7 @@ pub(super) async fn list(
     if let Some(name) = &wanted.name {
         held.retain(|held| is_named(held, name));
     }
-    let bytes_max = admin.status.deployer.components().bytes_max();
+    let bytes_max = admin.services.deployer.components().bytes_max();
     Ok(Json(Artifacts {
         bytes: held.iter().map(|held| held.bytes).sum(),
         unpinned_bytes_max: bytes_max,
@@ -142,7 +142,7 @@ async fn on_disk(
     admin: &Admin,
     work: impl FnOnce(&Components) -> Result<Vec<StoredArtifact>, ArtifactError> + Send + 'static,
 ) -> Result<Vec<StoredArtifact>, Problem> {
-    let components: Arc<Components> = admin.status.deployer.components().clone();
+    let components: Arc<Components> = admin.services.deployer.components().clone();
     match tokio::task::spawn_blocking(move || work(&components)).await {
         Ok(done) => done.map_err(|error| Problem::from(&error)),
         Err(error) => {

@@ -23,12 +23,12 @@ use weft_compose::capability::has_files;
 use weft_compose::record::ProviderRecord;
 
 use super::access::Sender;
-use super::lattice::{FORWARDED, forward_to_host, reach_soon};
+use super::lattice::{FORWARDED, forward_to_host};
 use super::problem::{Checked, JsonBody, Problem};
 use super::{Admin, body, names, rights};
 use crate::backup::{PART_LEN, no_files, stored};
-use crate::mesh::KNOWS_BACKUPS;
 use crate::mesh::service::HOST_TARGET;
+use crate::mesh::{KNOWS_BACKUPS, reach_soon};
 
 /// The beginnings of these routes' paths. They are not forwarded to the leader.
 pub(super) const PATHS: [&str; 4] = ["/v1/backups", "/v1/restores", "/v1/transfer", "/v1/files"];
@@ -52,7 +52,7 @@ fn host_name(text: &str) -> Result<HostName, Problem> {
 
 /// The provider that `text` names, which must have files.
 fn provider(admin: &Admin, text: &str) -> Result<Arc<ProviderRecord>, Problem> {
-    let desired = admin.status.deployer.progress().desired;
+    let desired = admin.services.deployer.progress().desired;
     let name = names::complete("provider", text, desired.providers.keys())?;
     match desired.providers.get(&name) {
         Some(record) if has_files(&record.backend) => Ok(record.clone()),
@@ -87,7 +87,7 @@ async fn forward(
     }
     let reach = reach_soon(&mesh.host(host))
         .await
-        .ok_or_else(|| unavailable(mesh.not_there(host)))?;
+        .ok_or_else(|| unavailable(mesh.homes().not_there(host)))?;
     Ok(forward_to_host(&reach, HOST_TARGET, sender.as_str(), request).await)
 }
 
@@ -120,7 +120,7 @@ pub(super) async fn list(
     Checked(Query(query)): Checked<Query<BackupQuery>>,
 ) -> Result<Json<StoredBackups>, Problem> {
     let record = provider(&admin, &query.provider)?;
-    let (store, _) = admin.status.backups.blob_store(&record).map_err(failed)?;
+    let (store, _) = admin.services.backups.blob_store(&record).map_err(failed)?;
     let backups = stored::list(&*store, &record.name).await.map_err(failed)?;
     Ok(Json(StoredBackups { backups }))
 }
@@ -133,7 +133,7 @@ pub(super) async fn back_up(
     JsonBody(mut request): JsonBody<BeginBackup>,
 ) -> Result<Response, Problem> {
     admin.refuse_when_draining()?;
-    let (backups, record) = (&admin.status.backups, provider(&admin, &request.provider)?);
+    let (backups, record) = (&admin.services.backups, provider(&admin, &request.provider)?);
     if let Some(home) = backups.other_home(&record) {
         request.provider = record.name.to_string();
         return forward(&admin, &sender, &home, post("/v1/backups", headers, &request)?).await;
@@ -159,20 +159,20 @@ pub(super) async fn restore(
     let (name, wanted) = (&record.name, request.host.as_deref().map(host_name).transpose()?);
     let mut host = wanted.clone();
     if let Some(mesh) = &admin.status.mesh {
-        let home = mesh.home_of(record.host.as_ref());
+        let home = mesh.homes().home_of(record.host.as_ref());
         let home = home.ok_or_else(|| {
             unavailable(format!(
                 "the host with the data of {name} is not known yet: try again"
             ))
         })?;
         match &wanted {
-            None if !mesh.is_there(&home) => {
+            None if !mesh.homes().is_there(&home) => {
                 return Err(unavailable(format!(
                     "{home}, which has the data of {name}, can't be reached: start it again, or, if it is lost permanently, name \
                      another host with --to"
                 )));
             }
-            Some(other) if *other != home && mesh.is_there(&home) && !request.force => {
+            Some(other) if *other != home && mesh.homes().is_there(&home) && !request.force => {
                 let detail = format!(
                     "{home}, which has the data of {name}, is running: leave out --to to restore it there, or add --force to leave \
                      the current data behind on {home}"
@@ -187,7 +187,10 @@ pub(super) async fn restore(
         return forward(&admin, &sender, &host, post("/v1/restores", headers, &request)?).await;
     }
     report(&admin, &sender, &record, "a restore").await?;
-    let started = admin.status.backups.restore(name, request.backup, request.force);
+    let started = admin
+        .services
+        .backups
+        .restore(name, request.backup, request.force);
     Ok(Json(started.map_err(failed)?).into_response())
 }
 
@@ -207,13 +210,13 @@ pub(super) async fn transfer(
         return forward(&admin, &sender, &host_name(&query.host)?, request).await;
     }
     let status = admin
-        .status
+        .services
         .backups
         .job(&query.id)
         .ok_or_else(unknown_transfer)?
         .status();
     if request.method() == Method::DELETE {
-        admin.status.backups.cancel(&query.id);
+        admin.services.backups.cancel(&query.id);
     }
     Ok(Json(status).into_response())
 }
@@ -228,7 +231,11 @@ pub(super) async fn data(
     if query.host != admin.status.host_id {
         return forward(&admin, &sender, &host_name(&query.host)?, request).await;
     }
-    let job = admin.status.backups.job(&query.id).ok_or_else(unknown_transfer)?;
+    let job = admin
+        .services
+        .backups
+        .job(&query.id)
+        .ok_or_else(unknown_transfer)?;
     if request.method() == Method::PUT {
         let part = body::read(request.into_body(), PART_LEN as u64).await?;
         job.write_part(query.offset, part.into()).await.map_err(failed)?;
@@ -240,7 +247,7 @@ pub(super) async fn data(
 
 /// Lists the files of providers on this host.
 pub(super) async fn files(State(admin): State<Admin>) -> Json<StoreFiles> {
-    Json(admin.status.backups.files().await)
+    Json(admin.services.backups.files().await)
 }
 
 /// Starts to fetch the file of a provider that moves to this host.
@@ -250,7 +257,7 @@ pub(super) async fn fetch(
 ) -> Result<Json<Transfer>, Problem> {
     let record = provider(&admin, &request.provider)?;
     admin
-        .status
+        .services
         .backups
         .fetch(&record.name, request)
         .map(Json)
@@ -264,7 +271,7 @@ pub(super) async fn send_blocks(
 ) -> Result<Json<Transfer>, Problem> {
     let record = provider(&admin, &request.provider)?;
     admin
-        .status
+        .services
         .backups
         .send_blocks(&record.name, request.digests)
         .map(Json)

@@ -41,7 +41,7 @@ pub(super) async fn has_artifact(
     State(admin): State<Admin>,
     Checked(Path(digest)): Checked<Path<String>>,
 ) -> Result<StatusCode, Problem> {
-    let here = admin.status.deployer.components().has(parse_digest(&digest)?);
+    let here = admin.services.deployer.components().has(parse_digest(&digest)?);
     Ok(if here {
         StatusCode::OK
     } else {
@@ -147,13 +147,13 @@ async fn push(
         digest,
         bytes,
     };
-    let loaded = admin.status.deployer.components().add(component).await;
+    let loaded = admin.services.deployer.components().add(component).await;
     let len = loaded
         .map(|loaded| loaded.description.len)
         .map_err(|error| Problem::from(&error))?;
     let (also_on, warning) = match &admin.status.mesh {
         None => (None, None),
-        Some(mesh) => match mesh.replicate(digest).await {
+        Some(mesh) => match mesh.artifacts().replicate(digest).await {
             Ok(Some(host)) => (Some(host), None),
             Ok(None) => (
                 None,
@@ -215,7 +215,7 @@ async fn deploy_manifest(
     })?;
     let manifest = parsed.map_err(|faults| Problem::faults(&faults, &text))?;
     scope.allows_app(&manifest)?;
-    let (app, desired) = (&manifest.app.value, admin.status.deployer.progress().desired);
+    let (app, desired) = (&manifest.app.value, admin.services.deployer.progress().desired);
     let is_namesake = |other: &&AppName| other.app() == app.app() && scope.has(other.namespace());
     let namesake = desired
         .apps
@@ -227,7 +227,7 @@ async fn deploy_manifest(
         .map(|(actor, digest)| Ok((actor, parse_digest(&digest)?)));
     let digests = digests.collect::<Result<_, Problem>>()?;
     let deployed = admin
-        .status
+        .services
         .deployer
         .deploy_stored(
             &manifest,
@@ -258,7 +258,7 @@ pub(super) async fn migrate_schema(
     JsonBody(request): JsonBody<api::MigrateSchema>,
 ) -> Result<Json<api::MigratedSchema>, Problem> {
     admin.refuse_when_draining()?;
-    let migrated = admin.status.deployer.migrate_here(&request).await;
+    let migrated = admin.services.deployer.migrate_here(&request).await;
     migrated
         .map(Json)
         .map_err(|why| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "store", why))
@@ -277,7 +277,7 @@ pub(super) async fn delete_app(
         let name = AppName::new(&namespace, &app)
             .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "name", error.to_string()))?;
         scope.allows_name(name.as_str())?;
-        let deleted = admin.status.deployer.delete_app(&name, &by).await;
+        let deleted = admin.services.deployer.delete_app(&name, &by).await;
         deleted.map_err(|error| Problem::of_change(&error, ""))
     };
     finish(&scope, &by, "deletion of an app", deleted.await)
@@ -293,7 +293,7 @@ pub(super) async fn put_link(
     let by = sender.with_note(request.by.as_deref());
     let linked = async {
         admin.refuse_when_draining()?;
-        let deployer = &admin.status.deployer;
+        let deployer = &admin.services.deployer;
         let desired = admin.progress(&scope).desired;
         let actor = scope.complete("actor", &request.actor, desired.actors.keys())?;
         let target = target(
@@ -320,7 +320,7 @@ pub(super) async fn delete_link(
     let by = sender.with_note(request.by.as_deref());
     let deleted = async {
         admin.refuse_when_draining()?;
-        let deployer = &admin.status.deployer;
+        let deployer = &admin.services.deployer;
         let actor = scope.complete(
             "actor",
             &request.actor,

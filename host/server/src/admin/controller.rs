@@ -21,7 +21,7 @@ pub(super) async fn restore(
     JsonBody(request): JsonBody<Restore>,
 ) -> Answer {
     let mesh = mesh_of(&admin)?;
-    told(&sender, mesh.restore(request.from.as_deref()).await)
+    told(&sender, mesh.records().restore(request.from.as_deref()).await)
 }
 
 /// Replaces the records of all hosts with the controller's.
@@ -31,10 +31,10 @@ pub(super) async fn reset(
     JsonBody(Reset {}): JsonBody<Reset>,
 ) -> Answer {
     let mesh = mesh_of(&admin)?;
-    let files = homes::ask_hosts(mesh, &admin.status.backups).await;
-    let agreed = homes::check_homes_agree(&admin.status.deployer.progress().desired, &mesh.name, &files);
+    let files = homes::ask_hosts(mesh, &admin.services.backups).await;
+    let agreed = homes::check_homes_agree(&admin.services.deployer.progress().desired, &mesh.name, &files);
     agreed.map_err(|detail| Problem::new(StatusCode::CONFLICT, "records", detail))?;
-    told(&sender, mesh.reset().await)
+    told(&sender, mesh.records().reset().await)
 }
 
 fn mesh_of(admin: &Admin) -> Result<&Mesh, Problem> {

@@ -86,7 +86,7 @@ pub(super) async fn transfer(
         let detail = format!("{} can't lead: it has to vote, and be reached", next.name);
         return Err(Problem::new(StatusCode::CONFLICT, "controllers", detail));
     }
-    let store = mesh.store().ok_or_else(no_controller)?;
+    let store = mesh.controllers().store().ok_or_else(no_controller)?;
     store.transfer(next.id).await;
     tracing::info!(
         by = sender.as_str(),
@@ -110,7 +110,7 @@ fn status_of(admin: &Admin) -> Result<(&Mesh, Status), Problem> {
         Problem::new(StatusCode::CONFLICT, "no-lattice", detail)
     };
     let mesh = admin.status.mesh.as_deref().ok_or_else(alone)?;
-    let mut status = mesh.controllers().ok_or_else(no_controller)?;
+    let mut status = mesh.controllers().status().ok_or_else(no_controller)?;
     let others = mesh.members();
     for member in &mut status.members {
         // A host that leaves says so, before the controllers miss it.
@@ -167,7 +167,7 @@ fn refuse_without_majority(status: &Status, removed: &Member, added: usize) -> R
 
 async fn change(admin: &Admin, sender: &Sender, removed: &[NodeId], added: &[NodeId]) -> Answer {
     let (mesh, status) = status_of(admin)?;
-    let store = mesh.store().ok_or_else(no_controller)?;
+    let store = mesh.controllers().store().ok_or_else(no_controller)?;
     if removed.iter().any(|node| status.node == Some(*node)) {
         let detail = "this controller leads: `weft controller transfer NAME` first, then repeat this";
         return Err(Problem::new(StatusCode::CONFLICT, "controllers", detail));
@@ -203,7 +203,7 @@ async fn change(admin: &Admin, sender: &Sender, removed: &[NodeId], added: &[Nod
 }
 
 fn describe(admin: &Admin, mesh: &Mesh, status: &Status) -> Controllers {
-    let homes = mesh.homes(&admin.status.deployer.progress().desired);
+    let homes = mesh.homes().counts(&admin.services.deployer.progress().desired);
     let leader = status.leader_name().map(str::to_owned);
     let members = mesh.members();
     let controllers = status.members.iter().map(|member| {

@@ -29,7 +29,10 @@ pub(super) async fn read(
     State(admin): State<Admin>,
     Checked(Query(query)): Checked<Query<DiagnosticsQuery>>,
 ) -> Json<Diagnostics> {
-    let (mut hosts, mut found) = (vec![admin.status.facts()], BTreeMap::<Found, Vec<String>>::new());
+    let (mut hosts, mut found) = (
+        vec![admin.services.monitoring.facts()],
+        BTreeMap::<Found, Vec<String>>::new(),
+    );
     if let Some(mesh) = admin.status.mesh.as_ref().filter(|_| !query.local) {
         let mut others: BTreeSet<_> = mesh
             .members()
@@ -37,7 +40,8 @@ pub(super) async fn read(
             .map(|member| member.host.name.clone())
             .collect();
         others.remove(mesh.name.as_str());
-        let asked = stream::iter(others).map(|host| async move { mesh.facts_of(&host).await.ok_or(host) });
+        let asked =
+            stream::iter(others).map(|host| async move { mesh.monitor().facts_of(&host).await.ok_or(host) });
         for answer in asked.buffered(HOSTS_AT_ONCE).collect::<Vec<_>>().await {
             let silent = (
                 "host",
@@ -49,7 +53,7 @@ pub(super) async fn read(
                 Err(host) => found.entry(silent).or_default().push(host),
             }
         }
-        let builds = Some(mesh.builds()).filter(|builds| builds.len() > 1);
+        let builds = Some(mesh.monitor().builds()).filter(|builds| builds.len() > 1);
         for ((level, version), names) in builds.into_iter().flatten() {
             let problem = format!("builds are mixed: this one is {version} with feature level {level}");
             found.insert(

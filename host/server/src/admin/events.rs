@@ -4,8 +4,8 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use weft_api::{Event, EventQuery, Events};
+use weft_compose::encoding::decode;
 use weft_compose::journal::{EVENTS, EventRecord};
-use weft_compose::record::decode;
 
 use super::Admin;
 use super::problem::{Checked, Problem};
@@ -25,7 +25,7 @@ pub(super) async fn list(
         .status
         .mesh
         .as_ref()
-        .is_some_and(|mesh| mesh.store().is_none())
+        .is_some_and(|mesh| mesh.controllers().store().is_none())
     {
         let detail =
             "no controller can be reached, and only they have the events: try again once one is back";
@@ -35,7 +35,7 @@ pub(super) async fn list(
             detail,
         ));
     }
-    let (control, after) = (admin.status.deployer.control(), query.after.unwrap_or_default());
+    let (control, after) = (admin.services.deployer.control(), query.after.unwrap_or_default());
     let _ = tokio::time::timeout(SYNC_WAIT, control.sync()).await;
     let (mut entries, index) = events::read(control, EVENTS).await.map_err(DeployError::Read)?;
     entries.retain(|entry| entry.modified.0 > after && entry.modified <= index);

@@ -21,14 +21,14 @@ use weft_lattice::envelope::Failure;
 use weft_runtime::group::HostGroup;
 
 use super::access::Sender;
-use super::lattice::{CONTROLLER, FORWARDED, FORWARDS_MAX, call, forward_to, reach_soon, unanswered};
+use super::lattice::{CONTROLLER, FORWARDED, FORWARDS_MAX, forward_to, unanswered};
 use super::problem::Problem;
 use super::scope::Scope;
-use super::{HostStatus, body};
+use super::{Admin, body};
 use crate::deploy::repeat::{REQUEST_ID, RequestId, with_id};
-use crate::mesh::Mesh;
-use crate::mesh::http::send;
+use crate::lattice_http::send;
 use crate::mesh::service::HOST_TARGET;
+use crate::mesh::{Mesh, api_call, reach_soon};
 
 /// How long a change is sent again after its controller fell silent: several times the duration of an election.
 const REPEAT_MAX: Duration = Duration::from_secs(15);
@@ -55,7 +55,7 @@ pub fn is_made_once(method: &Method, path: &str) -> bool {
 }
 
 /// Makes a change on this host, which leads, unless that was done before.
-pub(super) async fn make_here(status: &HostStatus, request: Request, next: Next) -> Response {
+pub(super) async fn make_here(admin: &Admin, request: Request, next: Next) -> Response {
     let id = RequestId::of(request.headers());
     let Some(id) = id.filter(|_| is_made_once(request.method(), request.uri().path())) else {
         return next.run(request).await;
@@ -64,7 +64,7 @@ pub(super) async fn make_here(status: &HostStatus, request: Request, next: Next)
         Ok(scope) => scope,
         Err(problem) => return problem.into_response(),
     };
-    match status.deployer.made_before(id).await {
+    match admin.services.deployer.made_before(id).await {
         Ok(None) => {}
         Ok(Some(deployed)) => return Json(Changed::from(scope.shown(deployed))).into_response(),
         Err(error) => return Problem::of_change(&error.into(), "").into_response(),
@@ -74,7 +74,7 @@ pub(super) async fn make_here(status: &HostStatus, request: Request, next: Next)
 
 /// Passes a change on to `leader`, and to the next one if it falls silent.
 pub(super) async fn to_leader(
-    status: &HostStatus,
+    admin: &Admin,
     mesh: &Mesh,
     mut leader: Option<Arc<HostGroup>>,
     mut request: Request,
@@ -99,7 +99,7 @@ pub(super) async fn to_leader(
         let Some(reach) = reach(leader).await else {
             return no_controller(mesh);
         };
-        return forward_to(CONTROLLER, &reach, call(HOST_TARGET, &caller), request).await;
+        return forward_to(CONTROLLER, &reach, api_call(HOST_TARGET, &caller), request).await;
     }
 
     let is_made_once = is_made_once(request.method(), request.uri().path());
@@ -115,7 +115,7 @@ pub(super) async fn to_leader(
     loop {
         if let Some(reach) = reach(leader.take()).await {
             let request = request_of(&head, &body).map(|body| body.map_err(|never| match never {}));
-            match send(&reach, call(HOST_TARGET, &caller), false, request).await {
+            match send(&reach, api_call(HOST_TARGET, &caller), false, request).await {
                 Ok((response, _)) => return response.map(Body::new),
                 Err(failure) if failure.may_have_started && !is_made_once => {
                     return unanswered(CONTROLLER, &failure).into_response();
@@ -136,9 +136,9 @@ pub(super) async fn to_leader(
             }
         }
         sleep(REPEAT_INTERVAL).await;
-        leader = mesh.leader().await;
-        if mesh.leads() {
-            return make_here(status, request_of(&head, &body).map(Body::new), next).await;
+        leader = mesh.controllers().leader().await;
+        if mesh.controllers().leads() {
+            return make_here(admin, request_of(&head, &body).map(Body::new), next).await;
         }
     }
 }

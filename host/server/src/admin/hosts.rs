@@ -22,7 +22,7 @@ pub(super) async fn cordon(
     admin.refuse_when_draining()?;
     let by = sender.with_note(request.by.as_deref());
     let changed = admin
-        .status
+        .services
         .deployer
         .cordon(&request.host, request.drain, &by)
         .await;
@@ -37,7 +37,7 @@ pub(super) async fn uncordon(
 ) -> Answer<Changed> {
     admin.refuse_when_draining()?;
     let by = sender.with_note(request.by.as_deref());
-    let changed = admin.status.deployer.uncordon(&request.host, &by).await;
+    let changed = admin.services.deployer.uncordon(&request.host, &by).await;
     finish(&scope, &by, "uncordon", changed.map_err(Into::into))
 }
 
@@ -49,7 +49,7 @@ pub(super) async fn forget(
 ) -> Answer<Changed> {
     admin.refuse_when_draining()?;
     let by = sender.with_note(request.by.as_deref());
-    let changed = admin.status.deployer.forget_host(&request.host, &by).await;
+    let changed = admin.services.deployer.forget_host(&request.host, &by).await;
     finish(&scope, &by, "deletion of a host", changed.map_err(Into::into))
 }
 
@@ -65,10 +65,12 @@ pub(super) async fn capacity(
             "the target is from 1 to 100 percent",
         ));
     }
-    let regions = crate::capacity::of_regions(&admin.status, target).ok_or_else(|| {
-        let detail = "this host does not see the others: try again, or ask another one";
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
-    })?;
+    let regions =
+        crate::capacity::of_regions(&admin.status, &admin.services.deployer.progress().desired, target)
+            .ok_or_else(|| {
+                let detail = "this host does not see the others: try again, or ask another one";
+                Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
+            })?;
     Ok(Json(Capacity {
         target_percent: target,
         regions,

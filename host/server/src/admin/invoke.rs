@@ -12,29 +12,29 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use wasmtime::component::Val;
 use wasmtime::component::types::{ComponentFunc, Type};
+use wasmtime::component::wasm_wave::parser::ParserError;
 use wasmtime::component::wasm_wave::untyped::UntypedFuncCall;
-use wasmtime::component::wasm_wave::{self, parser::ParserError};
+use wasmtime::component::{Val, wasm_wave};
 use weft_api::Called;
 use weft_compose::InterfacePattern;
 use weft_compose::fault::Suggestion;
 use weft_observability::TraceContext;
 use weft_observability::trace::{Kind, Name};
+use weft_runtime::artifact::lazy::LazyComponent;
 use weft_runtime::call::{ByValue, run};
 use weft_runtime::component::description::{Description, Interface};
 use weft_runtime::component::imports::exported_functions;
-use weft_runtime::component::lazy::LazyComponent;
+use weft_runtime::component::signature::Signature;
+use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::group::RemoteActor;
-use weft_runtime::invocation::{Call, CallError, ErrorKind, Metered};
-use weft_runtime::link::check::Signature;
+use weft_runtime::invocation::{Call, Metered};
 use weft_runtime::value::signature_of;
 
-use super::Admin;
 use super::access::Sender;
-use super::lattice;
 use super::problem::{JsonBody, Problem};
 use super::scope::Scope;
+use super::{Admin, lattice};
 
 /// Longest function name that an error repeats, in bytes.
 const FUNCTION_LEN_MAX: usize = 256;
@@ -66,7 +66,7 @@ pub(super) async fn call(
 ) -> Result<Response, Problem> {
     admin.refuse_when_draining()?;
     let arrived = Instant::now();
-    let state = admin.status.state.load_full();
+    let state = admin.services.state.load_full();
     let here = state.actors().iter().map(|state| &state.actor.info.name);
     let there = state.remotes().iter().map(|remote| &remote.info.name);
     // An actor that has just left this host is in both lists.
@@ -102,7 +102,7 @@ pub(super) async fn call(
         Name::function(interface, &request.function),
     );
     let span = admin
-        .status
+        .services
         .tracer
         .start(parent, Kind::Server, &actor.info.caller, function, arrived);
     let mut call = Call::root(state.clone(), at, span);

@@ -4,7 +4,6 @@
 //! and other hosts pass them on to it, so that an operator may use any host.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
@@ -12,7 +11,6 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use bytes::Bytes;
 use futures::FutureExt as _;
 use http_body_util::{BodyExt as _, Empty};
 use hyper::service::Service as _;
@@ -20,25 +18,19 @@ use hyper_util::service::TowerToHyperService;
 use wasmtime_wasi_http::Error;
 use weft_lattice::envelope::Failure;
 use weft_lattice::rpc::Call;
-use weft_runtime::group::{GroupClient, HostGroup};
+use weft_runtime::group::GroupClient;
 
 use super::access::Sender;
 use super::problem::Problem;
-use super::{HostStatus, forward};
-use crate::mesh::Mesh;
-use crate::mesh::http::{HostBody, send};
-use crate::mesh::service::{API, Api, HOST_TARGET};
+use super::{Admin, forward};
+use crate::lattice_http::{HostBody, send};
+use crate::mesh::service::{Api, HOST_TARGET};
+use crate::mesh::{Mesh, api_call};
 
 /// The header that counts how often a request was passed on, by its length: while a leader is elected, controllers may
 /// take each other for it.
 pub(super) const FORWARDED: &str = "weft-forwarded";
 pub(super) const FORWARDS_MAX: usize = 3;
-
-/// How long a request waits for a host that is known by name only: hosts report each second.
-const REACH_WAIT: Duration = Duration::from_secs(2);
-
-/// How long a request to another host may take: a component that is pushed is compiled there first.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Serves requests that other hosts, or commands on other machines, send to this host.
 pub(super) fn served(router: Router) -> Api {
@@ -58,12 +50,12 @@ pub(super) fn served(router: Router) -> Api {
 
 /// Passes requests on that only the leader of the controllers may handle.
 pub(super) async fn forward_to_controller(
-    State(status): State<Arc<HostStatus>>,
+    State(admin): State<Admin>,
     request: Request,
     next: Next,
 ) -> Response {
-    let Some(mesh) = status.mesh.clone() else {
-        return forward::make_here(&status, request, next).await;
+    let Some(mesh) = admin.status.mesh.clone() else {
+        return forward::make_here(&admin, request, next).await;
     };
     let path = request.uri().path();
     if path == "/v1/controllers" && *request.method() == Method::GET {
@@ -88,42 +80,32 @@ pub(super) async fn forward_to_controller(
     }
     let is_of_records = path.starts_with("/v1/controller/");
     // The components of an archive are pushed before its records, so also to a controller that waits for records.
-    let restores =
-        mesh.controllers().is_some() && (is_of_records || is_component && mesh.empty_store_fault().is_some());
+    let restores = mesh.controllers().status().is_some()
+        && (is_of_records || is_component && mesh.records().empty_store_fault().is_some());
     // Asked first, as this controller may become the leader meanwhile.
-    let leader = match mesh.leads() || restores {
+    let leader = match mesh.controllers().leads() || restores {
         true => None,
-        false => match mesh.leader().await {
-            None if is_of_records || is_component && mesh.controllers().is_none() => mesh.empty_controller(),
+        false => match mesh.controllers().leader().await {
+            None if is_of_records || is_component && mesh.controllers().status().is_none() => {
+                mesh.controllers().empty_controller()
+            }
             leader => leader,
         },
     };
-    if mesh.leads() || restores {
+    if mesh.controllers().leads() || restores {
         // Requests by which an operator resolves this are let through.
-        if !restores && let Some(reason) = mesh.settled_empty_store_fault().await {
+        if !restores && let Some(reason) = mesh.records().settled_empty_store_fault().await {
             return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "records", reason).into_response();
         }
-        return forward::make_here(&status, request, next).await;
+        return forward::make_here(&admin, request, next).await;
     }
-    forward::to_leader(&status, &mesh, leader, request, next).await
-}
-
-/// How a host is called. Waits a moment for one that has only just joined, or has a new leader.
-pub(crate) async fn reach_soon(group: &HostGroup) -> Option<Arc<GroupClient>> {
-    let until = tokio::time::Instant::now() + REACH_WAIT;
-    loop {
-        let reach = group.reach();
-        if reach.is_some() || tokio::time::Instant::now() >= until {
-            return reach;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    forward::to_leader(&admin, &mesh, leader, request, next).await
 }
 
 /// Answers who the controllers are: as the leader sees them, else as this host does.
 async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
-    let leader = match mesh.controllers() {
-        Some(_) if mesh.leads() => None,
+    let leader = match mesh.controllers().status() {
+        Some(_) if mesh.controllers().leads() => None,
         Some(status) => status
             .leader_name()
             .and_then(|name| name.parse().ok())
@@ -136,7 +118,7 @@ async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
             .uri("/v1/controllers")
             .header("host", "localhost");
         // A controller passes it on to the leader, and the leader does not.
-        if mesh.controllers().is_some() {
+        if mesh.controllers().status().is_some() {
             asked = asked.header(FORWARDED, "+");
         }
         let asked = asked.body(Body::empty());
@@ -154,7 +136,7 @@ async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
 /// Without a controller, or if one has just gone, this host answers with what it has.
 async fn of_a_controller(mesh: &Mesh, request: Request, next: Next) -> Response {
     let is_passed_on = request.headers().contains_key(FORWARDED);
-    let controller = match mesh.controllers() {
+    let controller = match mesh.controllers().status() {
         None if !is_passed_on => mesh.controller(),
         _ => None,
     };
@@ -166,7 +148,7 @@ async fn of_a_controller(mesh: &Mesh, request: Request, next: Next) -> Response 
     asked
         .headers_mut()
         .insert(FORWARDED, HeaderValue::from_static("+"));
-    match send(&reach, call(HOST_TARGET, mesh.name.as_str()), false, asked).await {
+    match send(&reach, api_call(HOST_TARGET, mesh.name.as_str()), false, asked).await {
         Ok((response, _)) => response.map(Body::new),
         Err(_) => next.run(Request::from_parts(head, body)).await,
     }
@@ -181,7 +163,7 @@ pub(super) async fn forward_to_host(
     caller: &str,
     request: Request,
 ) -> Response {
-    forward_to("the other host", reach, call(target, caller), request).await
+    forward_to("the other host", reach, api_call(target, caller), request).await
 }
 
 /// The same for a host that an error calls `whom`.
@@ -190,24 +172,6 @@ pub(super) async fn forward_to(whom: &str, reach: &GroupClient, call: Call, requ
     match send(reach, call, false, request).await {
         Ok((response, _)) => response.map(Body::new),
         Err(failure) => unanswered(whom, &failure).into_response(),
-    }
-}
-
-/// The call for a request of the admin API. The caller adds the request itself.
-pub fn call(target: &str, caller: &str) -> Call {
-    Call {
-        target: target.to_owned(),
-        interface: API.to_owned(),
-        function: "handle".to_owned(),
-        body: Bytes::new(),
-        deadline: tokio::time::Instant::now() + RESPONSE_TIMEOUT,
-        hops: 0,
-        trace: None,
-        caller: caller.to_owned(),
-        idempotent: false,
-        revision: None,
-        long_poll: false,
-        stream: None,
     }
 }
 

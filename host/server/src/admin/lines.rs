@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 use weft_compose::HostName;
 
 use super::access::Sender;
-use super::scope::{NAMESPACE, Scope};
+use super::scope::Scope;
 use super::{Admin, lattice};
-use crate::mesh::Mesh;
 use crate::mesh::service::HOST_TARGET;
+use crate::mesh::{Mesh, NAMESPACE};
 
 /// How long another host may take to start its response.
 const HOST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -173,7 +173,7 @@ pub(super) async fn retry(
     if !retried.is_empty() {
         let message = format!("retried {} of the dead messages of {actor}", retried.len());
         events::record(
-            admin.status.deployer.control(),
+            admin.services.deployer.control(),
             sender.as_str(),
             "messages",
             Some(&actor.app_name()),

@@ -49,7 +49,7 @@ pub(super) async fn begin(
         leave_behind: request.leave_behind,
     };
     let begun = admin
-        .status
+        .services
         .migrator
         .begin(&manifest, deploy.transpose()?, options, &by)
         .await;
@@ -81,7 +81,7 @@ pub(super) async fn to_host(
     let name = scope.complete("provider", &request.provider, desired.providers.keys())?;
     let host = request.to.parse::<HostName>();
     let host = host.map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "name", error.to_string()))?;
-    let migrator = &admin.status.migrator;
+    let migrator = &admin.services.migrator;
     let moves = if request.no_copy {
         let moved = migrator.move_without_copy(&name, &host, request.force, &by).await;
         moved.map_err(|error| problem(&error))?;
@@ -113,7 +113,7 @@ pub(super) async fn cancel(
     let by = sender.with_note(request.by.as_deref());
     let desired = admin.progress(&scope).desired;
     let name = scope.complete("provider", &request.provider, desired.providers.keys())?;
-    let cancelled = admin.status.migrator.cancel(&name, &by).await;
+    let cancelled = admin.services.migrator.cancel(&name, &by).await;
     cancelled.map_err(|error| problem(&error))?;
     tracing::info!(by, provider = name.as_str(), "data migration cancelled");
     Ok(Json(CancelledMove {

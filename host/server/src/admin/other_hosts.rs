@@ -11,10 +11,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::access::Sender;
-use super::scope::{NAMESPACE, Scope};
+use super::scope::Scope;
 use super::{Admin, lattice};
-use crate::mesh::Mesh;
 use crate::mesh::service::HOST_TARGET;
+use crate::mesh::{Mesh, NAMESPACE};
 
 /// Hosts that are asked at once, each with a response in memory.
 const HOSTS_AT_ONCE: usize = 16;

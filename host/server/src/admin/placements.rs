@@ -36,7 +36,7 @@ async fn change(admin: &Admin, scope: &Scope, sender: &Sender, request: Placemen
     let by = sender.with_note(request.by.as_deref());
     let changed = async {
         admin.refuse_when_draining()?;
-        let deployer = &admin.status.deployer;
+        let deployer = &admin.services.deployer;
         let actor = scope.complete(
             "actor",
             &request.actor,

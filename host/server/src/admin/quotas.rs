@@ -5,8 +5,8 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use weft_api::{ByName, Changed, DeleteQuota, PutQuota, Quota, Quotas, Refused};
 use weft_compose::QuotaRecord;
+use weft_compose::encoding::VERSION;
 use weft_compose::name::is_label;
-use weft_compose::record::VERSION;
 
 use super::Admin;
 use super::access::Sender;
@@ -21,7 +21,7 @@ pub(super) async fn list(
     State(admin): State<Admin>,
     Checked(Query(filter)): Checked<Query<ByName>>,
 ) -> Json<Quotas> {
-    let progress = admin.status.deployer.progress();
+    let progress = admin.services.deployer.progress();
     let wanted = |namespace: &String| filter.name.as_ref().is_none_or(|name| name == namespace);
     let quotas = progress
         .quotas
@@ -59,7 +59,7 @@ pub(super) async fn put(
     let put = async {
         admin.refuse_when_draining()?;
         let quota = record(request, &by)?;
-        let put = admin.status.deployer.put_quota(&quota).await;
+        let put = admin.services.deployer.put_quota(&quota).await;
         put.map_err(|error| Problem::of_change(&error, ""))
     };
     finish(&scope, &by, "quota", put.await)
@@ -75,7 +75,11 @@ pub(super) async fn delete(
     let by = sender.with_note(request.by.as_deref());
     let deleted = async {
         admin.refuse_when_draining()?;
-        let deleted = admin.status.deployer.delete_quota(&request.namespace, &by).await;
+        let deleted = admin
+            .services
+            .deployer
+            .delete_quota(&request.namespace, &by)
+            .await;
         deleted.map_err(|error| Problem::of_change(&error, ""))
     };
     finish(&scope, &by, "deletion of a quota", deleted.await)

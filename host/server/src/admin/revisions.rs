@@ -65,7 +65,7 @@ pub(super) async fn manifest(
     Checked(Query(query)): Checked<Query<ManifestQuery>>,
 ) -> Result<Json<api::DeployedManifest>, Problem> {
     let app = named(&admin, &scope, &query.name)?;
-    let manifest = admin.status.deployer.manifest(&app, query.revision).await;
+    let manifest = admin.services.deployer.manifest(&app, query.revision).await;
     let manifest = manifest.map_err(|error| Problem::of_change(&error, ""))?;
     Ok(Json(api::DeployedManifest {
         app: app.to_string(),
@@ -87,7 +87,7 @@ pub(super) async fn roll_back(
             // It would skip the current revision, which is the one to go back to.
             super::rollouts::refuse_during_rollout(&admin, &app)?;
         }
-        let deployer = &admin.status.deployer;
+        let deployer = &admin.services.deployer;
         let retained = deployer.retained(&app, request.to).await;
         let retained = retained.map_err(|error| Problem::of_change(&error, ""))?;
         scope.allows_app(&retained.manifest)?;

@@ -11,10 +11,11 @@ use weft_lattice::control::Transaction;
 
 use super::access::Sender;
 use super::problem::{JsonBody, Problem};
-use super::scope::{NAMESPACE, denied};
+use super::scope::denied;
 use super::{Admin, lattice};
 use crate::deploy::DeployError;
 use crate::events::with_event;
+use crate::mesh::NAMESPACE;
 use crate::mesh::service::HOST_TARGET;
 
 /// What the sender may do with data. A token says so; without one, only a sender with all rights may do anything.
@@ -81,11 +82,16 @@ impl Rights {
 
 /// Has the leader record an access. Without the event, it must not take place.
 pub(super) async fn report(admin: &Admin, sender: &Sender, access: &DataAccess) -> Result<(), Problem> {
-    let Some(mesh) = admin.status.mesh.as_ref().filter(|mesh| !mesh.leads()) else {
+    let Some(mesh) = admin
+        .status
+        .mesh
+        .as_ref()
+        .filter(|mesh| !mesh.controllers().leads())
+    else {
         return commit(admin, sender, access).await;
     };
     let recorded = async {
-        let reach = lattice::reach_soon(&*mesh.leader().await?).await?;
+        let reach = crate::mesh::reach_soon(&*mesh.controllers().leader().await?).await?;
         let request = Request::post("/v1/events/access").header("host", "localhost");
         let request = request.body(json!(access).to_string().into()).ok()?;
         let caller = format!("{} at {}", sender.as_str(), mesh.name);
@@ -120,7 +126,7 @@ async fn commit(admin: &Admin, sender: &Sender, access: &DataAccess) -> Result<(
         &access.message,
     );
     admin
-        .status
+        .services
         .deployer
         .control()
         .commit(event)

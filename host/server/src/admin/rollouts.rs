@@ -22,7 +22,7 @@ pub(super) async fn list(
         .name
         .map(|name| scope.complete("app", &name, progress.desired.apps.keys()))
         .transpose()?;
-    let mut rollouts = admin.status.leader.rollouts(&progress, query.hosts).await;
+    let mut rollouts = admin.services.leader.rollouts(&progress, query.hosts).await;
     rollouts.retain(|rollout| only.as_ref().is_none_or(|only| only.as_str() == rollout.app));
     rollouts.retain(|rollout| !query.active || rollout.phase.is_active());
     Ok(Json(Rollouts {
@@ -45,7 +45,7 @@ pub(super) async fn change(
             refuse_unless_ready(&admin, &app).await?;
         }
         Ok(admin
-            .status
+            .services
             .deployer
             .change_rollout(&app, request.revision, request.action, &by)
             .await?)
@@ -56,9 +56,9 @@ pub(super) async fn change(
 /// Refuses to give all calls to a revision that a host can't serve yet.
 async fn refuse_unless_ready(admin: &Admin, app: &AppName) -> Result<(), Problem> {
     let rollouts = admin
-        .status
+        .services
         .leader
-        .rollouts(&admin.status.deployer.progress(), true)
+        .rollouts(&admin.services.deployer.progress(), true)
         .await;
     let own = rollouts.iter().filter(|rollout| rollout.app == app.as_str());
     let Some(reason) = own
@@ -73,7 +73,7 @@ async fn refuse_unless_ready(admin: &Admin, app: &AppName) -> Result<(), Problem
 
 /// Refuses a change that must wait for the end of a rollout.
 pub(super) fn refuse_during_rollout(admin: &Admin, app: &AppName) -> Result<(), Problem> {
-    let desired = admin.status.deployer.progress().desired;
+    let desired = admin.services.deployer.progress().desired;
     let Some(rollout) = desired.rollouts.get(app).filter(|rollout| rollout.is_active()) else {
         return Ok(());
     };

@@ -40,7 +40,7 @@ pub(super) async fn list(
             timezone: record.timezone.clone(),
             call: record.call.to_string(),
             next: next.map(Timestamp::as_second),
-            last: admin.status.leader.last_run(&record.name).await?.map(shown),
+            last: admin.services.leader.last_run(&record.name).await?.map(shown),
         });
     }
     Ok(Json(Schedules {
@@ -58,7 +58,7 @@ pub(super) async fn run(
     admin.refuse_when_draining()?;
     let schedule = named(&admin.progress(&scope).desired, &scope, &request.name)?.clone();
     let (leader, by) = (
-        admin.status.leader.clone(),
+        admin.services.leader.clone(),
         sender.with_note(request.by.as_deref()),
     );
     let now = Timestamp::now();

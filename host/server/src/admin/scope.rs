@@ -10,19 +10,15 @@ use axum::extract::{FromRequestParts, Request};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, request};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use weft_compose::Manifest;
-use weft_compose::record::LinkTarget;
 use weft_compose::token::Role;
+use weft_compose::{LinkTarget, Manifest};
 
-use super::Admin;
-use super::names;
 use super::problem::Problem;
 use super::rights::Rights;
+use super::{Admin, names};
 use crate::deploy::Deployed;
-use crate::reconcile::{Condition, Progress};
-
-/// The header that names the namespace.
-pub(crate) const NAMESPACE: &str = "weft-namespace";
+use crate::mesh::NAMESPACE;
+use crate::progress::{Condition, Progress};
 
 /// The header that names the only app that may be changed.
 const APP: &str = "weft-app";
@@ -264,7 +260,7 @@ impl Scope {
 impl Admin {
     /// This host's progress, with only the visible records and conditions.
     pub(super) fn progress(&self, scope: &Scope) -> Progress {
-        let progress = self.status.deployer.progress();
+        let progress = self.services.deployer.progress();
         match &scope.namespace {
             None => progress,
             Some(namespace) => Progress {

@@ -7,7 +7,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use jiff::Timestamp;
 use weft_api::{ByName, Changed, DeleteSecret, PutSecret, SealKey, Secret, Secrets};
-use weft_compose::record::VERSION;
+use weft_compose::encoding::VERSION;
 use weft_compose::{SecretName, SecretRecord, SecretSource};
 
 use super::Admin;
@@ -49,7 +49,7 @@ pub(super) async fn list(
         by: record.by.clone(),
         at: record.at.clone(),
     });
-    let recipient = admin.status.vault.recipient();
+    let recipient = admin.services.vault.recipient();
     Ok(Json(Secrets {
         index: desired.index.of_store().0,
         key: recipient.map(|recipient| SealKey {
@@ -110,14 +110,14 @@ pub(super) async fn put(
         admin.refuse_when_draining()?;
         scope.allows_name(record.name.as_str())?;
         // Otherwise, a value that was sealed to another lattice's key would only be noticed when it is used.
-        let (vault, opening) = (admin.status.vault.clone(), record.clone());
+        let (vault, opening) = (admin.services.vault.clone(), record.clone());
         let opened =
             tokio::task::spawn_blocking(move || vault.open_record(&opening.name, &opening).map(drop));
         opened
             .await
             .map_err(failed)?
             .map_err(|error| Problem::from(&error))?;
-        let put = admin.status.deployer.put_secret(&record).await;
+        let put = admin.services.deployer.put_secret(&record).await;
         put.map_err(|error| Problem::of_change(&error, ""))
     };
     finish(&scope, &by, "secret", put.await)
@@ -133,7 +133,7 @@ pub(super) async fn delete(
     let by = sender.with_note(request.by.as_deref());
     let deleted = async {
         admin.refuse_when_draining()?;
-        let deployer = &admin.status.deployer;
+        let deployer = &admin.services.deployer;
         let known = admin.progress(&scope).desired;
         let name = scope.complete("secret", &request.name, known.secrets.keys())?;
         let deleted = deployer.delete_secret(&name, &by).await;
@@ -147,13 +147,13 @@ pub(super) async fn reseal(State(admin): State<Admin>, scope: Scope, sender: Sen
     let by = sender.with_note(None);
     let resealed = async {
         admin.refuse_when_draining()?;
-        let vault = admin.status.vault.clone();
+        let vault = admin.services.vault.clone();
         let reload = tokio::task::spawn_blocking(move || vault.reload());
         reload.await.map_err(failed)?;
         let resealed = admin
-            .status
+            .services
             .deployer
-            .reseal_secrets(&admin.status.vault, &by)
+            .reseal_secrets(&admin.services.vault, &by)
             .await;
         resealed.map_err(|error| Problem::of_change(&error, ""))
     };

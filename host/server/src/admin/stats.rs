@@ -75,7 +75,7 @@ impl Sums {
         let is_wanted = |name: &str| scope.has_lines_of(Some(name)) && is_named(name);
         let now = jiff::Timestamp::now().as_millisecond() as f64 / 1e3;
         let until = query.until.unwrap_or(u64::MAX).min(now as u64 + 1);
-        let mut samples = admin.status.samples();
+        let mut samples = admin.services.monitoring.samples();
         samples.retain(|sample| sample.end + window_s > until && sample.start < until);
         let mut sums = Self {
             start: samples.first().map_or(until, |first| first.start),
@@ -111,7 +111,7 @@ impl Sums {
             }
         }
         for actor in admin
-            .status
+            .services
             .state
             .load()
             .actors()
@@ -133,7 +133,7 @@ impl Sums {
             row(&mut sums.hosts, &admin.status.host_id, None).add(sum);
         }
         for actor in admin
-            .status
+            .services
             .deployer
             .progress()
             .desired

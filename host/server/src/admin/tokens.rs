@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use weft_api::{ByName, Changed, DeleteToken, PutToken, Token, Tokens};
-use weft_compose::record::VERSION;
+use weft_compose::encoding::VERSION;
 use weft_compose::token::{Role, TokenRecord};
 
 use super::Admin;
@@ -19,7 +19,7 @@ pub(super) async fn list(
     State(admin): State<Admin>,
     Checked(Query(filter)): Checked<Query<ByName>>,
 ) -> Json<Tokens> {
-    let desired = admin.status.deployer.progress().desired;
+    let desired = admin.services.deployer.progress().desired;
     let wanted = desired
         .tokens
         .iter()
@@ -58,7 +58,7 @@ pub(super) async fn put(
         by: by.clone(),
         at: jiff::Timestamp::now().to_string(),
     };
-    let changed = admin.status.deployer.put_token(&request.name, &token).await;
+    let changed = admin.services.deployer.put_token(&request.name, &token).await;
     finish(&scope, &by, "token", changed.map_err(Into::into))
 }
 
@@ -70,6 +70,6 @@ pub(super) async fn delete(
 ) -> Answer<Changed> {
     admin.refuse_when_draining()?;
     let by = sender.with_note(request.by.as_deref());
-    let changed = admin.status.deployer.delete_token(&request.name, &by).await;
+    let changed = admin.services.deployer.delete_token(&request.name, &by).await;
     finish(&scope, &by, "revocation of a token", changed.map_err(Into::into))
 }

@@ -143,7 +143,7 @@ pub(super) async fn gather(
 
 /// The visible spans of this host that are `wanted`.
 fn find(admin: &Admin, scope: &Scope, limit: usize, wanted: impl Fn(&SpanRecord) -> bool) -> Vec<Span> {
-    let found = admin.status.tracer.find(limit, |span| {
+    let found = admin.services.tracer.find(limit, |span| {
         wanted(span) && scope.has_lines_of(Some(&span.actor))
     });
     let now = (Instant::now(), SystemTime::now());

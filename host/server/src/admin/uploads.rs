@@ -4,11 +4,12 @@
 //! the position of a piece, which must follow the previous one. The last piece completes the component.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::CONTENT_RANGE;
 use axum::http::{HeaderMap, StatusCode};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use weft_runtime::component::COMPONENT_LEN_MAX;
@@ -85,7 +86,7 @@ impl Uploads {
             );
             return Err(Problem::new(StatusCode::BAD_REQUEST, "request", detail));
         }
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         if piece.at == 0 {
             all.remove(&digest);
             let reserved: u64 = all.values().map(|upload| upload.total).sum();
@@ -129,13 +130,10 @@ impl Uploads {
                 () = end.cancelled() => return,
                 () = tokio::time::sleep(SWEEP_INTERVAL) => {}
             }
-            self.lock()
+            self.0
+                .lock()
                 .retain(|_, upload| upload.touched.elapsed() < IDLE_MAX);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Digest, Upload>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

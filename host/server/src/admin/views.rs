@@ -7,11 +7,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use axum::Json;
 use axum::extract::{Query, State};
-use weft_api::{self as api, ByName};
+use weft_api as api;
+use weft_api::ByName;
 use weft_compose::capability::is_single_host;
-use weft_compose::record::{LinkRecord, LinkTarget};
+use weft_compose::record::LinkRecord;
 use weft_compose::secret::shown as shown_option;
-use weft_compose::{MigrationRecord, RouteRecord, Trigger};
+use weft_compose::{LinkTarget, MigrationRecord, RouteRecord, Trigger};
 use weft_lattice::envelope::Standing;
 use weft_runtime::link::{Linked, linked};
 use weft_runtime::provider::health::HealthState;
@@ -22,7 +23,8 @@ use super::problem::{Checked, Problem};
 use super::scope::Scope;
 use crate::mesh::Member;
 use crate::migration::Report;
-use crate::reconcile::{Progress, link_subject};
+use crate::progress::Progress;
+use crate::reconcile::link_subject;
 
 type Answer<T> = Result<Json<T>, Problem>;
 type NameFilter = Checked<Query<ByName>>;
@@ -35,7 +37,7 @@ pub(super) async fn hosts(
     State(admin): State<Admin>,
     Checked(Query(filter)): NameFilter,
 ) -> Answer<api::Hosts> {
-    let progress = admin.status.deployer.progress();
+    let progress = admin.services.deployer.progress();
     let mut own = admin.status.describe();
     let lattice = own.lattice.clone();
     own.seen = Some(api::Seen {
@@ -133,7 +135,7 @@ pub(super) async fn apps(
     let routes = by_app(routes, |route| route.app.clone());
     let conditions = progress.all_conditions();
     let conditions = by_app(conditions.iter(), |condition| condition.app.clone());
-    let slots = admin.status.pool_slots.report();
+    let slots = admin.services.pool_slots.report();
     let slots: HashMap<_, _> = slots.iter().map(|slots| (&*slots.app, slots)).collect();
     let apps = apps.map(|(name, record)| {
         let slots = slots.get(name.as_str());
@@ -167,7 +169,7 @@ pub(super) async fn actors(
 ) -> Answer<api::Actors> {
     let progress = admin.progress(&scope);
     let desired = &progress.desired;
-    let state = admin.status.state.load();
+    let state = admin.services.state.load();
     let only = completed(&scope, "actor", filter.name.as_deref(), desired.actors.keys())?;
     let actors = desired
         .actors
@@ -237,7 +239,7 @@ pub(super) async fn providers(
         let links = desired.links.values().flat_map(|links| links.iter()).filter(
             |link| matches!(&link.target, LinkTarget::Provider { name: target, .. } if target == name),
         );
-        let commands = progress.commands.as_ref();
+        let commands = admin.services.commands.as_ref();
         // Passwords in clear text are hidden; references to secrets are shown.
         let config = record.config.iter();
         let config = config.map(|(key, text)| (key.clone(), shown_option(key, text)));
@@ -251,7 +253,7 @@ pub(super) async fn providers(
                 .mesh
                 .as_ref()
                 .filter(|_| is_single_host(&record.backend))
-                .and_then(|mesh| mesh.home_of(record.host.as_ref()))
+                .and_then(|mesh| mesh.homes().home_of(record.host.as_ref()))
                 .map(|host| host.to_string()),
             allow_from: texts(record.allow_from.iter()),
             command: record.command.clone(),
@@ -282,7 +284,7 @@ pub(super) async fn providers(
             moving: desired
                 .migrations
                 .get(name)
-                .map(|record| migration(record, admin.status.migrator.migrations.report(name))),
+                .map(|record| migration(record, admin.services.migrator.migrations.report(name))),
         }
     });
     Ok(Json(api::Providers {
@@ -298,7 +300,7 @@ pub(super) async fn links(
 ) -> Answer<api::Links> {
     let progress = admin.progress(&scope);
     let desired = &progress.desired;
-    let state = admin.status.state.load();
+    let state = admin.services.state.load();
     let only = completed(&scope, "actor", filter.name.as_deref(), desired.actors.keys())?;
     let links = desired
         .links
@@ -424,7 +426,7 @@ fn triggers<'a>(
     filter: &ByName,
     progress: &'a Progress,
 ) -> Result<impl Iterator<Item = (&'a Trigger, bool, Option<String>)>, Problem> {
-    let state = admin.status.state.load_full();
+    let state = admin.services.state.load_full();
     let known = progress.desired.actors.keys();
     let only = completed(scope, "actor", filter.name.as_deref(), known)?;
     let listed = progress.desired.triggers.values();

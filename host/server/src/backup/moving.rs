@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 use weft_api::{FetchFile, SendBlocks, Transfer, TransferStep};
 use weft_compose::ProviderName;
 
-use super::transfer::{Job, lock};
+use super::transfer::Job;
 use super::{Backups, STAGED, blocks, refused, staging};
 
 /// The most digests in a request, which must fit into a body. Blocks beyond the first 25 GiB are always sent.
@@ -49,7 +49,7 @@ impl Backups {
     /// # Errors
     /// If too many transfers are running.
     pub(crate) fn fetch(&self, name: &ProviderName, request: FetchFile) -> io::Result<Transfer> {
-        let mut fetches = lock(&self.0.fetches);
+        let mut fetches = self.0.fetches.lock();
         let last = fetches.entry(name.clone()).or_default();
         // An earlier fetch that still runs must not install its older file after this one.
         self.cancel(&last.id);
@@ -97,7 +97,7 @@ impl Backups {
                 )
                 .await?;
             job.set_kept(kept);
-        } else if let Some(fetch) = lock(&self.0.fetches).get_mut(&job.provider) {
+        } else if let Some(fetch) = self.0.fetches.lock().get_mut(&job.provider) {
             fetch.copy = Some((staging, digests));
         }
         Ok(())
@@ -112,7 +112,10 @@ impl Backups {
                 .get(name)
                 .is_some_and(|record| record.is_active())
         };
-        let ended: Vec<_> = lock(&self.0.fetches)
+        let ended: Vec<_> = self
+            .0
+            .fetches
+            .lock()
             .extract_if(|name, _| !is_active(name))
             .collect();
         ended.iter().for_each(|(_, fetch)| self.cancel(&fetch.id));

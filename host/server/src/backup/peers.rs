@@ -121,7 +121,7 @@ impl Backups {
             .mesh
             .as_deref()
             .ok_or_else(|| refused("this host is in no lattice"))?;
-        let started = mesh.post::<Transfer>(host, path, body).await;
+        let started = mesh.peers().post::<Transfer>(host, path, body).await;
         Ok(Started {
             backups: self,
             host: Some((mesh, host)),
@@ -139,7 +139,7 @@ impl Started<'_> {
             SILENCE_MAX
         };
         let path = format!("{path}?host={host}&id={}&offset={offset}", self.id);
-        let answer = timeout(wait, mesh.request(host, method, &path, Bytes::new())).await;
+        let answer = timeout(wait, mesh.peers().request(host, method, &path, Bytes::new())).await;
         let answer = answer.unwrap_or_else(|_| Err("the host does not answer".to_owned()));
         answer.map_err(|why| refused(format!("on {host}: {why}")))
     }

@@ -7,10 +7,11 @@
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -32,10 +33,6 @@ pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 const READ_WAIT: Duration = Duration::from_secs(1);
 /// How long an uploaded part waits for the previous one to be written to disk.
 const WRITE_WAIT: Duration = Duration::from_secs(60);
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The transfers of a host, by their ids.
 pub(super) struct Transfers {
@@ -78,7 +75,7 @@ impl Transfers {
         step: TransferStep,
         work: impl FnOnce(Arc<Job>) -> F,
     ) -> io::Result<Transfer> {
-        let mut jobs = lock(&self.jobs);
+        let mut jobs = self.jobs.lock();
         if jobs.values().filter(|job| !job.has_ended()).count() >= RUNNING_MAX {
             let text = format!("{RUNNING_MAX} backups or restores are running on this host: try again later");
             return Err(refused(text));
@@ -111,18 +108,18 @@ impl Transfers {
     }
 
     pub(super) fn get(&self, id: &str) -> Option<Arc<Job>> {
-        let job = lock(&self.jobs).get(id).cloned()?;
-        *lock(&job.last_used) = Instant::now();
+        let job = self.jobs.lock().get(id).cloned()?;
+        *job.last_used.lock() = Instant::now();
         Some(job)
     }
 
     pub(super) fn remove(&self, id: &str) {
-        lock(&self.jobs).remove(id).inspect(|job| job.cancel.cancel());
+        self.jobs.lock().remove(id).inspect(|job| job.cancel.cancel());
     }
 
     pub(super) fn cancel_idle(&self) {
-        let mut jobs = lock(&self.jobs);
-        let idle = jobs.extract_if(|_, job| lock(&job.last_used).elapsed() > IDLE_MAX);
+        let mut jobs = self.jobs.lock();
+        let idle = jobs.extract_if(|_, job| job.last_used.lock().elapsed() > IDLE_MAX);
         idle.for_each(|(_, job)| job.cancel.cancel());
     }
 }
@@ -134,18 +131,18 @@ fn cancelled() -> io::Error {
 impl Job {
     /// The current state.
     pub(crate) fn status(&self) -> Transfer {
-        lock(&self.status).clone()
+        self.status.lock().clone()
     }
 
     fn has_ended(&self) -> bool {
-        matches!(lock(&self.status).step, TransferStep::Done | TransferStep::Failed)
+        matches!(self.status.lock().step, TransferStep::Done | TransferStep::Failed)
     }
 
     async fn end(&self, result: io::Result<()>) {
         let error = result.err().map(|error| error_chain(&error));
         let has_failed = error.is_some();
         {
-            let mut status = lock(&self.status);
+            let mut status = self.status.lock();
             if let Some(error) = &error {
                 tracing::warn!(provider = status.provider, step = ?status.step, error, "a transfer of a provider's files failed");
             }
@@ -157,7 +154,7 @@ impl Job {
             status.error = error;
         }
         // Closing the pipes ends the threads that are blocked on them.
-        lock(&self.upload).take();
+        self.upload.lock().take();
         if has_failed {
             self.cancel.cancel();
             self.download.lock().await.take();
@@ -167,12 +164,12 @@ impl Job {
     /// Begins a step that handles about `total` bytes.
     pub(super) fn begin(&self, step: TransferStep, total: u64) {
         self.set_step(step);
-        let mut status = lock(&self.status);
+        let mut status = self.status.lock();
         (status.bytes, status.total) = (0, total);
     }
 
     pub(super) fn set_step(&self, step: TransferStep) {
-        let mut status = lock(&self.status);
+        let mut status = self.status.lock();
         // A thread of a cancelled transfer may still run for a moment.
         if status.step != TransferStep::Failed {
             status.step = step;
@@ -180,11 +177,11 @@ impl Job {
     }
 
     pub(super) fn set_total(&self, total: u64) {
-        lock(&self.status).total = total;
+        self.status.lock().total = total;
     }
 
     pub(super) fn set_kept(&self, path: Option<PathBuf>) {
-        lock(&self.status).kept = path.map(|path| path.display().to_string());
+        self.status.lock().kept = path.map(|path| path.display().to_string());
     }
 
     /// Sets the bytes that the current step has handled.
@@ -192,7 +189,7 @@ impl Job {
     /// # Errors
     /// If the transfer was cancelled.
     pub(super) fn report(&self, bytes: u64) -> io::Result<()> {
-        lock(&self.status).bytes = bytes;
+        self.status.lock().bytes = bytes;
         if self.cancel.is_cancelled() {
             Err(cancelled())
         } else {
@@ -239,7 +236,7 @@ impl Job {
 
     /// Has the parts that a client uploads sent to `parts`.
     pub(super) fn accept(&self, parts: mpsc::Sender<Bytes>) {
-        *lock(&self.upload) = Some((parts, 0));
+        *self.upload.lock() = Some((parts, 0));
     }
 
     /// Returns the part at `offset` to a client. It is empty if none is ready, or the transfer has ended.
@@ -267,12 +264,12 @@ impl Job {
     /// # Errors
     /// If an earlier part is missing, or the disk does not keep up.
     pub(crate) async fn write_part(&self, offset: u64, part: Bytes) -> io::Result<()> {
-        let Some((parts, _)) = lock(&self.upload).clone() else {
+        let Some((parts, _)) = self.upload.lock().clone() else {
             return Ok(());
         };
         let room = timeout(WRITE_WAIT, parts.reserve()).await;
         let room = room.map_err(|_| refused("the disk of the host does not keep up"))?;
-        if let (Ok(room), Some((_, taken))) = (room, lock(&self.upload).as_mut()) {
+        if let (Ok(room), Some((_, taken))) = (room, self.upload.lock().as_mut()) {
             let end = offset.saturating_add(part.len() as u64);
             if offset == *taken {
                 *taken = end;

@@ -7,11 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use weft_compose::LinkTarget;
 use weft_compose::fault::Collector;
 use weft_compose::platform::is_of_spin;
-use weft_compose::record::LinkTarget;
 use weft_compose::{ActorName, FaultKind, LinkKey, Manifest};
-use weft_runtime::bindings::lattice;
 use weft_runtime::component::description::Description;
 use weft_runtime::component::inspect::{Provision, is_replaceable, provision};
 use weft_runtime::link::check::exports;
@@ -146,7 +145,7 @@ fn unlinked(actor: &str, import: &str, target: &str) -> String {
 pub(super) fn unselectable_link(actor: &str, link: &LinkKey) -> String {
     format!(
         "actor `{actor}` does not import {}, so it can't choose the link {link} by its name: leave out `#{}`",
-        lattice::INTERFACE,
+        weft_runtime::component::description::LINK_CHOICE,
         link.name()
     )
 }

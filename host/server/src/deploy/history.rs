@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use weft_compose::deploy::{Change, CurrentApp};
+use weft_compose::deploy::{Change, CurrentApp, retain};
+use weft_compose::encoding::{decode, encode};
 use weft_compose::key::{self, Key};
-use weft_compose::record::{decode, encode};
-use weft_compose::revision::{REVISIONS_MAX, RevisionRecord, manifest_of, retain};
+use weft_compose::revision::{REVISIONS_MAX, RevisionRecord, manifest_of};
 use weft_compose::{AppName, AppRecord, FaultKind, Manifest, parse};
 use weft_lattice::control::{CommitError, Entry};
 

@@ -1,13 +1,13 @@
 //! Links that are changed at run time.
 
+use weft_compose::LinkTarget;
 use weft_compose::deploy::{self, CurrentApp};
-use weft_compose::record::LinkTarget;
 use weft_compose::{ActorName, FaultKind, LinkKey};
 use weft_runtime::component::description::Interface;
 use weft_runtime::link::check::exports;
 
 use super::check::unselectable_link;
-use super::{DeployError, Deployed, Deployer, not_allowed};
+use super::{DeployError, Deployed, Deployer};
 use crate::desired::Desired;
 
 impl Deployer {
@@ -24,7 +24,7 @@ impl Deployer {
     ) -> Result<Deployed, DeployError> {
         let desired = self.desired().await?;
         if !desired.allows(&actor.app_name(), &target) {
-            let refused = not_allowed(actor, target.name().unwrap_or_default());
+            let refused = FaultKind::not_allowed(actor, target.name().unwrap_or_default());
             return Err(DeployError::Refused(refused));
         }
         if !interface.is_default()

@@ -9,7 +9,7 @@ use weft_lattice::control::{CommitError, Index, ReadError};
 use weft_runtime::artifact::ArtifactError;
 
 use crate::config::SchemaFiles;
-use crate::reconcile::Condition;
+use crate::progress::Condition;
 
 /// The result of a change.
 #[derive(Debug, Clone)]
@@ -128,7 +128,7 @@ pub enum DeployError {
     Read(#[from] ReadError),
     /// A record in the control store can't be read.
     #[error(transparent)]
-    Record(#[from] weft_compose::record::RecordError),
+    Record(#[from] weft_compose::encoding::RecordError),
     /// A secret can't be sealed again.
     #[error(transparent)]
     Seal(#[from] weft_secrets::SealError),

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use weft_compose::deploy::{self, Change, CurrentApp};
 use weft_compose::diff::{Line, Sign};
+use weft_compose::encoding::{VERSION, encode};
 use weft_compose::placement::planner::{self, Choice, Host, HostState, Wanted};
 use weft_compose::placement::{CordonRecord, Placement, PlanRecord};
-use weft_compose::record::{VERSION, encode};
 use weft_compose::{ActorName, FaultKind, HostName, Manifest, key};
 use weft_lattice::control::ReadError;
 use weft_lattice::envelope::Standing;
@@ -292,8 +292,8 @@ impl Deployer {
         let desired = self.desired().await?;
         match &self.mesh {
             _ if desired.gone.contains_key(host) || desired.cordons.contains_key(host) => Ok(desired),
-            Some(mesh) if mesh.is_there(host) => Ok(desired),
-            Some(mesh) => Err(DeployError::refused(mesh.not_there(host))),
+            Some(mesh) if mesh.homes().is_there(host) => Ok(desired),
+            Some(mesh) => Err(DeployError::refused(mesh.homes().not_there(host))),
             None => Err(DeployError::refused(
                 "this host is in no lattice: it runs every actor",
             )),

@@ -2,7 +2,7 @@
 
 use weft_compose::deploy::Change;
 use weft_compose::diff::{Line, Sign};
-use weft_compose::record::encode;
+use weft_compose::encoding::encode;
 use weft_compose::{FaultKind, QuotaRecord, key};
 
 use super::{DeployError, Deployed, Deployer};

@@ -9,8 +9,8 @@ use std::fmt;
 
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue};
+use weft_compose::encoding::decode;
 use weft_compose::key::{self, Key};
-use weft_compose::record::decode;
 use weft_compose::{AppName, RevisionRecord};
 use weft_lattice::control::{CommandId, CommitError, Index, Transaction};
 

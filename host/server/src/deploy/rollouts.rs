@@ -8,8 +8,8 @@ use weft_compose::deploy::{Change, Claims, CurrentApp, rollout};
 use weft_compose::migration::Step;
 use weft_compose::rollout::{Phase, RolloutRecord};
 use weft_compose::{AllowPattern, AppName, LinkTarget, Manifest, RouteRecord, TriggerKind};
-use weft_runtime::component::abi::Abi;
-use weft_runtime::component::lazy::LazyComponent;
+use weft_runtime::artifact::lazy::LazyComponent;
+use weft_runtime::engine::Abi;
 
 use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
 use crate::desired::Desired;

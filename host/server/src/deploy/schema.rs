@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use weft_api::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles};
 use weft_capabilities::sql::schema::{History, Migration, MigrationError, has_tables};
 use weft_capabilities::{Sql, error_chain};
+use weft_compose::encoding::VERSION;
 use weft_compose::migration::Step;
-use weft_compose::record::VERSION;
 use weft_compose::{Capability, HostName, Manifest, ProviderName, ProviderRecord};
 use weft_lattice::control::Transaction;
 use weft_runtime::digest::Digest;
@@ -140,10 +140,12 @@ impl Deployer {
         }
         if let Some(mesh) = &self.mesh {
             let deployed = desired.providers.get(&record.name);
-            let home = mesh.home_of(new_home.or(deployed.and_then(|record| record.host.as_ref())));
+            let home = mesh
+                .homes()
+                .home_of(new_home.or(deployed.and_then(|record| record.host.as_ref())));
             let home = home.ok_or("the host with its data is not known yet: try again")?;
             if home != mesh.name {
-                let answer = mesh.post(&home, "/v1/schema", request).await;
+                let answer = mesh.peers().post(&home, "/v1/schema", request).await;
                 return answer.map_err(|why| format!("on {home}, which has its data: {why}"));
             }
         }

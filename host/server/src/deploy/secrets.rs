@@ -1,8 +1,9 @@
 //! Writes secrets, which arrive sealed and stay so.
 
 use weft_compose::deploy::{self, Change, Stored};
+use weft_compose::encoding::decode;
 use weft_compose::key::{self, Key};
-use weft_compose::record::{SecretRecord, decode};
+use weft_compose::record::SecretRecord;
 use weft_compose::{FaultKind, SecretName};
 use weft_lattice::control::{CommitError, Entry};
 

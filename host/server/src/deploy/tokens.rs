@@ -2,9 +2,9 @@
 
 use weft_compose::deploy::Change;
 use weft_compose::diff::Sign;
+use weft_compose::encoding::encode;
 use weft_compose::key;
 use weft_compose::name::is_label;
-use weft_compose::record::encode;
 use weft_compose::token::TokenRecord;
 
 use super::{DeployError, Deployed, Deployer};

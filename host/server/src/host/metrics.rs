@@ -1,28 +1,43 @@
 //! Connects the parts of a host to the metrics that are read at each collection.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use tokio::sync::watch;
 use weft_compose::rollout::Phase;
 use weft_observability::HostMetrics;
 use weft_observability::metrics::{LifecycleReport, PoolState, RolloutReport, StateReport};
-use weft_runtime::instance::idle::ReusableSlots;
-use weft_runtime::system::SystemFacts;
 
-use crate::admin::HostStatus;
+use super::guests::Guests;
+use crate::admin::Services;
 use crate::capacity;
+use crate::ingress::handler::Handler;
 use crate::ingress::tls::Certificates;
-use crate::reconcile::Progress;
+use crate::ingress::workers::Workers;
+use crate::progress::Progress;
+use crate::status::HostStatus;
+
+pub(super) fn observe_requests(metrics: &HostMetrics, handler: &Handler, workers: Arc<Workers>) {
+    let active = handler.active.clone();
+    metrics.observe_active_requests(move || active.load(Ordering::Relaxed));
+    let shared = tokio::runtime::Handle::current();
+    metrics.observe_tasks(move || (workers.alive_tasks() + shared.metrics().num_alive_tasks()) as u64);
+}
 
 pub(super) fn observe(
     metrics: &HostMetrics,
     status: &Arc<HostStatus>,
-    system: SystemFacts,
-    active: Arc<AtomicU64>,
-    kept: ReusableSlots,
+    services: &Arc<Services>,
+    guests: &Guests,
     progress: watch::Receiver<Progress>,
 ) {
+    let system = guests.system.clone();
+    let kept = guests.reusable_slots.clone();
+    let slots = services.pool_slots.clone();
+    metrics.observe_app_slots(move || slots.report());
+    if let Some(commands) = services.commands.clone() {
+        metrics.observe_processes(move || commands.reports());
+    }
     metrics.observe_state(move || {
         let progress = progress.borrow();
         let count = |len: usize| len as u64;
@@ -36,9 +51,9 @@ pub(super) fn observe(
             conditions: count(progress.all_conditions().len()),
         }
     });
-    let (guards, moves) = (status.deployer.clone(), status.migrator.migrations.clone());
+    let (guards, moves) = (services.deployer.clone(), services.migrator.migrations.clone());
     metrics.observe_providers(move || guards.progress().provider_reports(), move || moves.keys());
-    let quotas = status.deployer.clone();
+    let quotas = services.deployer.clone();
     metrics.observe_quotas(move || {
         quotas
             .progress()
@@ -47,16 +62,15 @@ pub(super) fn observe(
             .map(|quota| quota.report())
             .collect()
     });
-    let host = status.clone();
-    metrics.observe_lifecycle(move || lifecycle(&host));
-    let host = status.clone();
-    metrics.observe(move |readings| host.report(&system, readings));
-    metrics.observe_active_requests(move || active.load(Ordering::Relaxed));
+    let (host, parts) = (status.clone(), services.clone());
+    metrics.observe_lifecycle(move || lifecycle(&host, &parts));
+    let monitoring = services.monitoring.clone();
+    metrics.observe(move |readings| monitoring.report(&system, readings));
     let ingress = status.ingress.clone();
     metrics.observe_connections(move || u64::from(ingress.connections()));
-    let components = status.deployer.components().clone();
+    let components = services.deployer.components().clone();
     metrics.observe_components_loaded(move || components.loaded_len() as u64);
-    let components = status.deployer.components().clone();
+    let components = services.deployer.components().clone();
     metrics.observe_pool(move || {
         let engine = components.engine();
         let pool = engine.usage();
@@ -79,10 +93,10 @@ pub(super) fn observe_certificates(metrics: &HostMetrics, certificates: Arc<Cert
     });
 }
 
-fn lifecycle(status: &HostStatus) -> LifecycleReport {
+fn lifecycle(status: &HostStatus, services: &Services) -> LifecycleReport {
     let Progress {
         desired, canaries, ..
-    } = status.deployer.progress();
+    } = services.deployer.progress();
     let rollouts = canaries.iter().filter_map(|(app, canary)| {
         let (record, counts) = (desired.rollouts.get(app)?, canary.stats.counts());
         Some(RolloutReport {
@@ -94,7 +108,7 @@ fn lifecycle(status: &HostStatus) -> LifecycleReport {
             ],
         })
     });
-    let regions = capacity::of_regions(status, status.capacity_target)
+    let regions = capacity::of_regions(status, &desired, status.capacity_target)
         .into_iter()
         .flatten();
     LifecycleReport {
@@ -103,7 +117,7 @@ fn lifecycle(status: &HostStatus) -> LifecycleReport {
             .plans_in_effect()
             .filter(|(_, plan)| plan.unmet.is_some())
             .count() as u64,
-        schedule_runs: status.leader.runs.report(),
+        schedule_runs: services.leader.runs.report(),
         hosts_wanted: regions
             .map(|(name, region)| (name.into(), region.wanted))
             .collect(),

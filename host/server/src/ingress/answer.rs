@@ -6,7 +6,8 @@
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
-use weft_runtime::invocation::{CallError, ErrorKind, InvocationId};
+use weft_runtime::error::{CallError, ErrorKind};
+use weft_runtime::invocation::InvocationId;
 
 use super::body::ResponseBody;
 

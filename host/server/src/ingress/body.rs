@@ -19,7 +19,7 @@ use tokio::time::{Instant, Sleep};
 use tokio_util::sync::DropGuard;
 use wasmtime_wasi_http::Error;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
-use weft_runtime::actor::ActorInfo;
+use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::invocation::Call;
 
 use super::IngressLimits;

@@ -9,14 +9,13 @@ mod turns;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::pin::Pin;
-use std::sync::mpsc;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, mpsc};
 
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 use turns::{InTurn, Turns};
-use weft_runtime::actor::ActorInfo;
-use weft_runtime::{engine, memory};
+use weft_runtime::actor_info::ActorInfo;
+use weft_runtime::{engine, platform, reclaim};
 
 /// How much lower their priority is than that of threads which serve connections. At 10, a busy thread gets a tenth of
 /// the CPU time of such a thread if both need a whole core, and all of it if the other one is idle.
@@ -45,11 +44,10 @@ impl BusyThreads {
                     .worker_threads(count)
                     .thread_name("weft-busy")
                     .on_thread_start(|| {
-                        // On Linux, this only affects this thread. If it fails, guests compute with normal priority.
-                        let _ = rustix::process::nice(NICENESS);
+                        platform::lower_thread_priority(NICENESS);
                         engine::on_thread_start();
                     })
-                    .on_thread_park(memory::on_thread_park)
+                    .on_thread_park(reclaim::on_thread_park)
                     .enable_all()
                     .build();
                 match runtime {

@@ -6,12 +6,13 @@
 use http::{Request, Response};
 use weft_lattice::rpc;
 use weft_observability::trace::Span;
-use weft_runtime::call::remote::{failed, path, wire_trace};
+use weft_runtime::call::remote::{failed, path};
+use weft_runtime::error::CallError;
 use weft_runtime::group::RemoteActor;
-use weft_runtime::invocation::CallError;
+use weft_runtime::trace_context::wire_trace;
 
 use super::body::{RequestBody, ResponseBody};
-use crate::mesh::http::{HTTP, send};
+use crate::lattice_http::{HTTP, send};
 
 /// Sends `request` to `remote`. Dropping the future ends the guest there: hyper does so when the client disconnects.
 ///

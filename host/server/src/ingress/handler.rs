@@ -18,21 +18,21 @@ use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use weft_observability::metrics::{Timing, Value};
 use weft_observability::trace::{Kind, Name, Span, Tracer};
 use weft_observability::{HostMetrics, Outcome, TraceContext};
-use weft_runtime::actor::ActorInfo;
+use weft_runtime::actor_info::ActorInfo;
+use weft_runtime::callee::{ActorIndex, Callee};
 use weft_runtime::group::RemoteActor;
 use weft_runtime::invocation::Call;
 use weft_runtime::routes::Route;
-use weft_runtime::state::{ActorIndex, Callee, State};
+use weft_runtime::state::State;
 
-use super::IngressLimits;
 use super::answer::{failed, problem};
 use super::body::{RequestBody, ResponseBody, without_forbidden_content};
 use super::forward::forward;
 use super::forwarded::Peer;
 use super::invoke::{GuestTasks, answer};
 use super::revision::Choice;
-use super::spin_headers;
 use super::streams::OpenStream;
+use super::{IngressLimits, spin_headers};
 
 /// What all requests of a host share.
 pub struct Handler {

@@ -8,7 +8,7 @@
 use std::fmt::Debug;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use http::header::CONTENT_LENGTH;
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body as _;
 use http_body_util::{BodyExt as _, Empty, StreamBody};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
@@ -26,11 +27,12 @@ use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _};
 use weft_runtime::admission::Permit;
-use weft_runtime::component::lazy::ComponentGuard;
+use weft_runtime::artifact::lazy::ComponentGuard;
 use weft_runtime::engine::EPOCH_TICK;
+use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::instance::{LiveInstance, watch_threads};
-use weft_runtime::invocation::record::{Record, classify};
-use weft_runtime::invocation::{COMPUTED_LONG, Call, CallError, ErrorKind, Metered};
+use weft_runtime::invocation::{COMPUTED_LONG, Call, Metered};
+use weft_runtime::record::{Record, classify};
 use weft_runtime::service::{self, shared};
 use weft_runtime::spy::Capture;
 
@@ -160,7 +162,7 @@ impl ResponseCell {
             // The `Debug` format has no control characters.
             Err(code) => Some(format!("{code:?}").chars().take(REFUSAL_LEN_MAX).collect()),
         };
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.answered = refusal.is_none();
         state.refusal = refusal;
         state.response = Some(response.ok());
@@ -168,12 +170,7 @@ impl ResponseCell {
 
     /// Why a guest that ended without a failure gave no response.
     fn refusal(&self) -> CallError {
-        let said = self
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .refusal
-            .take();
+        let said = self.0.lock().refusal.take();
         let said = said.unwrap_or_else(|| "it ended without a response".to_owned());
         CallError {
             source: Some(wasmtime::format_err!("{said}")),
@@ -182,15 +179,11 @@ impl ResponseCell {
     }
 
     fn take(&self) -> Option<GuestResponse> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .response
-            .take()
+        self.0.lock().response.take()
     }
 
     fn is_answered(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).answered
+        self.0.lock().answered
     }
 }
 

@@ -19,22 +19,25 @@ use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc;
 use weft_observability::trace::{Kind, Name, Tracer};
 use weft_observability::{HostMetrics, Outcome};
-use weft_runtime::actor::{Actor, ActorInfo};
+use weft_runtime::actor::Actor;
+use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::admission::PoolSlots;
+use weft_runtime::artifact::lazy::LazyComponent;
 use weft_runtime::call::remote::failure_of;
 use weft_runtime::call::{self, ByValue, command};
+use weft_runtime::callee::{ActorIndex, Callee};
 use weft_runtime::component::description::Description;
-use weft_runtime::component::lazy::LazyComponent;
+use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::instance::idle::ReusableSlots;
-use weft_runtime::invocation::{Call, CallError, ErrorKind};
+use weft_runtime::invocation::Call;
 use weft_runtime::link::LinkTable;
 use weft_runtime::routes::Routes;
-use weft_runtime::state::{ActorIndex, ActorState, Callee, State};
+use weft_runtime::state::{ActorState, State};
 
 use super::IngressLimits;
 use super::body::RequestBody;
 use super::invoke::{GuestTasks, answer};
-use crate::mesh::http::whole;
+use crate::lattice_http::whole;
 
 /// The interface by which the leader has another host run a schedule. The body is the call, as a manifest writes it.
 pub(crate) const SCHEDULE: &str = "weft:host/schedule@1.0.0";
@@ -302,5 +305,5 @@ fn refused(detail: &str) -> Failure {
 
 /// The start of a guest's text, in one line.
 fn plain(text: &str) -> String {
-    weft_compose::fault::one_line(text, DETAIL_LEN_MAX)
+    weft_compose::text::one_line(text, DETAIL_LEN_MAX)
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use weft_runtime::{engine, memory};
+use weft_runtime::{engine, reclaim};
 
 /// The threads.
 pub struct Workers(Vec<Worker>);
@@ -73,7 +73,7 @@ impl Workers {
 impl Worker {
     fn start(number: usize, end: CancellationToken) -> io::Result<Self> {
         let runtime = Builder::new_current_thread()
-            .on_thread_park(memory::on_thread_park)
+            .on_thread_park(reclaim::on_thread_park)
             .enable_all()
             .build()?;
         let handle = runtime.handle().clone();

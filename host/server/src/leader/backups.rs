@@ -12,8 +12,9 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
 use weft_capabilities::error_chain;
 use weft_compose::backup::{BackupFailure, BackupPolicy, BackupRecord, LastBackup};
-use weft_compose::fault::one_line;
-use weft_compose::record::{ProviderRecord, VERSION, decode, encode};
+use weft_compose::encoding::{VERSION, decode, encode};
+use weft_compose::record::ProviderRecord;
+use weft_compose::text::one_line;
 use weft_compose::{ProviderName, key};
 use weft_lattice::control::{Expected, Transaction};
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weft_compose::deploy::Change;
 use weft_compose::diff::Sign;
+use weft_compose::encoding::{VERSION, encode};
 use weft_compose::placement::GoneRecord;
 use weft_compose::placement::planner::is_mass_failure;
-use weft_compose::record::{VERSION, encode};
 use weft_compose::{HostName, key};
 
 use crate::desired::Desired;

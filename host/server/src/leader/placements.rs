@@ -33,10 +33,7 @@ impl Leader {
             if !self.leads() || inputs == planned_for && tracker.changes(&applied).is_empty() {
                 continue;
             }
-            let Some(desired) = logged(
-                "read what is to be placed",
-                self.deployer.desired().await.map_err(Into::into),
-            ) else {
+            let Some(desired) = logged("read what is to be placed", self.deployer.desired().await) else {
                 continue;
             };
             for (host, change) in tracker.changes(&desired) {

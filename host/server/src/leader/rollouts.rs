@@ -19,7 +19,7 @@ use crate::deploy::DeployError;
 use crate::deploy::rollouts::Transition;
 use crate::desired::Desired;
 use crate::events::BY_LATTICE;
-use crate::reconcile::Progress;
+use crate::progress::Progress;
 
 /// How long a rollout waits for hosts: large components take minutes to fetch and compile.
 const WAIT_MAX: Duration = Duration::from_mins(10);
@@ -82,7 +82,7 @@ impl Leader {
         {
             // Trying again would not help.
             Err(error @ (DeployError::Faults(_) | DeployError::Commit(CommitError::TooLarge { .. }))) => {
-                let why = weft_compose::fault::one_line(&format!("it can't be promoted: {error}"), 1_000);
+                let why = weft_compose::text::one_line(&format!("it can't be promoted: {error}"), 1_000);
                 self.deployer
                     .advance_rollout(rollout, &Transition::Undo(Phase::Failed), &why, BY_LATTICE)
                     .await
@@ -163,7 +163,7 @@ impl Leader {
                 && desired
                     .placements
                     .get(*name)
-                    .is_some_and(|hosts| !hosts.iter().any(|host| mesh.is_there(host)))
+                    .is_some_and(|hosts| !hosts.iter().any(|host| mesh.homes().is_there(host)))
         })?;
         Some(name)
     }
@@ -176,7 +176,7 @@ impl Leader {
         let mut others = mesh.serving_hosts()?;
         others.remove(&mesh.name);
         let asked = stream::iter(others.into_keys()).map(|host| async move {
-            let answer = mesh.ask(&host, "/v1/rollouts?active=true").await;
+            let answer = mesh.peers().ask(&host, "/v1/rollouts?active=true").await;
             (host, answer)
         });
         Some(asked.buffered(AT_ONCE).collect().await)

@@ -4,7 +4,8 @@
 //! most once, whichever controllers believe that they lead, and however their clocks differ.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -12,8 +13,8 @@ use jiff::Timestamp;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use weft_capabilities::Backoff;
+use weft_compose::encoding::{VERSION, decode, encode};
 use weft_compose::journal::{Outcome, RUNS, RunRecord, TICKS, TickRecord};
-use weft_compose::record::{VERSION, decode, encode};
 use weft_compose::{ScheduleName, ScheduleRecord};
 use weft_lattice::control::{CommitError, Expected, Transaction};
 

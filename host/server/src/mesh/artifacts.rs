@@ -35,7 +35,7 @@ impl Fetch for FetchFromHosts {
                 .ok_or("this host has not joined the lattice yet")?;
             // A host that has just joined has its records before it knows the other hosts.
             mesh.wait_for_hosts().await;
-            let sources = mesh.sources();
+            let sources = mesh.artifacts().sources();
             joined.artifacts().fetch(digest.into(), &sources).await?;
             Ok(())
         }
@@ -43,15 +43,21 @@ impl Fetch for FetchFromHosts {
     }
 }
 
-impl Mesh {
+/// Finds the hosts that have a component, and gives components a second copy.
+#[derive(Clone, Copy)]
+pub struct ArtifactCopies<'a> {
+    pub(super) mesh: &'a Mesh,
+}
+
+impl ArtifactCopies<'_> {
     /// The other hosts, in the order in which to request a component.
-    pub(super) fn sources(&self) -> Vec<Address> {
-        let (members, own) = (self.members(), self.address());
+    pub(super) fn sources(self) -> Vec<Address> {
+        let (members, own) = (self.mesh.members(), self.mesh.address());
         let others = members
             .iter()
             .filter(|member| Some(member.host.address.as_str()) != own.as_deref())
             .filter(|member| matches!(member.standing, Standing::Alive | Standing::Leaving));
-        in_order(others.map(|member| &member.host), &self.place())
+        in_order(others.map(|member| &member.host), &self.mesh.place())
     }
 
     /// Copies a component to a second host, so that the loss of one host loses nothing. Returns that host's name, or
@@ -59,7 +65,7 @@ impl Mesh {
     ///
     /// # Errors
     /// If no other host took it: the reasons, as text for people.
-    pub(crate) async fn replicate(&self, digest: Digest) -> Result<Option<String>, String> {
+    pub(crate) async fn replicate(self, digest: Digest) -> Result<Option<String>, String> {
         let mut others = self.sources();
         others.truncate(REPLICA_CANDIDATES_MAX);
         let taken = self.copy(digest.into(), &others).await?;
@@ -68,11 +74,11 @@ impl Mesh {
 
     /// Copies a component to the first of `others` that accepts it; `None` if there are none.
     pub(super) async fn copy(
-        &self,
+        self,
         digest: ArtifactDigest,
         others: &[Address],
     ) -> Result<Option<Address>, String> {
-        let Some(joined) = self.joined.load_full() else {
+        let Some(joined) = self.mesh.joined.load_full() else {
             return Err("this host has not joined the lattice yet".to_owned());
         };
         let mut refused = Vec::new();

@@ -13,14 +13,15 @@ use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{CLIENT_CALLER, Call, CallOrigin, Invocation};
 use weft_observability::Outcome;
 use weft_observability::trace::{Name, Span};
-use weft_runtime::call::remote::{failed, failure_of, path, wire_trace};
+use weft_runtime::call::remote::{failed, failure_of, path};
+use weft_runtime::callee::Callee;
 use weft_runtime::group::RemoteActor;
-use weft_runtime::state::{Callee, State};
+use weft_runtime::state::State;
+use weft_runtime::trace_context::wire_trace;
 
 use super::continuation::{CONTINUATION, CONTINUATION_FUNCTION, Continuation, PARTS};
-use super::http::{request_of, response_of};
 use super::service::{ADDRESS, HostService};
-use crate::admin::scope::NAMESPACE;
+use crate::lattice_http::{request_of, response_of};
 
 /// Characters that are recorded of what a client says about itself.
 const DECLARED_LEN_MAX: usize = 64;
@@ -75,14 +76,14 @@ impl HostService {
             // A malformed call is not the revision's fault.
             counted.end(answered.as_ref().is_err_and(|failure| failure.may_have_started));
         }
-        mesh.fronts.count(answered.is_ok());
+        mesh.clients.calls.count(answered.is_ok());
         answered
     }
 
     /// Handles a tool's request, which reaches one namespace.
     pub(super) async fn tool(&self, invocation: Invocation) -> Result<Bytes, Failure> {
         let answered = self.ask(invocation).await;
-        self.mesh.tools.count(answered.is_ok());
+        self.mesh.clients.tools.count(answered.is_ok());
         answered
     }
 
@@ -137,10 +138,15 @@ impl HostService {
             return Err(failed(FailureKind::Unavailable, detail));
         }
         if !rest.is_over() {
-            let name = self.mesh.rests.store(namespace, rest).ok_or_else(|| {
-                let detail = "too many unfinished responses are stored: try again";
-                failed(FailureKind::Overloaded, detail.to_owned())
-            })?;
+            let name = self
+                .mesh
+                .clients
+                .continuations
+                .store(namespace, rest)
+                .ok_or_else(|| {
+                    let detail = "too many unfinished responses are stored: try again";
+                    failed(FailureKind::Overloaded, detail.to_owned())
+                })?;
             head.headers
                 .insert(CONTINUATION, self.mesh.continuation_header(&name));
         }
@@ -192,3 +198,6 @@ fn declared(caller: &str) -> String {
 fn cut(text: &str) -> String {
     text.chars().take(DECLARED_LEN_MAX).collect()
 }
+
+/// The header that names the namespace.
+pub(crate) const NAMESPACE: &str = "weft-namespace";

@@ -5,13 +5,14 @@
 //! from a body before it is requested, and a rest that is not requested is dropped. It must not know their contents.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http::{HeaderValue, Response};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use wasmtime_wasi_http::Error;
@@ -19,9 +20,9 @@ use weft_compose::HostName;
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{CallOrigin, Invocation};
 
-use super::http::{HostBody, response_of};
+use super::api_call;
 use super::service::{HOST_TARGET, HostService};
-use crate::admin::lattice::call;
+use crate::lattice_http::{HostBody, response_of};
 
 /// Request header: the sender accepts the response in parts.
 pub const PARTS: &str = "weft-parts";
@@ -145,25 +146,25 @@ impl Continuations {
     /// Each part gets a new name, so that a retried request does not receive the part after the one that it asked for.
     fn put(&self, stored: Stored) -> String {
         let name = format!("{:032x}", rand::random::<u128>());
-        self.lock().insert(name.clone(), stored);
+        self.stored.lock().insert(name.clone(), stored);
         name
     }
 
     fn take(&self, namespace: &str, name: &str) -> Option<Stored> {
-        let mut all = self.lock();
+        let mut all = self.stored.lock();
         all.get(name).filter(|stored| stored.namespace == namespace)?;
         all.remove(name)
     }
 
     /// The number of stored rests.
     pub(super) fn count(&self) -> u64 {
-        self.lock().len() as u64
+        self.stored.lock().len() as u64
     }
 
     /// Drops rests that were not requested in time.
     pub(super) fn sweep(&self) {
         let now = Instant::now();
-        let mut all = self.lock();
+        let mut all = self.stored.lock();
         let idle = all.extract_if(|_, stored| now.duration_since(stored.since) > IDLE_MAX);
         let idle: Vec<_> = idle.collect();
         // Dropping a rest may reset a stream, for which the lock must not be held.
@@ -173,12 +174,8 @@ impl Continuations {
 
     /// Drops all.
     pub(super) fn clear(&self) {
-        let all = std::mem::take(&mut *self.lock());
+        let all = std::mem::take(&mut *self.stored.lock());
         drop(all);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Stored>> {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -198,7 +195,7 @@ impl HostService {
         let known: Option<HostName> = host.parse().ok();
         let reach = known.and_then(|host| self.mesh.host(&host).reach());
         let reach = reach.ok_or_else(|| gone(host))?;
-        let mut asked = call(HOST_TARGET, self.mesh.name.as_str());
+        let mut asked = api_call(HOST_TARGET, self.mesh.name.as_str());
         asked.function = CONTINUATION_FUNCTION.to_owned();
         asked.body = format!("{namespace}/{name}").into();
         asked.deadline = invocation.deadline;
@@ -215,7 +212,12 @@ impl HostService {
 
     async fn local_part(&self, namespace: &str, name: &str) -> Result<Bytes, Failure> {
         let host = self.mesh.name.as_str();
-        let mut stored = self.mesh.rests.take(namespace, name).ok_or_else(|| gone(host))?;
+        let mut stored = self
+            .mesh
+            .clients
+            .continuations
+            .take(namespace, name)
+            .ok_or_else(|| gone(host))?;
         let part = stored.rest.part(self.mesh.part_len_max()).await;
         let part = part.map_err(|error| {
             Failure::started(FailureKind::Unavailable, format!("the answer broke off: {error}"))
@@ -225,7 +227,8 @@ impl HostService {
             stored.since = Instant::now();
             head.headers.insert(
                 CONTINUATION,
-                self.mesh.continuation_header(&self.mesh.rests.put(stored)),
+                self.mesh
+                    .continuation_header(&self.mesh.clients.continuations.put(stored)),
             );
         }
         Ok(response_of(&head, Some(part)))
@@ -268,8 +271,8 @@ mod tests {
     use http_body::Frame;
     use http_body_util::StreamBody;
 
-    use super::super::http::whole;
     use super::*;
+    use crate::lattice_http::whole;
 
     fn endless() -> HostBody {
         HostBody::new(StreamBody::new(stream::pending::<Result<Frame<Bytes>, Error>>()))

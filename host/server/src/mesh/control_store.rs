@@ -5,12 +5,14 @@
 //! Both sides report a condition until an operator chooses the records for all: [`Mesh::restore`] or [`Mesh::reset`].
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use weft_api::TakenOver;
 use weft_control::Store;
@@ -88,21 +90,43 @@ pub enum TakeOverError {
     Commit(#[from] CommitError),
 }
 
-impl Mesh {
+/// What a host knows about its records.
+#[derive(Default)]
+pub(super) struct RecordsState {
+    /// The control store, or the copy of it.
+    pub(super) own: OnceLock<OwnRecords>,
+    /// The controller's store, if this host refuses its records.
+    refused: Mutex<Option<String>>,
+    /// Whether this host has had the newest records since it started.
+    pub(super) has_caught_up: AtomicBool,
+}
+
+/// This host's control store or copy of it, and how it relates to those of other hosts.
+#[derive(Clone, Copy)]
+pub struct Records<'a> {
+    pub(super) mesh: &'a Mesh,
+}
+
+impl Records<'_> {
     /// Sets the records of this host. Must be called once, before it joins.
-    pub(crate) fn set_records(&self, records: OwnRecords) {
+    pub(crate) fn set(self, records: OwnRecords) {
         // A second call would be a defect of the host's assembly, and is ignored.
-        let _ = self.records.set(records);
+        let _ = self.mesh.records.own.set(records);
     }
 
     /// The store and the commit that this host's records are of.
-    pub(super) fn position(&self) -> Position {
-        self.records.get().map(OwnRecords::position).unwrap_or_default()
+    pub(super) fn position(self) -> Position {
+        self.mesh
+            .records
+            .own
+            .get()
+            .map(OwnRecords::position)
+            .unwrap_or_default()
     }
 
     /// Sets the store whose records this host refuses; `None` if it follows the controller's.
-    pub(super) fn set_refused(&self, store: Option<&str>) {
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn set_refused(self, store: Option<&str>) {
+        let mut refused = self.mesh.records.refused.lock();
         if refused.as_deref() != store {
             *refused = store.map(str::to_owned);
             drop(refused);
@@ -113,18 +137,19 @@ impl Mesh {
     }
 
     /// The store whose records this host refuses.
-    pub(super) fn refused(&self) -> Option<String> {
-        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn refused(self) -> Option<String> {
+        let refused = self.mesh.records.refused.lock();
         refused.clone()
     }
 
     /// The other hosts whose records are not those of this control store.
-    pub(super) fn others_with_records(&self, store: &Store) -> Vec<Member> {
+    pub(super) fn others_with_records(self, store: &Store) -> Vec<Member> {
         let is_empty = store.index() == Index(0);
-        let members = self.members();
+        let members = self.mesh.members();
         let others = members.iter().filter(|member| {
             // A member with this host's name may be its previous run, whose end was not detected yet.
-            let is_there = member.host.name != self.name.as_str() && member.standing != Standing::Leaving;
+            let is_there =
+                member.host.name != self.mesh.name.as_str() && member.standing != Standing::Leaving;
             let details = &member.details;
             is_there && (details.refuses.is_some() || is_empty && details.applied > 0)
         });
@@ -132,11 +157,11 @@ impl Mesh {
     }
 
     /// A host that has the records of this control store.
-    fn follower_of(&self, store: &Store) -> Option<String> {
-        let (members, id) = (self.members(), &store.origin().store);
-        let mut others = members
-            .iter()
-            .filter(|member| member.host.name != self.name.as_str() && member.standing != Standing::Leaving);
+    fn follower_of(self, store: &Store) -> Option<String> {
+        let (members, id) = (self.mesh.members(), &store.origin().store);
+        let mut others = members.iter().filter(|member| {
+            member.host.name != self.mesh.name.as_str() && member.standing != Standing::Leaving
+        });
         let found = others.find(|member| {
             let details = &member.details;
             details.refuses.is_none() && details.store.as_ref() == Some(id)
@@ -145,12 +170,12 @@ impl Mesh {
     }
 
     /// Why this host does not serve its control store: it is empty, and others have records.
-    pub(crate) fn empty_store_fault(&self) -> Option<String> {
-        let Some(OwnRecords::Store(store)) = self.records.get() else {
+    pub(crate) fn empty_store_fault(self) -> Option<String> {
+        let Some(OwnRecords::Store(store)) = self.mesh.records.own.get() else {
             return None;
         };
         // One that joins the others gets their records.
-        if store.index() != Index(0) || self.joins() {
+        if store.index() != Index(0) || self.mesh.controllers().joins() {
             return None;
         }
         let others = self.others_with_records(store);
@@ -171,12 +196,11 @@ impl Mesh {
     }
 
     /// The same, once the other hosts are known: right after the start, those with records may not have reported yet.
-    pub(crate) async fn settled_empty_store_fault(&self) -> Option<String> {
-        let is_empty =
-            matches!(self.records.get(), Some(OwnRecords::Store(store)) if store.index() == Index(0));
+    pub(crate) async fn settled_empty_store_fault(self) -> Option<String> {
+        let is_empty = matches!(self.mesh.records.own.get(), Some(OwnRecords::Store(store)) if store.index() == Index(0));
         if is_empty
-            && !self.was_first.load(Relaxed)
-            && let Some(joined) = self.joined.load_full()
+            && !self.mesh.roster.was_first.load(Relaxed)
+            && let Some(joined) = self.mesh.joined.load_full()
         {
             let known_at = joined.since + JOIN_WAIT;
             while Instant::now() < known_at && self.empty_store_fault().is_none() {
@@ -187,8 +211,8 @@ impl Mesh {
     }
 
     /// Why the hosts don't all have the records of one control store, if so.
-    pub(super) fn records_fault(&self) -> Option<String> {
-        match self.records.get()? {
+    pub(super) fn records_fault(self) -> Option<String> {
+        match self.mesh.records.own.get()? {
             OwnRecords::Copy(copy) => {
                 let theirs = self.refused()?;
                 let Position { store, index, .. } = copy.position();
@@ -226,8 +250,8 @@ impl Mesh {
     ///
     /// # Errors
     /// [`TakeOverError`]; nothing was changed.
-    pub async fn restore(&self, from: Option<&str>) -> Result<TakenOver, TakeOverError> {
-        let Some(OwnRecords::Store(store)) = self.records.get() else {
+    pub async fn restore(self, from: Option<&str>) -> Result<TakenOver, TakeOverError> {
+        let Some(OwnRecords::Store(store)) = self.mesh.records.own.get() else {
             return Err(TakeOverError::NoController);
         };
         if from.is_none()
@@ -276,8 +300,8 @@ impl Mesh {
     ///
     /// # Errors
     /// [`TakeOverError`]; nothing was changed.
-    pub async fn reset(&self) -> Result<TakenOver, TakeOverError> {
-        let Some(OwnRecords::Store(store)) = self.records.get() else {
+    pub async fn reset(self) -> Result<TakenOver, TakeOverError> {
+        let Some(OwnRecords::Store(store)) = self.mesh.records.own.get() else {
             return Err(TakeOverError::NoController);
         };
         let others = self.others_with_records(store);
@@ -303,14 +327,14 @@ impl Mesh {
         })
     }
 
-    async fn count_of(&self, store: &Store) -> usize {
+    async fn count_of(self, store: &Store) -> usize {
         let all = crate::desired::read_all(store, &[""]).await;
         all.map_or(0, |(entries, _)| entries.len())
     }
 
     /// Fetches the copy that another host has.
-    async fn copy_of(&self, member: &Member) -> Result<Replica, String> {
-        let group = self.host(
+    async fn copy_of(self, member: &Member) -> Result<Replica, String> {
+        let group = self.mesh.host(
             &member
                 .host
                 .name
@@ -319,7 +343,7 @@ impl Mesh {
         );
         let reach = group.reach().ok_or("it can't be reached")?;
         let call = |body: Bytes, wait: Duration| {
-            let call = records_call(self, COPY, body, wait);
+            let call = records_call(self.mesh, COPY, body, wait);
             let reach = reach.clone();
             async move {
                 let answer = reach.client.call(&reach.targets, call).await?;

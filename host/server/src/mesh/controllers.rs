@@ -75,45 +75,51 @@ impl Peers for Sender {
     }
 }
 
-impl Mesh {
+/// This host among the controllers that share the control store.
+#[derive(Clone, Copy)]
+pub struct Controllers<'a> {
+    pub(super) mesh: &'a Mesh,
+}
+
+impl<'a> Controllers<'a> {
     /// The control store, if this host is a controller.
-    pub(crate) fn store(&self) -> Option<&Store> {
-        match self.records.get()? {
+    pub(crate) fn store(self) -> Option<&'a Store> {
+        match self.mesh.records.own.get()? {
             OwnRecords::Store(store) => Some(store),
             OwnRecords::Copy(_) => None,
         }
     }
 
     /// What this controller knows of the others; `None` on other hosts.
-    pub(crate) fn controllers(&self) -> Option<Status> {
+    pub(crate) fn status(self) -> Option<Status> {
         self.store().map(|store| store.status().borrow().clone())
     }
 
     /// Whether this host decides the order of changes, and does what is done once in a lattice.
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn leads(self) -> bool {
         self.store()
             .is_some_and(|store| store.status().borrow().is_leader())
     }
 
     /// The host to which this one passes changes on: the leader, or any controller, which knows it. Waits for an election.
     /// `None` if there is none.
-    pub(crate) async fn leader(&self) -> Option<Arc<HostGroup>> {
+    pub(crate) async fn leader(self) -> Option<Arc<HostGroup>> {
         let Some(store) = self
             .store()
             .filter(|store| store.status().borrow().fault.is_none())
         else {
-            return self.controller();
+            return self.mesh.controller();
         };
         // Only a live leader answers this: the one that this host knows may be gone.
         let answered = tokio::time::timeout(LEADER_WAIT, store.sync()).await;
         answered.ok()?.ok()?;
         let name = store.status().borrow().leader_name()?.parse().ok()?;
-        Some(self.host(&name))
+        Some(self.mesh.host(&name))
     }
 
     /// Whether this controller is part of no store, and there is one that it can join.
-    pub(super) fn joins(&self) -> bool {
-        let is_member = self.controllers().is_none_or(|status| status.is_member());
+    pub(super) fn joins(self) -> bool {
+        let is_member = self.status().is_none_or(|status| status.is_member());
         !is_member
             && self
                 .other_controllers()
@@ -122,14 +128,14 @@ impl Mesh {
     }
 
     /// A controller without a store, which waits for an operator.
-    pub(crate) fn empty_controller(&self) -> Option<Arc<HostGroup>> {
+    pub(crate) fn empty_controller(self) -> Option<Arc<HostGroup>> {
         let others = self.other_controllers();
-        Some(self.host(&others.first()?.host.name.parse().ok()?))
+        Some(self.mesh.host(&others.first()?.host.name.parse().ok()?))
     }
 
     /// How many controllers decide on a store, as they say; 0 if none is there.
-    pub(super) fn voters_of(&self, store: &str) -> usize {
-        let members = self.members();
+    pub(super) fn voters_of(self, store: &str) -> usize {
+        let members = self.mesh.members();
         let told = members
             .iter()
             .filter(|member| member.details.store.as_deref() == Some(store));
@@ -139,19 +145,19 @@ impl Mesh {
     }
 
     /// The other hosts that are controllers.
-    fn other_controllers(&self) -> Vec<Member> {
-        let members = self.members();
+    fn other_controllers(self) -> Vec<Member> {
+        let members = self.mesh.members();
         let others = members.iter().filter(|member| {
             member.host.controller
-                && member.host.name != self.name.as_str()
+                && member.host.name != self.mesh.name.as_str()
                 && member.standing != Standing::Leaving
         });
         others.cloned().collect()
     }
 
     /// Why the controllers don't work together as they should, if so.
-    pub(super) fn controllers_fault(&self) -> Option<String> {
-        let (store, status) = (self.store()?, self.controllers()?);
+    pub(super) fn controllers_fault(self) -> Option<String> {
+        let (store, status) = (self.store()?, self.status()?);
         if let Some(fault) = &status.fault {
             return Some(format!("this controller takes no part: {fault}"));
         }
@@ -204,7 +210,7 @@ impl Mesh {
     }
 
     /// What to do about a control store that can't be written, though it can be read.
-    pub(super) fn full_disk(&self) -> Option<String> {
+    pub(super) fn full_disk(self) -> Option<String> {
         let cause = self.store()?.disk_failure()?;
         Some(format!(
             "the control store of this host could not be written in the last minute ({cause}): look at the space on the disk of \
@@ -214,8 +220,8 @@ impl Mesh {
 
     /// Says that a message to another controller does not fit into a NATS message. That happens only if the limit was
     /// lowered after the change was accepted, or if an older version accepted it.
-    pub(super) fn oversized_message(&self) -> Option<String> {
-        let (at, len, len_max) = *self.oversized.load_full()?;
+    pub(super) fn oversized_message(self) -> Option<String> {
+        let (at, len, len_max) = *self.mesh.faults.oversized.load_full()?;
         (at.elapsed() < OVERSIZED_SHOWN).then(|| {
             format!(
                 "a change of {len} bytes cannot be sent to the other controllers, because NATS accepts only {len_max} bytes \
@@ -226,8 +232,8 @@ impl Mesh {
 
     /// What to do about a controller that is away, as the leader knows. The others work as they should, so this is no
     /// [`fault`](Self::fault) of this host.
-    pub(super) fn silent_controller(&self) -> Option<String> {
-        let status = self.controllers()?;
+    pub(super) fn silent_controller(self) -> Option<String> {
+        let status = self.status()?;
         let others = self.other_controllers();
         // A new leader has not heard all of them yet.
         let is_there = |name: &str| {
@@ -239,10 +245,10 @@ impl Mesh {
     }
 
     /// A host whose version can't do what [`super::Details::level`] numbers as `level`.
-    pub(super) fn older_host(&self, level: u32) -> Option<String> {
-        let members = self.members();
+    pub(super) fn older_host(self, level: u32) -> Option<String> {
+        let members = self.mesh.members();
         let old = members.iter().find(|member| {
-            member.host.name != self.name.as_str()
+            member.host.name != self.mesh.name.as_str()
                 && member.details.level < level
                 && !member.details.http.is_empty()
         });
@@ -250,7 +256,7 @@ impl Mesh {
     }
 
     /// Takes part in the control store until `stop`.
-    pub(crate) async fn run_controller(self: Arc<Self>, stop: CancellationToken) {
+    pub(crate) async fn run(self, stop: CancellationToken) {
         let Some(store) = self.store().cloned() else {
             return;
         };
@@ -258,30 +264,30 @@ impl Mesh {
             tokio::join!(
                 self.find_store(&store),
                 self.exchange(&store),
-                self.record_files(&store),
+                self.mesh.homes().record_files(&store),
                 self.catch_up(&store)
             );
         };
         // A controller must not vote before it knows that no other process has its identity, nor after it has met one.
         let part = async {
-            while self.joined.load().is_none() {
+            while self.mesh.joined.load().is_none() {
                 sleep(LOOK_INTERVAL).await;
             }
             part.await;
         };
         tokio::select! {
             () = stop.cancelled() => {}
-            _ = self.duplicate_found() => {}
+            _ = self.mesh.identity().duplicate_found() => {}
             () = part => {}
         }
     }
 
     /// Waits until this controller has had every change that was acknowledged before it started.
-    async fn catch_up(&self, store: &Store) {
+    async fn catch_up(self, store: &Store) {
         let mut status = store.status();
         while status.wait_for(Status::is_member).await.is_ok() {
             if store.sync().await.is_ok() {
-                self.has_caught_up.store(true, Relaxed);
+                self.mesh.records.has_caught_up.store(true, Relaxed);
                 return;
             }
             sleep(LOOK_INTERVAL).await;
@@ -289,7 +295,7 @@ impl Mesh {
     }
 
     /// Finds a store for a controller that has none, or whose store was replaced. Never returns.
-    async fn find_store(&self, store: &Store) {
+    async fn find_store(self, store: &Store) {
         let status = store.status().borrow().clone();
         if !status.members.is_empty() && !status.is_member() {
             // It was removed, and started as a controller again.
@@ -337,14 +343,14 @@ impl Mesh {
         }
     }
 
-    fn next_step(&self, store: &Store) -> NextStep {
-        let Some(joined) = self.joined.load_full() else {
+    fn next_step(self, store: &Store) -> NextStep {
+        let Some(joined) = self.mesh.joined.load_full() else {
             return NextStep::Wait;
         };
         let has_own_name = |member: &&Member| {
-            member.host.name == self.name.as_str() && member.host.address != joined.address
+            member.host.name == self.mesh.name.as_str() && member.host.address != joined.address
         };
-        if self.members().iter().any(|member| has_own_name(&member)) {
+        if self.mesh.members().iter().any(|member| has_own_name(&member)) {
             // Its previous run, or a host that was given its name by mistake.
             return NextStep::Wait;
         }
@@ -360,7 +366,7 @@ impl Mesh {
                 None => NextStep::Join(NodeId(peer)),
             };
         }
-        let known_after = match self.was_first() {
+        let known_after = match self.mesh.was_first() {
             true => FIRST_WAIT,
             false => JOIN_WAIT,
         };
@@ -368,8 +374,8 @@ impl Mesh {
         let is_known = joined.since + known_after <= Instant::now();
         let is_first = others
             .iter()
-            .all(|member| *member.host.name > *self.name.as_str());
-        let is_complete = others.len() + 1 >= self.settings.bootstrap_expect;
+            .all(|member| *member.host.name > *self.mesh.name.as_str());
+        let is_complete = others.len() + 1 >= self.mesh.settings.bootstrap_expect;
         if !(is_known && is_first && is_complete) {
             return NextStep::Wait;
         }
@@ -380,7 +386,7 @@ impl Mesh {
                 _ => NextStep::Wait,
             };
         }
-        match self.others_with_records(store).is_empty() {
+        match self.mesh.records().others_with_records(store).is_empty() {
             true => NextStep::Form,
             false => NextStep::Wait,
         }
@@ -388,8 +394,8 @@ impl Mesh {
 
     /// Whether another controller has a store that replaces this host's: at an operator's command, or because both were
     /// made at the same moment and this one is still empty.
-    async fn is_replaced(&self, status: &Status) -> bool {
-        let own = self.position();
+    async fn is_replaced(self, status: &Status) -> bool {
+        let own = self.mesh.records().position();
         let others = self.other_controllers();
         let other = others.iter().find(|member| {
             member.details.is_member && member.details.store.as_deref() != Some(own.store.as_str())
@@ -400,7 +406,7 @@ impl Mesh {
         if own.index == Index(0) {
             // Of two empty ones, that of the host with the first name stays.
             return status.members.len() == 1
-                && (other.details.applied > 0 || *other.host.name < *self.name.as_str());
+                && (other.details.applied > 0 || *other.host.name < *self.mesh.name.as_str());
         }
         let request = RecordsRequest {
             copy: own,
@@ -412,11 +418,11 @@ impl Mesh {
             .name
             .parse()
             .ok()
-            .and_then(|name| self.host(&name).reach())
+            .and_then(|name| self.mesh.host(&name).reach())
         else {
             return false;
         };
-        let call = records_call(self, "follow", request.encode(), Duration::from_secs(2));
+        let call = records_call(self.mesh, "follow", request.encode(), Duration::from_secs(2));
         let answered = reach.client.call(&reach.targets, call).await;
         let reply = answered
             .ok()
@@ -428,7 +434,7 @@ impl Mesh {
 
     /// Carries messages between this store and those of the other controllers, on a connection of its own, so that calls
     /// don't delay them. Never returns.
-    async fn exchange(&self, store: &Store) {
+    async fn exchange(self, store: &Store) {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
             match self.exchange_once(store).await {
@@ -442,16 +448,16 @@ impl Mesh {
     }
 
     /// Returns when the connection is closed, or the store has another id.
-    async fn exchange_once(&self, store: &Store) -> Result<(), String> {
+    async fn exchange_once(self, store: &Store) -> Result<(), String> {
         let text = |error: &dyn std::error::Error| error_chain(error);
-        let settings = self.settings.nats(self.name.as_str(), Role::Control);
+        let settings = self.mesh.settings.nats(self.mesh.name.as_str(), Role::Control);
         let transport = NatsTransport::connect(&settings)
             .await
             .map_err(|error| text(&error))?;
         let mut status = store.status();
         let node = status.borrow_and_update().node;
         let node = node.ok_or("the control store has not started")?;
-        let subjects = &self.settings.subjects;
+        let subjects = &self.mesh.settings.subjects;
         let own = subjects.raft(&node.to_string()).map_err(|error| text(&error))?;
         let mut incoming = transport
             .subscribe(own, MESSAGES_MAX)
@@ -474,7 +480,9 @@ impl Mesh {
                 };
                 let (len, len_max) = (message.len(), transport.payload_len_max());
                 if len > len_max {
-                    self.oversized
+                    self.mesh
+                        .faults
+                        .oversized
                         .store(Some(Arc::new((Instant::now(), len, len_max))));
                 }
                 match transport.publish(&subject, message).await {

@@ -15,7 +15,7 @@ use weft_lattice::subject::Address;
 use weft_runtime::digest::Digest;
 
 use super::Mesh;
-use crate::reconcile::Progress;
+use crate::progress::Progress;
 
 /// Delay before copies are checked: several hosts often start or stop together.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
@@ -34,17 +34,17 @@ pub(super) async fn maintain_second_copies(
         loop {
             sleep(SETTLE_TIME).await;
             let mut wanted = deployed(&progress.borrow_and_update());
-            if !mesh.leads() {
+            if !mesh.controllers().leads() {
                 wanted.clear();
             }
-            let hosts = mesh.sources();
+            let hosts = mesh.artifacts().sources();
             copies.retain(|digest, host| wanted.contains(digest) && hosts.contains(host));
             let mut single = 0_u64;
             for digest in wanted {
                 if copies.contains_key(&digest) {
                     continue;
                 }
-                match mesh.copy(digest, &hosts).await {
+                match mesh.artifacts().copy(digest, &hosts).await {
                     Ok(Some(host)) => {
                         copies.insert(digest, host);
                     }
@@ -58,7 +58,7 @@ pub(super) async fn maintain_second_copies(
             mesh.single_copies.store(single, Relaxed);
             let retry = async {
                 match single {
-                    0 if mesh.leads() => std::future::pending().await,
+                    0 if mesh.controllers().leads() => std::future::pending().await,
                     // Or until this host may have become the leader.
                     _ => sleep(RETRY_INTERVAL).await,
                 }

@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use weft_compose::capability::{has_files, is_single_host};
+use weft_compose::encoding::{VERSION, decode, encode};
 use weft_compose::manifest::HostSelector;
-use weft_compose::record::{HomeRecord, ProviderRecord, VERSION, decode, encode, has_labels};
+use weft_compose::placement::has_labels;
+use weft_compose::record::{HomeRecord, ProviderRecord};
 use weft_compose::{HostName, MigrationRecord, ProviderName, key};
 use weft_control::Store;
 use weft_lattice::control::{ControlStore as _, Expected, Transaction};
@@ -37,30 +39,40 @@ pub(crate) fn home_record(provider: &ProviderName, host: &HostName) -> HomeRecor
     }
 }
 
-impl Mesh {
+/// Chooses and finds the hosts that have the data of providers.
+#[derive(Clone, Copy)]
+pub struct Homes<'a> {
+    pub(super) mesh: &'a Mesh,
+}
+
+impl Homes<'_> {
     /// The host with the data of a provider whose record names `host`. `None` while it is unknown.
-    pub(crate) fn home_of(&self, host: Option<&HostName>) -> Option<HostName> {
+    pub(crate) fn home_of(self, host: Option<&HostName>) -> Option<HostName> {
         host.cloned().or_else(|| self.first_controller()?.parse().ok())
     }
 
     /// Whether this host has the data of a provider. `None` while a controller does not know: it must not make new files
     /// then.
-    pub(crate) fn is_home(&self, record: &ProviderRecord) -> Option<bool> {
+    pub(crate) fn is_home(self, record: &ProviderRecord) -> Option<bool> {
         match self.home_of(record.host.as_ref()) {
-            Some(home) => Some(home == self.name),
-            None => self.store().is_none().then_some(false),
+            Some(home) => Some(home == self.mesh.name),
+            None => self.mesh.controllers().store().is_none().then_some(false),
         }
     }
 
     /// The host with the data of providers whose record names none: the first controller. With a single controller of
     /// Weft 0.1.0, that is the controller.
-    pub(super) fn first_controller(&self) -> Option<String> {
-        let own = self.store().map(|store| store.status().borrow().home.clone());
+    pub(super) fn first_controller(self) -> Option<String> {
+        let own = self
+            .mesh
+            .controllers()
+            .store()
+            .map(|store| store.status().borrow().home.clone());
         if let Some(own) = own {
             // A controller without a store is the first one, or will learn it.
             return Some(own).filter(|home| !home.is_empty());
         }
-        let members = self.members();
+        let members = self.mesh.members();
         let mut controllers = members.iter().filter(|member| member.host.controller);
         let told = controllers.clone().find_map(|member| member.details.home.clone());
         told.or_else(|| controllers.next().map(|member| member.host.name.clone()))
@@ -72,12 +84,12 @@ impl Mesh {
     /// # Errors
     /// If there is none; the text says why.
     pub(crate) fn choose_home(
-        &self,
+        self,
         wanted: &HostSelector,
         before: Option<&HostName>,
         others: &BTreeMap<HostName, usize>,
     ) -> Result<HostName, String> {
-        let members = self.members();
+        let members = self.mesh.members();
         let is_there = |member: &&Member| member.is_there();
         let chosen = match (&wanted.host, before) {
             (Some(host), _) if self.is_there(host) => host.clone(),
@@ -85,7 +97,7 @@ impl Mesh {
             (None, Some(before)) => before.clone(),
             (None, None) if wanted.labels.is_empty() => {
                 let first = self.home_of(None).filter(|first| self.is_there(first));
-                first.unwrap_or_else(|| self.name.clone())
+                first.unwrap_or_else(|| self.mesh.name.clone())
             }
             (None, None) => {
                 let suitable = members.iter().filter(is_there).filter_map(|member| {
@@ -104,15 +116,15 @@ impl Mesh {
     }
 
     /// Whether a host is there.
-    pub(crate) fn is_there(&self, host: &HostName) -> bool {
-        let members = self.members();
+    pub(crate) fn is_there(self, host: &HostName) -> bool {
+        let members = self.mesh.members();
         let mut there = members.iter().filter(|member| member.is_there());
-        *host == self.name || there.any(|member| member.host.name == host.as_str())
+        *host == self.mesh.name || there.any(|member| member.host.name == host.as_str())
     }
 
     /// Says that a host is not there, and which ones are.
-    pub(crate) fn not_there(&self, host: &HostName) -> String {
-        let members = self.members();
+    pub(crate) fn not_there(self, host: &HostName) -> String {
+        let members = self.mesh.members();
         let names: BTreeSet<&str> = members.iter().map(|member| member.host.name.as_str()).collect();
         let names: Vec<&str> = names.into_iter().collect();
         format!("no host `{host}` is there; there are {}", names.join(", "))
@@ -122,8 +134,8 @@ impl Mesh {
     ///
     /// # Errors
     /// If not; the text says why.
-    pub(crate) fn check_home_is_known(&self, host: &HostName) -> Result<(), String> {
-        match self.older_host(KNOWS_HOMES) {
+    pub(crate) fn check_home_is_known(self, host: &HostName) -> Result<(), String> {
+        match self.mesh.controllers().older_host(KNOWS_HOMES) {
             Some(old) if self.home_of(None).as_ref() != Some(host) => Err(format!(
                 "{old} runs a version that looks for such data on the controller only: update it first"
             )),
@@ -132,7 +144,7 @@ impl Mesh {
     }
 
     /// The hosts with data of providers, each with the number of these.
-    pub(crate) fn homes(&self, desired: &Desired) -> BTreeMap<HostName, usize> {
+    pub(crate) fn counts(self, desired: &Desired) -> BTreeMap<HostName, usize> {
         let mut homes = BTreeMap::new();
         let stored = desired
             .providers
@@ -146,7 +158,7 @@ impl Mesh {
 
     /// Providers whose data is on a host that is not there, with that host and since when, in seconds since 1970. Empty
     /// while this host can't know.
-    pub(crate) fn unreachable_homes(&self, desired: &Desired) -> BTreeMap<(ProviderName, HostName), u64> {
+    pub(crate) fn unreachable_homes(self, desired: &Desired) -> BTreeMap<(ProviderName, HostName), u64> {
         let there = self.names_of_members();
         let absent = there.iter().flat_map(|there| {
             let stored = desired
@@ -158,22 +170,22 @@ impl Mesh {
                 (!there.contains(home.as_str())).then(|| (record.name.clone(), home))
             })
         });
-        self.unreachable_homes.update(absent)
+        self.mesh.faults.unreachable_homes.update(absent)
     }
 
     /// The names of the hosts that are there; `None` while this host can't know.
-    pub(super) fn names_of_members(&self) -> Option<BTreeSet<String>> {
-        let joined = self.joined.load_full()?;
+    pub(super) fn names_of_members(self) -> Option<BTreeSet<String>> {
+        let joined = self.mesh.joined.load_full()?;
         let knows = joined.is_connected() && joined.since.elapsed() >= super::SETTLED_AFTER;
         knows.then(|| {
-            let members = self.members();
+            let members = self.mesh.members();
             let there = members.iter().filter(|member| member.is_there());
             there.map(|member| member.host.name.clone()).collect()
         })
     }
 
     /// Providers whose files this host has, below `folder`, without the control store knowing.
-    pub(super) fn unrecorded_files(&self, desired: &Desired, folder: &Path) -> Vec<String> {
+    pub(super) fn unrecorded_files(self, desired: &Desired, folder: &Path) -> Vec<String> {
         let unrecorded = desired
             .providers
             .values()
@@ -189,13 +201,13 @@ impl Mesh {
     }
 
     /// As the leader, records the files that hosts report. Never returns.
-    pub(super) async fn record_files(&self, store: &Store) {
+    pub(super) async fn record_files(self, store: &Store) {
         loop {
             sleep(RECORD_INTERVAL).await;
-            if !self.leads() {
+            if !self.mesh.controllers().leads() {
                 continue;
             }
-            for member in self.members().iter() {
+            for member in self.mesh.members().iter() {
                 let Ok(host) = member.host.name.parse::<HostName>() else {
                     continue;
                 };
@@ -213,7 +225,7 @@ impl Mesh {
         }
     }
 
-    async fn record_file(&self, store: &Store, host: &HostName, name: &str) -> Result<(), String> {
+    async fn record_file(self, store: &Store, host: &HostName, name: &str) -> Result<(), String> {
         let text = |error: &dyn std::error::Error| error.to_string();
         let name: ProviderName = name.parse().map_err(|error| text(&error))?;
         let (provider_key, migration_key) = (key::provider(&name), key::migration(&name));

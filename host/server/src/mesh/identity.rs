@@ -7,9 +7,10 @@
 //! if one does. That misses a process that is paused, cut off or of an older version, so the hosts also watch the member
 //! list: when two live processes with one name meet, the one that started later stops.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use weft_api::Host;
 use weft_lattice::envelope::Standing;
@@ -39,36 +40,56 @@ pub struct DuplicateHost {
     address: String,
 }
 
-impl Mesh {
+/// What a host knows about processes with its name.
+pub(super) struct IdentityState {
+    /// When this process started.
+    started: Instant,
+    /// The earlier process with this host's identity, once one was found.
+    duplicate: watch::Sender<Option<DuplicateHost>>,
+}
+
+impl IdentityState {
+    pub(super) fn new(started: Instant) -> Self {
+        Self {
+            started,
+            duplicate: watch::Sender::new(None),
+        }
+    }
+}
+
+/// Finds another process that runs under this host's name.
+#[derive(Clone, Copy)]
+pub struct Identity<'a> {
+    pub(super) mesh: &'a Mesh,
+}
+
+impl Identity<'_> {
     /// Returns the other process that answers on the subject of this host's name, if there is one.
-    pub(super) async fn find_duplicate(
-        &self,
-        client: &Client,
-    ) -> Result<Option<DuplicateHost>, SubjectError> {
-        let subject = self.settings.subjects.identity(self.name.as_str())?;
+    pub(super) async fn find_duplicate(self, client: &Client) -> Result<Option<DuplicateHost>, SubjectError> {
+        let subject = self.mesh.settings.subjects.identity(self.mesh.name.as_str())?;
         let answered = client
-            .call(&client.subject_targets(subject), self.find(HOST_TARGET))
+            .call(&client.subject_targets(subject), self.mesh.find(HOST_TARGET))
             .await;
         Ok(answered.ok().map(|answer| DuplicateHost {
-            name: self.name.to_string(),
+            name: self.mesh.name.to_string(),
             address: String::from_utf8_lossy(&answer.body).into_owned(),
         }))
     }
 
     /// Watches for an earlier process with this host's name, and reports it through [`Self::duplicate_found`].
-    pub(super) async fn watch_identity(&self) {
+    pub(super) async fn watch_identity(self) {
         loop {
             sleep(CHECK_INTERVAL).await;
-            let (members, own) = (self.members(), self.address().unwrap_or_default());
+            let (members, own) = (self.mesh.members(), self.mesh.address().unwrap_or_default());
             let others = members.iter().filter(|member| {
-                member.host.name == self.name.as_str()
+                member.host.name == self.mesh.name.as_str()
                     && member.host.address.as_str() != own
                     && member.standing == Standing::Alive
             });
             let earlier = others.map(async |other| self.is_earlier(other, &own).await.then_some(other));
             if let Some(other) = join_all(earlier).await.into_iter().flatten().next() {
                 return self.set_duplicate(DuplicateHost {
-                    name: self.name.to_string(),
+                    name: self.mesh.name.to_string(),
                     address: other.host.address.to_string(),
                 });
             }
@@ -76,26 +97,26 @@ impl Mesh {
     }
 
     /// Whether `other` answers and started before this process. A previous run of this host does not answer.
-    async fn is_earlier(&self, other: &Member, own_address: &str) -> bool {
-        let answered = timeout(ANSWER_WAIT, self.ask_run::<Host>(other, "/v1/host")).await;
+    async fn is_earlier(self, other: &Member, own_address: &str) -> bool {
+        let answered = timeout(ANSWER_WAIT, self.mesh.peers().ask_run::<Host>(other, "/v1/host")).await;
         let Some(uptime_s) = answered.ok().flatten().and_then(|host| host.uptime_s) else {
             return false;
         };
-        let own_uptime_s = self.started.elapsed().as_secs();
+        let own_uptime_s = self.mesh.identity.started.elapsed().as_secs();
         if uptime_s.abs_diff(own_uptime_s) <= SAME_AGE_S {
             return other.host.address.as_str() < own_address;
         }
         uptime_s > own_uptime_s
     }
 
-    pub(super) fn set_duplicate(&self, duplicate: DuplicateHost) {
+    pub(super) fn set_duplicate(self, duplicate: DuplicateHost) {
         tracing::error!(error = %duplicate, "this host stops");
-        self.duplicate.send_replace(Some(duplicate));
+        self.mesh.identity.duplicate.send_replace(Some(duplicate));
     }
 
     /// Waits until this host has to stop, because an earlier process has its identity.
-    pub async fn duplicate_found(&self) -> DuplicateHost {
-        let mut duplicate = self.duplicate.subscribe();
+    pub async fn duplicate_found(self) -> DuplicateHost {
+        let mut duplicate = self.mesh.identity.duplicate.subscribe();
         loop {
             if let Some(found) = duplicate.borrow_and_update().clone() {
                 return found;

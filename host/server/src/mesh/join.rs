@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -27,14 +28,12 @@ use weft_observability::metrics::{ConnectionReport, MeshReport};
 use weft_runtime::artifact::Components;
 use weft_runtime::group::{HOST_NAMESPACE, RemoteHost, View};
 
-use super::copies;
 use super::details::{Details, LEVEL};
 use super::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HostService, HostServiceHandle};
-use super::{DuplicateHost, Member, Mesh, locality_of};
-use crate::admin;
-use crate::capacity::Utilization;
+use super::{DuplicateHost, Member, Mesh, copies, locality_of};
 use crate::desired::Desired;
-use crate::reconcile::Progress;
+use crate::progress::Progress;
+use crate::utilization::Utilization;
 
 /// First wait before a retry; it doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(500);
@@ -115,22 +114,22 @@ impl Joined {
             fetched: [("ok", artifacts.fetched), ("failed", artifacts.failed)],
             artifact_bytes: artifacts.served_bytes,
             single_copies: mesh.single_copies.load(Relaxed),
-            controller: mesh.controllers().map(|status| {
+            controller: mesh.controllers().status().map(|status| {
                 let voters = status
                     .members
                     .iter()
                     .filter(|member| member.role == weft_control::Role::Voter);
                 (status.is_leader(), voters.count() as u64, status.term)
             }),
-            fronts: mesh.fronts.report(),
-            tools: mesh.tools.report(),
-            answers_kept: mesh.rests.count(),
+            fronts: mesh.clients.calls.report(),
+            tools: mesh.clients.tools.report(),
+            answers_kept: mesh.clients.continuations.count(),
         }
     }
 
     /// Takes the handles that serve clients which are not hosts. Empty after the first call.
     fn take_clients(&self) -> Vec<Serving> {
-        std::mem::take(&mut *self.clients.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.clients.lock())
     }
 
     /// Calls other hosts.
@@ -225,7 +224,7 @@ impl Mesh {
             stamps,
             rand_u64(),
         );
-        if let Some(duplicate) = self.find_duplicate(&client).await? {
+        if let Some(duplicate) = self.identity().find_duplicate(&client).await? {
             return Err(JoinError::Duplicate(duplicate));
         }
         let _ = links.service.address.set(address.to_string());
@@ -247,7 +246,9 @@ impl Mesh {
         ];
         if settings.controller {
             let subject = subjects.controller();
-            self.was_first.store(self.is_first(&client).await?, Relaxed);
+            self.roster
+                .was_first
+                .store(self.is_first(&client).await?, Relaxed);
             serving.push(server.serve_scoped(&calls, subject, HOST_NAMESPACE).await?);
         }
         let clients = Mutex::new(server.serve_clients(&calls, &subjects).await?);
@@ -278,7 +279,7 @@ impl Mesh {
             Some(mesh.joined.load_full()?.report(&mesh))
         });
         self.joined.store(Some(joined.clone()));
-        *self.fault.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.faults.join.lock() = None;
         tracing::info!(
             lattice = settings.lattice,
             address = %joined.address,
@@ -291,7 +292,7 @@ impl Mesh {
             is_new: true,
             has_name_conflict: false,
         };
-        *self.participant.lock().unwrap_or_else(PoisonError::into_inner) = Some(participant);
+        *self.participant.lock() = Some(participant);
         Ok(())
     }
 
@@ -338,7 +339,7 @@ impl Mesh {
 
     /// A call that asks which host answers.
     pub(super) fn find(&self, target: &str) -> Call {
-        let mut find = admin::lattice::call(target, self.name.as_str());
+        let mut find = super::api_call(target, self.name.as_str());
         find.interface = ADDRESS.to_owned();
         find.deadline = tokio::time::Instant::now() + CONTROLLER_ANSWERS;
         find
@@ -348,11 +349,7 @@ impl Mesh {
     pub async fn run(self: Arc<Self>, links: JoinContext, stop: CancellationToken) {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
-            let participant = self
-                .participant
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take();
+            let participant = self.participant.lock().take();
             if let Some(participant) = participant {
                 let members = participant.joined.membership.changes();
                 let copies = async {
@@ -360,17 +357,17 @@ impl Mesh {
                         copies::maintain_second_copies(&self, members, links.progress.clone(), &stop).await;
                     }
                 };
-                let identity = stop.run_until_cancelled(self.watch_identity());
+                let identity = stop.run_until_cancelled(self.identity().watch_identity());
                 tokio::join!(participant.run(&links, &stop), copies, identity);
                 return;
             }
             match self.join(&links).await {
                 Ok(()) => continue,
-                Err(JoinError::Duplicate(duplicate)) => return self.set_duplicate(duplicate),
+                Err(JoinError::Duplicate(duplicate)) => return self.identity().set_duplicate(duplicate),
                 Err(error) => {
                     let error = error_chain(&error);
                     tracing::error!(error, "failed to join the lattice: retrying");
-                    *self.fault.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+                    *self.faults.join.lock() = Some(error);
                 }
             }
             tokio::select! {
@@ -380,22 +377,30 @@ impl Mesh {
         }
     }
 
-    /// Refuses new calls, and reports that. Returns when running calls have ended and their callers have the results.
-    pub async fn drain(&self, limit: Duration) -> bool {
+    /// Refuses new calls, and reports that. Returns when running calls have ended and their callers have the results,
+    /// or `false` at the `deadline`.
+    pub async fn drain(&self, deadline: Instant) -> bool {
         let Some(joined) = self.joined.load_full() else {
             return true;
         };
         // Clients are not notified that this host leaves, so it stops receiving their requests before it refuses any.
         let clients = joined.take_clients().into_iter().map(Serving::finish);
-        let _ = tokio::time::timeout(CLIENTS_END, futures::future::join_all(clients)).await;
+        let _ = tokio::time::timeout_at(
+            deadline.min(Instant::now() + CLIENTS_END),
+            futures::future::join_all(clients),
+        )
+        .await;
         joined.membership.set_standing(Standing::Leaving);
-        joined.server.drain(limit).await
+        joined
+            .server
+            .drain(deadline.saturating_duration_since(Instant::now()))
+            .await
     }
 
     fn details(&self, links: &JoinContext) -> Details {
         let progress = links.progress.borrow();
-        let position = self.position();
-        let controllers = self.controllers();
+        let position = self.records().position();
+        let controllers = self.controllers().status();
         Details {
             name: self.name.to_string(),
             labels: self.settings.labels.clone(),
@@ -405,7 +410,7 @@ impl Mesh {
             applied: progress.applied.0,
             conditions: progress.all_conditions().len(),
             store: Some(position.store).filter(|store| !store.is_empty()),
-            refuses: self.refused(),
+            refuses: self.records().refused(),
             node: controllers
                 .as_ref()
                 .and_then(|status| status.node)
@@ -420,7 +425,9 @@ impl Mesh {
                 .filter(|home| !home.is_empty()),
             level: LEVEL,
             utilization: Some(links.utilization.percent()),
-            unrecorded_files: self.unrecorded_files(&progress.desired, &links.provider_folder),
+            unrecorded_files: self
+                .homes()
+                .unrecorded_files(&progress.desired, &links.provider_folder),
         }
     }
 }
@@ -456,7 +463,7 @@ impl Participant {
                     }
                     Err(broadcast::error::RecvError::Closed) => break,
                 },
-                _ = again.tick() => self.mesh.rests.sweep(),
+                _ = again.tick() => self.mesh.clients.continuations.sweep(),
                 moved = progress.changed() => if moved.is_err() { break },
             }
             let now = self.mesh.details(links);
@@ -479,13 +486,13 @@ impl Participant {
         if member.standing == Standing::Gone {
             self.joined.server.peer_gone(&member.address);
             self.joined.streams.peer_gone(&member.address);
-            self.mesh.provider_user_gone(&member.address);
+            self.mesh.providers().provider_user_gone(&member.address);
         }
     }
 
     /// Updates this host's view of the members.
     fn refresh(&mut self) {
-        let (before, is_isolated) = (self.mesh.members.load(), self.joined.is_isolated());
+        let (before, is_isolated) = (self.mesh.roster.members.load(), self.joined.is_isolated());
         let suspects: BTreeMap<_, _> = before
             .iter()
             .filter_map(|member| Some((&member.host.address, member.suspect_since?)))
@@ -543,20 +550,16 @@ impl Participant {
             // Otherwise, a host with the controller's name would be asked for the records in its place.
             let is_it = |name: &str| controllers.iter().any(|controller| controller.as_str() == name);
             neighbours.retain(|neighbour| neighbour.controller || !is_it(&neighbour.name));
-            self.mesh.groups.update(Some(View {
+            self.mesh.roster.groups.update(Some(View {
                 client: self.joined.client.clone(),
                 streams: self.joined.streams.clone(),
                 neighbours,
             }));
             let group = (!controllers.is_empty())
                 .then(|| self.mesh.group(HOST_NAMESPACE, Some(Arc::new(controllers))));
-            *self
-                .mesh
-                .controller
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = group;
+            *self.mesh.roster.controller.lock() = group;
         }
-        self.mesh.members.store(Arc::new(members));
+        self.mesh.roster.members.store(Arc::new(members));
         let name_conflict = self.mesh.name_conflict(&self.joined);
         if let Some(fault) = name_conflict.as_ref().filter(|_| !self.has_name_conflict) {
             tracing::error!(fault, "two hosts have the same name");
@@ -567,7 +570,7 @@ impl Participant {
             if let Some(fault) = self.mesh.control_fault().filter(|_| !is_new) {
                 tracing::warn!(fault, "the control store is not as it should be");
             }
-            self.mesh.update_provider_locations();
+            self.mesh.providers().update_provider_locations();
         }
     }
 
@@ -577,8 +580,8 @@ impl Participant {
         // The heartbeat that reports it must be sent before the connection is closed.
         tokio::time::sleep(Duration::from_millis(100)).await;
         self.mesh.joined.store(None);
-        self.mesh.rests.clear();
-        self.mesh.groups.update(None);
+        self.mesh.clients.continuations.clear();
+        self.mesh.roster.groups.update(None);
         drop(self.serving);
         self.joined.namespaces.lock().await.clear();
         drop(self.joined.take_clients());

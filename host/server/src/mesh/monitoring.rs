@@ -20,25 +20,31 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How long a NATS server may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Mesh {
+/// Collects facts about the lattice, and keeps traces on all hosts.
+#[derive(Clone, Copy)]
+pub struct LatticeMonitor<'a> {
+    pub(super) mesh: &'a Mesh,
+}
+
+impl LatticeMonitor<'_> {
     /// Has all hosts retain the spans of these requests. If that fails, their traces lack those of other hosts.
-    pub(crate) async fn announce_traces(&self, roots: Vec<InvocationId>) {
-        if let Some(joined) = self.joined.load_full() {
+    pub(crate) async fn announce_traces(self, roots: Vec<InvocationId>) {
+        if let Some(joined) = self.mesh.joined.load_full() {
             let ids = roots.iter().flat_map(|root| root.0.to_be_bytes()).collect();
             let _ = joined
                 .for_messages()
-                .publish(&self.settings.subjects.traces(), ids)
+                .publish(&self.mesh.settings.subjects.traces(), ids)
                 .await;
         }
     }
 
     /// Retains the spans that hosts announce, until this is dropped.
-    pub(crate) async fn retain_traces(&self, tracer: Tracer) {
+    pub(crate) async fn retain_traces(self, tracer: Tracer) {
         loop {
-            let transport = self.joined.load_full().map(|joined| joined.for_messages());
+            let transport = self.mesh.joined.load_full().map(|joined| joined.for_messages());
             if let Some(transport) = transport.filter(NatsTransport::is_connected)
                 && let Ok(mut announced) = transport
-                    .subscribe(self.settings.subjects.traces(), ANNOUNCEMENTS_MAX)
+                    .subscribe(self.mesh.settings.subjects.traces(), ANNOUNCEMENTS_MAX)
                     .await
             {
                 while let Some(ids) = announced.next().await {
@@ -53,9 +59,11 @@ impl Mesh {
     }
 
     /// What another host knows about its environment, and how its clock differs beyond the time of the request.
-    pub(crate) async fn facts_of(&self, host: &str) -> Option<HostFacts> {
+    pub(crate) async fn facts_of(self, host: &str) -> Option<HostFacts> {
         let before = Timestamp::now().as_millisecond();
         let mut answer: Diagnostics = self
+            .mesh
+            .peers()
             .ask(&host.parse().ok()?, "/v1/diagnostics?local=true")
             .await?;
         let facts = answer.hosts.pop()?;
@@ -67,12 +75,12 @@ impl Mesh {
     }
 
     /// How far this host's clock is from that of the first controller.
-    pub(crate) async fn clock_skew(&self) -> Option<Duration> {
-        let members = self.members();
+    pub(crate) async fn clock_skew(self) -> Option<Duration> {
+        let members = self.mesh.members();
         let first = members.iter().find(|member| {
             member.host.controller && member.is_there() && member.details.level >= KNOWS_STATS
         })?;
-        if first.host.name == self.name.as_str() {
+        if first.host.name == self.mesh.name.as_str() {
             return Some(Duration::ZERO);
         }
         Some(Duration::from_millis(
@@ -84,9 +92,10 @@ impl Mesh {
     }
 
     /// The hosts of each version and feature level.
-    pub(crate) fn builds(&self) -> BTreeMap<(u32, String), Vec<String>> {
+    pub(crate) fn builds(self) -> BTreeMap<(u32, String), Vec<String>> {
         let mut builds = BTreeMap::<_, Vec<_>>::new();
         for member in self
+            .mesh
             .members()
             .iter()
             .filter(|member| !member.details.version.is_empty())
@@ -100,15 +109,17 @@ impl Mesh {
     }
 
     /// How many of the configured NATS servers accept a connection.
-    pub(crate) async fn servers_heard(&self) -> usize {
-        if self.settings.servers.len() == 1 {
+    pub(crate) async fn servers_heard(self) -> usize {
+        if self.mesh.settings.servers.len() == 1 {
             return self
+                .mesh
                 .joined
                 .load_full()
                 .is_some_and(|joined| joined.is_connected())
                 .into();
         }
         let tried = self
+            .mesh
             .settings
             .servers
             .iter()
@@ -120,13 +131,13 @@ impl Mesh {
             .count()
     }
 
-    pub(crate) fn nats_facts(&self, servers_heard: Option<usize>) -> Option<NatsFacts> {
-        let joined = self.joined.load_full()?;
+    pub(crate) fn nats_facts(self, servers_heard: Option<usize>) -> Option<NatsFacts> {
+        let joined = self.mesh.joined.load_full()?;
         let stats = joined.transports.each_ref().map(NatsTransport::stats);
         Some(NatsFacts {
             version: joined.for_messages().server_version(),
-            max_payload: self.message_len_max(),
-            servers: self.settings.servers.len(),
+            max_payload: self.mesh.message_len_max(),
+            servers: self.mesh.settings.servers.len(),
             servers_heard,
             slow_consumers: stats.iter().map(|stats| stats.slow_consumers).sum(),
             errors: stats.iter().map(|stats| stats.server_errors).sum(),

@@ -50,7 +50,7 @@ mod tests {
 
     use super::*;
     use crate::ingress::invoker::SCHEDULE;
-    use crate::mesh::http::HTTP;
+    use crate::lattice_http::HTTP;
     use crate::mesh::service::RECORDS;
 
     #[test]

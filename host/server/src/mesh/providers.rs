@@ -4,11 +4,12 @@
 //! process that serves its subject. It must not know what a backend does.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use weft_compose::record::ProviderRecord;
-use weft_compose::{ActorName, HostName};
+use weft_compose::{ActorName, FaultKind, HostName};
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::subject::Address;
 use weft_remote::{Provided, Remote};
@@ -16,7 +17,6 @@ use weft_runtime::bindings::operation::current_trace;
 use weft_runtime::provider::RemoteUse;
 
 use super::Mesh;
-use crate::deploy::not_allowed;
 
 /// Longest message in bytes, if the limit is not known: the default of NATS servers.
 const MESSAGE_LEN_MAX: usize = 1 << 20;
@@ -63,7 +63,7 @@ impl ServedProvider {
     pub(crate) fn may_be_used_by(&self, caller: &str) -> Result<(), Failure> {
         match caller.parse::<ActorName>() {
             Ok(actor) if !self.record.allows(&actor.app_name()) => {
-                let refused = not_allowed(&actor, self.record.name.as_str());
+                let refused = FaultKind::not_allowed(&actor, self.record.name.as_str());
                 Err(Failure::not_started(FailureKind::Denied, refused.to_string()))
             }
             _ => Ok(()),
@@ -71,18 +71,25 @@ impl ServedProvider {
     }
 }
 
-impl Mesh {
+/// The providers that this host uses on other hosts, and those that it serves to them.
+#[derive(Clone, Copy)]
+pub struct SharedProviders<'a> {
+    pub(super) mesh: &'a Mesh,
+}
+
+impl SharedProviders<'_> {
     /// A provider that is elsewhere; with `is_target` the store that its data is copied to.
     ///
     /// # Errors
     /// If this host has not joined yet, as text for people.
     pub(crate) fn use_provider(
-        &self,
+        self,
         record: &ProviderRecord,
         at: ProviderLocation,
         is_target: bool,
     ) -> Result<(Remote, Arc<RemoteUse>), String> {
         let joined = self
+            .mesh
             .joined
             .load_full()
             .ok_or("it is on another host, and this one has not joined the lattice yet")?;
@@ -90,32 +97,33 @@ impl Mesh {
         let store = store_name(name.name(), &record.backend);
         let own = if is_target { &store } else { name.name() };
         let parts = [name.namespace(), name.app(), own];
-        let remote = Remote::new(joined.client().clone(), parts, self.name.as_str(), current_trace);
+        let remote = Remote::new(
+            joined.client().clone(),
+            parts,
+            self.mesh.name.as_str(),
+            current_trace,
+        );
         let held = Arc::new(RemoteUse);
         self.update_provider_location(&remote, &at);
         let entry = (Arc::downgrade(&held), remote.clone(), at);
-        self.providers
-            .used
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(entry);
+        self.mesh.providers.used.lock().push(entry);
         Ok((remote, held))
     }
 
     /// Updates the locations of the providers that this host uses.
-    pub(super) fn update_provider_locations(&self) {
-        let mut used = self.providers.used.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn update_provider_locations(self) {
+        let mut used = self.mesh.providers.used.lock();
         used.retain(|(held, ..)| held.strong_count() > 0);
         for (_, remote, at) in &*used {
             self.update_provider_location(remote, at);
         }
     }
 
-    fn update_provider_location(&self, remote: &Remote, at: &ProviderLocation) {
+    fn update_provider_location(self, remote: &Remote, at: &ProviderLocation) {
         let placed = match at {
-            ProviderLocation::External => remote.set_external(&self.settings.subjects),
+            ProviderLocation::External => remote.set_external(&self.mesh.settings.subjects),
             ProviderLocation::Host(host) => {
-                let (home, members) = (self.home_of(host.as_ref()), self.members());
+                let (home, members) = (self.mesh.homes().home_of(host.as_ref()), self.mesh.members());
                 let home = home.as_ref().map_or("the controller", HostName::as_str);
                 match members.iter().find(|member| member.host.name == home) {
                     Some(member) => remote.set_host(&member.host.address),
@@ -132,23 +140,23 @@ impl Mesh {
     }
 
     /// Prepares a backend for use by other hosts, which starts with [`serve_providers`](Self::serve_providers).
-    pub(crate) fn provided(&self, backend: weft_remote::Backend) -> Provided {
-        Provided::new(backend, self.name.as_str(), MESSAGE_LEN_MAX)
+    pub(crate) fn provided(self, backend: weft_remote::Backend) -> Provided {
+        Provided::new(backend, self.mesh.name.as_str(), MESSAGE_LEN_MAX)
     }
 
     /// Serves these providers to other hosts, and stops serving all others.
-    pub(crate) fn serve_providers(&self, providers: HashMap<String, ServedProvider>) {
-        self.providers.served.store(Arc::new(providers));
+    pub(crate) fn serve_providers(self, providers: HashMap<String, ServedProvider>) {
+        self.mesh.providers.served.store(Arc::new(providers));
     }
 
     /// A provider of this host.
-    pub(crate) fn served_provider(&self, name: &str) -> Option<ServedProvider> {
-        self.providers.served.load().get(name).cloned()
+    pub(crate) fn served_provider(self, name: &str) -> Option<ServedProvider> {
+        self.mesh.providers.served.load().get(name).cloned()
     }
 
     /// Releases what providers hold for a host that has gone.
-    pub(super) fn provider_user_gone(&self, peer: &Address) {
-        for served in self.providers.served.load().values() {
+    pub(super) fn provider_user_gone(self, peer: &Address) {
+        for served in self.mesh.providers.served.load().values() {
             served.provided.peer_gone(peer);
         }
     }

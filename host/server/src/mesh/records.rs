@@ -53,7 +53,7 @@ pub async fn follow(mesh: Arc<Mesh>, following: FollowedReplica, stop: Cancellat
     };
     let call = |body: Bytes, wait: Duration| call(mesh.clone(), body, wait).boxed();
     let catch_up = || {
-        mesh.has_caught_up.store(true, Relaxed);
+        mesh.records.has_caught_up.store(true, Relaxed);
         caught_up.send_if_modified(|known| {
             let is_first = known.is_none();
             known.get_or_insert_with(|| copy.position().index);
@@ -66,7 +66,7 @@ pub async fn follow(mesh: Arc<Mesh>, following: FollowedReplica, stop: Cancellat
             FollowResult::Changed => changed.notify_one(),
             FollowResult::Same => catch_up(),
             FollowResult::Refused(store) => {
-                mesh.set_refused(Some(store));
+                mesh.records().set_refused(Some(store));
                 // The copy will get no newer records.
                 catch_up();
                 return;
@@ -83,11 +83,11 @@ pub async fn follow(mesh: Arc<Mesh>, following: FollowedReplica, stop: Cancellat
                 return;
             }
         }
-        if copy.set_voters(mesh.voters_of(&copy.position().store)) {
+        if copy.set_voters(mesh.controllers().voters_of(&copy.position().store)) {
             changed.notify_one();
         }
         last_error.clear();
-        mesh.set_refused(None);
+        mesh.records().set_refused(None);
     };
     tokio::select! {
         () = stop.cancelled() => {}

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
-use weft_compose::ActorName;
+use weft_compose::{ActorName, FaultKind};
 use weft_lattice::control::{ControlStore, Index, replica};
 use weft_lattice::envelope::{Failure, FailureKind, RecordsRequest};
 use weft_lattice::rpc::{CallOrigin, Invocation, Service};
@@ -22,19 +22,21 @@ use weft_observability::trace::{Kind, Name, Span};
 use weft_remote::{BLOB_STORE, KEY_VALUE, MIGRATION, PARTS, SQL, WATCH};
 use weft_runtime::artifact::Components;
 use weft_runtime::call;
-use weft_runtime::call::remote::{failure_of, parent_of};
-use weft_runtime::invocation::{Call, CallError, RemoteCall};
-use weft_runtime::state::{ActorIndex, ActorState, State};
+use weft_runtime::call::remote::failure_of;
+use weft_runtime::callee::ActorIndex;
+use weft_runtime::error::CallError;
+use weft_runtime::invocation::{Call, RemoteCall};
+use weft_runtime::state::{ActorState, State};
+use weft_runtime::trace_context::parent_of;
 
 use super::continuation::CONTINUATION_FUNCTION;
 use super::control_store::COPY;
-use super::http::{HTTP, HostBody, IncomingRequest, PartialBody, request_of, response_of, send_body};
 use super::{Mesh, permissions};
-use crate::deploy::not_allowed;
 use crate::ingress::IngressLimits;
 use crate::ingress::body::RequestBody;
 use crate::ingress::invoke::{GuestTasks, answer};
 use crate::ingress::invoker::{Invoker, Purpose, SCHEDULE};
+use crate::lattice_http::{HTTP, HostBody, IncomingRequest, PartialBody, request_of, response_of, send_body};
 
 /// The target of calls to the host itself.
 pub const HOST_TARGET: &str = "_host/weft/host";
@@ -152,7 +154,11 @@ impl HostService {
 
     async fn records(&self, invocation: &Invocation) -> Result<Bytes, Failure> {
         let refused = |kind, detail: String| Failure::not_started(kind, detail);
-        let has_store = self.mesh.controllers().is_some_and(|status| status.is_member());
+        let has_store = self
+            .mesh
+            .controllers()
+            .status()
+            .is_some_and(|status| status.is_member());
         if !has_store && invocation.function != COPY {
             let detail = "this host does not have the control store".to_owned();
             return Err(refused(FailureKind::NotFound, detail));
@@ -161,7 +167,7 @@ impl HostService {
         // complete.
         let has_none =
             RecordsRequest::decode(&invocation.body).is_ok_and(|asked| asked.copy.index == Index(0));
-        if has_none && let Some(reason) = self.mesh.empty_store_fault() {
+        if has_none && let Some(reason) = self.mesh.records().empty_store_fault() {
             return Err(refused(FailureKind::Unavailable, reason));
         }
         let now = tokio::time::Instant::now();
@@ -178,7 +184,7 @@ impl HostService {
 
     async fn provider(&self, invocation: Invocation) -> Result<Bytes, Failure> {
         let served = retry_while_denied(invocation.deadline, || {
-            let served = self.mesh.served_provider(&invocation.target);
+            let served = self.mesh.providers().served_provider(&invocation.target);
             let served = served.ok_or_else(|| {
                 let detail = format!("the provider {} is not open on this host", invocation.target);
                 Failure::not_started(FailureKind::Unavailable, detail)
@@ -381,7 +387,7 @@ fn may_call(target: &ActorState, caller: &str) -> Result<(), Failure> {
     }
     match caller.parse::<ActorName>() {
         Ok(caller) if !target.allows(&caller.app_name()) => {
-            let refused = not_allowed(&caller, target.actor.info.name.as_str());
+            let refused = FaultKind::not_allowed(&caller, target.actor.info.name.as_str());
             Err(Failure::not_started(FailureKind::Denied, refused.to_string()))
         }
         _ => Ok(()),

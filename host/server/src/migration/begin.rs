@@ -6,8 +6,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use weft_api::{BegunMove, Moves};
 use weft_compose::capability::{OUTSIDE, is_single_host};
+use weft_compose::encoding::{RecordError, VERSION, decode, encode};
 use weft_compose::migration::{BackendConfig, MigrationRecord, Step};
-use weft_compose::record::{ProviderRecord, RecordError, VERSION, decode, encode};
+use weft_compose::record::ProviderRecord;
 use weft_compose::{AppName, Capability, HostName, Manifest, ProviderName, key, manifest};
 use weft_lattice::control::{CommitError, Entry, Expected, ReadError, Transaction};
 use weft_runtime::digest::Digest;
@@ -342,7 +343,7 @@ impl Migrator {
     pub(super) fn here(&self, record: &ProviderRecord) -> BackendConfig {
         let mut here = BackendConfig::of(record);
         if let (Some(mesh), true) = (&self.mesh, is_single_host(&record.backend)) {
-            here.host = mesh.home_of(record.host.as_ref());
+            here.host = mesh.homes().home_of(record.host.as_ref());
         }
         here
     }
@@ -367,7 +368,9 @@ impl Migrator {
         let name = &wanted.name.value;
         let desired = self.progress.borrow().desired.clone();
         let before = desired.homes.get(name).map(|home| &home.host);
-        let chosen = mesh.choose_home(&wanted.home, before, &mesh.homes(&desired));
+        let chosen = mesh
+            .homes()
+            .choose_home(&wanted.home, before, &mesh.homes().counts(&desired));
         let chosen = chosen.map_err(|reason| BeginError::NoHome(name.clone(), reason))?;
         Ok(Some(chosen))
     }
@@ -390,15 +393,15 @@ impl Migrator {
         }
         let mesh = self.mesh.as_ref().ok_or(BeginError::NoLattice)?;
         if !self.is_there(host) {
-            return Err(BeginError::UnknownHost(mesh.not_there(host)));
+            return Err(BeginError::UnknownHost(mesh.homes().not_there(host)));
         }
-        let known = mesh.check_home_is_known(host);
+        let known = mesh.homes().check_home_is_known(host);
         known.map_err(|reason| BeginError::NoHome(name.clone(), reason))?;
         Ok((record, stored))
     }
 
     fn is_there(&self, host: &HostName) -> bool {
-        self.mesh.as_ref().is_some_and(|mesh| mesh.is_there(host))
+        self.mesh.as_ref().is_some_and(|mesh| mesh.homes().is_there(host))
     }
 
     /// Adds the start of a migration to `beginning`.

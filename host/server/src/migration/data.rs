@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use weft_capabilities::{BlobStore, KeyValue, Sql, SqlTables, TablesError, error_chain};
-use weft_compose::ProviderName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
-use weft_compose::record::LinkTarget;
+use weft_compose::{LinkTarget, ProviderName};
 use weft_lattice::control::Index;
 use weft_runtime::provider::{Backend, Gate, blob_store, key_value};
 
-use super::copy::{Scope, copy_all, copy_keys, first_in_use};
 use super::same::is_same_store;
 use super::triggers::without_triggers;
-use super::{BACKOFF_MIN, DriveError, Migrator, Pass, ROUNDS_MAX, objects, schema, tables};
+use super::{BACKOFF_MIN, DriveError, Migrator, Pass, schema, tables};
+use crate::copy::keys::{Scope, copy_all, copy_keys, first_in_use};
+use crate::copy::{ROUNDS_MAX, objects};
 
 /// How long a new backend may take to respond before the migration fails.
 const CHECK_WAIT: Duration = Duration::from_secs(15);

@@ -51,7 +51,7 @@ impl Migrator {
 /// The index that a host has applied, according to the host itself.
 async fn applied_index(mesh: &Mesh, member: &Member) -> Option<u64> {
     let name = member.host.name.parse().ok()?;
-    let answer: Hosts = mesh.ask(&name, &format!("/v1/hosts?name={name}")).await?;
+    let answer: Hosts = mesh.peers().ask(&name, &format!("/v1/hosts?name={name}")).await?;
     let host = answer.hosts.into_iter().next()?;
     // The response of another run under the same name says nothing about this run.
     let address = host.lattice?.address?;

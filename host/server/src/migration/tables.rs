@@ -11,8 +11,8 @@ use weft_capabilities::sql::schema::HISTORY_TABLE;
 use weft_capabilities::sql::tables::{Dialect, SqlTables, Table, TablePlan, TablesError, plan};
 use weft_capabilities::sql::{ConstraintKind, SqlError, SqlValue};
 
-use super::copy::Copied;
 use super::values::check_are_kept;
+use crate::copy::keys::Copied;
 
 /// Rows that are compared at once.
 const PAGE_LEN: usize = 250;

@@ -10,16 +10,15 @@ use weft_observability::metrics::{Readings, nanos};
 use weft_runtime::clock::process_cpu_time;
 use weft_runtime::system::SystemFacts;
 
-use super::{Disk, lock};
-use crate::admin::HostStatus;
+use super::{Disk, Monitoring};
 use crate::mesh::{LEVEL, Mesh, seconds_now};
-use crate::reconcile::Progress;
+use crate::progress::Progress;
 
-impl HostStatus {
+impl Monitoring {
     pub(crate) fn report(&self, system: &SystemFacts, out: &mut Readings) {
         let progress = self.deployer.progress();
         self.report_host(&progress, out);
-        report_process(system, Disk::of(&self.monitoring.data), out);
+        report_process(system, Disk::of(&self.data), out);
         report_conditions(&progress, out);
         for (name, app) in &progress.desired.apps {
             out.add(&APP_REVISION, [name.as_str()], app.revision);
@@ -34,7 +33,7 @@ impl HostStatus {
         for (name, guard) in &*progress.guards {
             out.add_latency(&PROVIDER_DURATION, name.as_str(), &guard.health.latency);
         }
-        let measured = lock(&self.monitoring.measured).clone();
+        let measured = self.measured.lock().clone();
         for (name, usage) in measured
             .stores
             .iter()
@@ -48,8 +47,8 @@ impl HostStatus {
         for ((kind, app), at) in &measured.marks.last {
             out.add(&EVENT_TIME, [kind, app], *at);
         }
-        if let Some(mesh) = &self.mesh {
-            out.add(&LATTICE_BUILDS, [], mesh.builds().len() as u64);
+        if let Some(mesh) = &self.status.mesh {
+            out.add(&LATTICE_BUILDS, [], mesh.monitor().builds().len() as u64);
             out.add(&LATTICE_SERVERS, ["expected"], mesh.settings.servers.len() as u64);
             measured
                 .servers_heard
@@ -64,13 +63,14 @@ impl HostStatus {
 
     fn report_host(&self, progress: &Progress, out: &mut Readings) {
         let region = self
+            .status
             .mesh
             .as_ref()
             .map_or_else(|| "default".to_owned(), |mesh| mesh.place().region);
         out.add(
             &BUILD_INFO,
             [
-                &self.host_id,
+                &self.status.host_id,
                 &region,
                 env!("CARGO_PKG_VERSION"),
                 &LEVEL.to_string(),
@@ -78,10 +78,11 @@ impl HostStatus {
             1,
         );
         let cordon = self
+            .status
             .mesh
             .as_ref()
             .and_then(|mesh| progress.desired.cordons.get(&mesh.name));
-        let current = match (self.readiness(), cordon) {
+        let current = match (self.status.readiness(), cordon) {
             (Err(state), _) => state.trim_end(),
             (Ok(()), Some(cordon)) if cordon.drain => "draining",
             (Ok(()), Some(_)) => "cordoned",
@@ -163,7 +164,11 @@ fn report_placements(mesh: &Mesh, progress: &Progress, out: &mut Readings) {
 }
 
 fn report_controllers(mesh: &Mesh, out: &mut Readings) {
-    let Some(status) = mesh.controllers().filter(weft_control::Status::is_leader) else {
+    let Some(status) = mesh
+        .controllers()
+        .status()
+        .filter(weft_control::Status::is_leader)
+    else {
         return;
     };
     let active = status

@@ -1,22 +1,27 @@
 //! The conditions of a host: what the reconciler could not apply, and what does not work at the moment.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use jiff::Timestamp;
-use weft_compose::HostName;
-use weft_compose::record::LinkTarget;
-use weft_observability::metrics::ProviderReport;
+use weft_compose::{HostName, LinkTarget};
 use weft_runtime::provider::health::HealthState;
 
-use super::{Condition, Progress, link_subject};
-use crate::mesh::seconds_now;
+use super::link_subject;
+use crate::command::ProviderProcesses;
+use crate::mesh::{Mesh, seconds_now};
+use crate::progress::{Condition, ConditionSource, Progress};
 
-impl Progress {
-    /// All conditions of this host. To those of the reconciler, this adds: faults of the lattice, actors whose hosts
-    /// are not there or do not run them yet, exceeded quotas, processes of providers that do not run, and providers
-    /// whose host is not there or that do not respond, with each link to them.
-    pub(crate) fn all_conditions(&self) -> Vec<Condition> {
-        let mut conditions = self.conditions.clone();
+/// The parts of a host whose faults are conditions.
+pub(super) struct LiveConditions {
+    pub(super) commands: Option<Arc<ProviderProcesses>>,
+    pub(super) mesh: Option<Weak<Mesh>>,
+}
+
+impl ConditionSource for LiveConditions {
+    /// Reports faults of the lattice, actors whose hosts are not there or do not run them yet, exceeded quotas, processes
+    /// of providers that do not run, and providers whose host is not there or that do not respond, with each link to them.
+    fn current(&self, progress: &Progress) -> Vec<Condition> {
+        let mut conditions = Vec::new();
         let mesh = self.mesh.as_ref().and_then(Weak::upgrade);
         let last_error = mesh.as_ref().and_then(|mesh| mesh.last_error());
         conditions.extend(last_error.map(|(reason, since)| Condition {
@@ -26,7 +31,7 @@ impl Progress {
             since,
             attempts: None,
         }));
-        if let Some(since) = self.desired.plans.values().map(|plan| plan.at).max()
+        if let Some(since) = progress.desired.plans.values().map(|plan| plan.at).max()
             && let Some(Err(reason)) = mesh
                 .as_ref()
                 .map(|mesh| mesh.check_level("`placement`, and runs every actor"))
@@ -39,9 +44,9 @@ impl Progress {
                 attempts: None,
             });
         }
-        conditions.extend(self.unplaced());
-        conditions.extend(self.backup_conditions());
-        conditions.extend(self.pending_hosts.iter().map(|(name, pending_hosts)| {
+        conditions.extend(self.unplaced(progress));
+        conditions.extend(backup_conditions(progress));
+        conditions.extend(progress.pending_hosts.iter().map(|(name, pending_hosts)| {
             let hosts: Vec<&str> = pending_hosts.hosts.iter().map(HostName::as_str).collect();
             Condition {
                 app: Some(name.app_name()),
@@ -55,7 +60,7 @@ impl Progress {
                 attempts: None,
             }
         }));
-        for (namespace, quota) in &*self.quotas {
+        for (namespace, quota) in &*progress.quotas {
             let refusals = quota.refusals().into_iter();
             conditions.extend(refusals.map(|(reason, since)| Condition {
                 app: None,
@@ -74,7 +79,7 @@ impl Progress {
             attempts: None,
         }));
         let unreachable = mesh
-            .map(|mesh| mesh.unreachable_homes(&self.desired))
+            .map(|mesh| mesh.homes().unreachable_homes(&progress.desired))
             .unwrap_or_default();
         conditions.extend(unreachable.iter().map(|((name, home), since)| Condition {
             app: Some(name.app_name()),
@@ -87,7 +92,7 @@ impl Progress {
             since: *since,
             attempts: None,
         }));
-        for (name, guard) in &*self.guards {
+        for (name, guard) in &*progress.guards {
             let HealthState::Down { reason, since, .. } = guard.health.state() else {
                 continue;
             };
@@ -100,7 +105,7 @@ impl Progress {
                     attempts: Some(guard.health.failed_checks()),
                 });
             }
-            let links = self.desired.links.values().flat_map(|links| links.iter());
+            let links = progress.desired.links.values().flat_map(|links| links.iter());
             let to_it = links.filter(
                 |link| matches!(&link.target, LinkTarget::Provider { name: target, .. } if target == name),
             );
@@ -115,39 +120,15 @@ impl Progress {
         conditions
     }
 
-    /// Scheduled backups that fail or are overdue. Every host reports them, because the cause may be a missing leader.
-    fn backup_conditions(&self) -> impl Iterator<Item = Condition> {
-        let now = seconds_now();
-        self.desired.scheduled_backups().filter_map(move |(policy, record)| {
-            let last = record.last.as_ref().and_then(|last| Timestamp::from_second(last.at.try_into().ok()?).ok());
-            let last = last.map_or_else(|| "there is no backup yet".to_owned(), |at| format!("the last backup is of {at}"));
-            let (reason, since) = match &record.failure {
-                Some(failure) => (format!("it fails, and {last}: {}", failure.reason), failure.since),
-                None => (
-                    format!("it is overdue, and {last}: check that `weft get controllers` shows a leader, and read that host's log"),
-                    policy.overdue_since(record, now)?,
-                ),
-            };
-            Some(Condition {
-                app: Some(record.provider.app_name()),
-                subject: format!("backup of {}", record.provider),
-                reason,
-                since,
-                attempts: record.failure.as_ref().map(|failure| failure.count.into()),
-            })
-        })
-    }
-
-    /// Actors with fewer hosts than wanted, and those that run nowhere because none of their hosts is there.
-    pub(crate) fn unplaced(&self) -> Vec<Condition> {
-        let placements = &self.desired.placements;
+    fn unplaced(&self, progress: &Progress) -> Vec<Condition> {
+        let placements = &progress.desired.placements;
         let Some(mesh) = self.mesh.as_ref().and_then(Weak::upgrade) else {
             return Vec::new();
         };
         let unplaced = mesh.unplaced(placements).into_iter();
         let unplaced =
             unplaced.filter(|(name, _)| placements.get(name).is_some_and(|hosts| !hosts.is_empty()));
-        let unmet = self.desired.plans_in_effect().filter_map(|(name, plan)| {
+        let unmet = progress.desired.plans_in_effect().filter_map(|(name, plan)| {
             Some(Condition {
                 app: Some(name.app_name()),
                 subject: format!("placement of {name}"),
@@ -176,20 +157,27 @@ impl Progress {
         });
         conditions.chain(unmet).collect()
     }
+}
 
-    /// The numbers of each provider that is open on this host, for metrics.
-    pub(crate) fn provider_reports(&self) -> Vec<ProviderReport> {
-        let reports = self.guards.iter().map(|(name, guard)| {
-            let stats = guard.health.stats();
-            ProviderReport {
-                provider: name.as_str().into(),
-                up: guard.health.state().as_str() != "down",
-                circuit_open: guard.health.is_open(),
-                writes_paused: guard.gate.as_ref().is_some_and(|gate| gate.is_paused()),
-                downs: stats.downs,
-                refused: stats.refused,
-            }
-        });
-        reports.collect()
-    }
+/// Scheduled backups that fail or are overdue. Every host reports them, because the cause may be a missing leader.
+fn backup_conditions(progress: &Progress) -> impl Iterator<Item = Condition> {
+    let now = seconds_now();
+    progress.desired.scheduled_backups().filter_map(move |(policy, record)| {
+        let last = record.last.as_ref().and_then(|last| Timestamp::from_second(last.at.try_into().ok()?).ok());
+        let last = last.map_or_else(|| "there is no backup yet".to_owned(), |at| format!("the last backup is of {at}"));
+        let (reason, since) = match &record.failure {
+            Some(failure) => (format!("it fails, and {last}: {}", failure.reason), failure.since),
+            None => (
+                format!("it is overdue, and {last}: check that `weft get controllers` shows a leader, and read that host's log"),
+                policy.overdue_since(record, now)?,
+            ),
+        };
+        Some(Condition {
+            app: Some(record.provider.app_name()),
+            subject: format!("backup of {}", record.provider),
+            reason,
+            since,
+            attempts: record.failure.as_ref().map(|failure| failure.count.into()),
+        })
+    })
 }

@@ -78,7 +78,7 @@ impl Reconciler {
                 && self
                     .mesh
                     .as_ref()
-                    .is_some_and(|mesh| mesh.is_home(record) == Some(false)) =>
+                    .is_some_and(|mesh| mesh.homes().is_home(record) == Some(false)) =>
             {
                 return Err(format!(
                     "{name} has moved to another host meanwhile, and nothing was replaced: restore it again"
@@ -158,7 +158,8 @@ impl Reconciler {
         let is_copied = self.copied_files.remove(&path);
         let has_moved = desired.providers.get(&closed.name).is_some_and(|wanted| {
             let mesh = self.mesh.as_ref();
-            is_single_host(&wanted.backend) && mesh.is_some_and(|mesh| mesh.is_home(wanted) == Some(false))
+            is_single_host(&wanted.backend)
+                && mesh.is_some_and(|mesh| mesh.homes().is_home(wanted) == Some(false))
         });
         if !has_moved {
             return;

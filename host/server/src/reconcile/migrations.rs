@@ -16,10 +16,10 @@ use weft_compose::record::ProviderRecord;
 use weft_runtime::provider::{Gate, Provider, blob_store, data_path, key_value};
 
 use super::{NewCondition, Reconciler, is_same_store};
+use crate::copy::PAUSE_TIMEOUT;
+use crate::copy::keys::{Copied, copy_keys};
+use crate::copy::objects::{CopyError, copy_tracked};
 use crate::desired::Desired;
-use crate::migration::PAUSE_TIMEOUT;
-use crate::migration::copy::{Copied, copy_keys};
-use crate::migration::objects::{CopyError, copy_tracked};
 use crate::secret::opened::redacted;
 
 /// The reason if data can't be migrated.
@@ -287,7 +287,7 @@ impl Reconciler {
             .as_ref()
             .filter(|_| switched.provided.is_none() && target.provided.is_some())
         {
-            switched = switched.served_by(|backend| mesh.provided(backend));
+            switched = switched.served_by(|backend| mesh.providers().provided(backend));
         }
         let old_record = std::mem::replace(record, wanted.clone());
         *provider = Arc::new(switched);

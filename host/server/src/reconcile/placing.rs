@@ -16,6 +16,7 @@ use weft_lattice::envelope::Standing;
 
 use crate::desired::Desired;
 use crate::mesh::{Mesh, seconds_now};
+use crate::progress::PendingHosts;
 
 /// How long a host still serves an actor that now runs elsewhere: by then, the other hosts know that too.
 const OLD_PLACEMENT_GRACE: Duration = Duration::from_secs(3);
@@ -38,15 +39,6 @@ pub(super) struct PlacementTracker {
     backoff: Backoff,
     /// Whether the placements that existed at the host's start were read.
     has_read_placements: bool,
-}
-
-/// Present hosts that do not run an actor yet which is placed on them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct PendingHosts {
-    /// Their names.
-    pub hosts: BTreeSet<HostName>,
-    /// Since when, in seconds since 1970.
-    pub since: u64,
 }
 
 struct TrackedActor {
@@ -177,7 +169,7 @@ impl PlacementTracker {
                     hosts.map(move |host| (actor.clone(), host.clone()))
                 });
                 let asked = pending_hosts.take(ASKED_MAX).map(|(actor, host)| async move {
-                    let runs = mesh.runs(&host, &actor).await;
+                    let runs = mesh.peers().runs(&host, &actor).await;
                     (actor, host, runs)
                 });
                 let answers = join_all(asked).await;

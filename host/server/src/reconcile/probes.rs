@@ -1,74 +1,21 @@
 //! Probes the actors of a new revision on this host, and reports how the revision does here.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use weft_api::RolloutHost;
 use weft_capabilities::Backoff;
 use weft_compose::ActorRecord;
 use weft_compose::deploy::rollout::Canary;
-use weft_compose::rollout::Strategy;
 use weft_lattice::envelope::FailureKind;
-use weft_runtime::rollout::CanaryStats;
 
 use crate::ingress::invoker::{Invoker, Purpose};
+use crate::progress::{CanaryStatus, Probes};
 
 /// How often a probe may fail, within some seconds: a provider that is new may have to connect first.
 const FAILURES_MAX: usize = 5;
 /// The first pause after a probe that did not pass; it doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(2);
-
-/// How a new revision does on this host.
-#[derive(Debug)]
-pub(crate) struct CanaryStatus {
-    /// Its calls.
-    pub(crate) stats: Arc<CanaryStats>,
-    probes: Mutex<Probes>,
-}
-
-#[derive(Debug, Default)]
-struct Probes {
-    waiting: Option<String>,
-    failed: Option<String>,
-    /// A secret or a provider that it lacks. Failed probes are not its fault then.
-    missing: Option<String>,
-}
-
-impl CanaryStatus {
-    pub(super) fn new(strategy: &Strategy) -> Arc<Self> {
-        Arc::new(Self {
-            stats: CanaryStats::new(strategy.max_p99()),
-            probes: Mutex::default(),
-        })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Probes> {
-        self.probes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn set_waiting(&self, reason: String) {
-        self.lock().waiting = Some(reason);
-    }
-
-    pub(super) fn set_missing(&self, missing: Option<String>) {
-        self.lock().missing = missing;
-    }
-
-    /// The report of this host, whose name is `host`.
-    pub(crate) fn report(&self, host: &str) -> RolloutHost {
-        let (probes, counts) = (self.lock(), self.stats.counts());
-        RolloutHost {
-            host: host.to_owned(),
-            waiting: probes.waiting.clone(),
-            failed: probes.failed.clone(),
-            calls: counts.calls,
-            errors: counts.errors,
-            slow: counts.slow,
-            running: self.stats.running(),
-        }
-    }
-}
 
 /// Probes each actor that runs here until it passes or has failed. The leader ends a rollout that waits for too long.
 pub(super) async fn probe(invoker: Invoker, canary: Arc<Canary>, status: Arc<CanaryStatus>) {

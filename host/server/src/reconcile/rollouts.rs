@@ -14,9 +14,10 @@ use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord};
 use weft_runtime::actor::Actor;
 
 use super::placing::Hosts;
-use super::probes::{CanaryStatus, probe};
+use super::probes::probe;
 use super::{NewCondition, Reconciler};
 use crate::desired::Desired;
+use crate::progress::CanaryStatus;
 
 /// How long a revision that has ended stays beyond the longest timeout of its actors: by then all hosts know of its end.
 const ENDED_GRACE: Duration = Duration::from_secs(5);

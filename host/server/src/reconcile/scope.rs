@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 
 use weft_compose::ActorName;
-use weft_compose::record::{LinkRecord, LinkTarget};
+use weft_compose::LinkTarget;
+use weft_compose::record::LinkRecord;
 
 use crate::desired::Desired;
 

@@ -5,20 +5,23 @@ use std::sync::Arc;
 
 use http::{HeaderName, HeaderValue, Method};
 use weft_compose::rollout::Phase;
-use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord, LinkTarget, RouteRecord, Trigger};
-use weft_runtime::actor::{Actor, ActorInfo};
+use weft_compose::{
+    ActorName, ActorRecord, AppName, FaultKind, LinkRecord, LinkTarget, RouteRecord, Trigger,
+};
+use weft_runtime::actor::Actor;
+use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::call::command;
+use weft_runtime::callee::Callee;
 use weft_runtime::group::RemoteActor;
 use weft_runtime::link::{LinkTable, Targets};
 use weft_runtime::rollout::Split;
 use weft_runtime::routes::{Route, Routes};
-use weft_runtime::state::{ActorState, Callee, State, indices, remote_indices};
+use weft_runtime::state::{ActorState, State, indices, remote_indices};
 
 use super::placing::Hosts;
 use super::rollouts::SideRevision;
 use super::scope::allowed_links;
 use super::{NewCondition, Reconciler, link_subject, triggers};
-use crate::deploy::not_allowed;
 use crate::desired::Desired;
 
 impl Reconciler {
@@ -47,7 +50,7 @@ impl Reconciler {
             .actors
             .iter()
             .filter(|(name, _)| !remote_index.contains_key(*name))
-            .map(|(name, (_, actor))| (name.clone(), (index[name], actor.component.clone())))
+            .map(|(name, (_, actor))| (name.clone(), (index[name], &actor.component.description)))
             .collect();
         let providers = self
             .providers
@@ -156,7 +159,7 @@ impl Reconciler {
         let (mut actors, mut remotes) = (HashMap::new(), HashMap::new());
         for (name, own) in &revision.actors {
             if let Some(actor) = own.loaded.as_ref().filter(|_| !self.has_left(desired, name)) {
-                actors.insert(name.clone(), (index[name], actor.component.clone()));
+                actors.insert(name.clone(), (index[name], &actor.component.description));
             } else if let Some(remote) =
                 self.remote(&own.record, None, own.hosts.clone(), Some(revision.number))
             {
@@ -172,12 +175,7 @@ impl Reconciler {
             if let LinkTarget::Actor { name } = &link.target
                 && name.app_name() != revision.app
             {
-                actors.extend(
-                    current
-                        .actors
-                        .get(name)
-                        .map(|actor| (name.clone(), actor.clone())),
-                );
+                actors.extend(current.actors.get(name).map(|actor| (name.clone(), *actor)));
                 remotes.extend(current.remotes.get(name).map(|at| (name.clone(), *at)));
             }
         }
@@ -212,7 +210,10 @@ impl Reconciler {
         let (open, denied) = allowed_links(desired, name, links);
         for link in &denied {
             let target = link.target.name().unwrap_or_default();
-            found.push(failed(link_subject(link), not_allowed(name, target).to_string()));
+            found.push(failed(
+                link_subject(link),
+                FaultKind::not_allowed(name, target).to_string(),
+            ));
         }
         let (mut links, faults) = LinkTable::resolve(
             name,

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use weft_compose::{ActorName, ProviderName, Trigger};
+use weft_compose::{ActorName, FaultKind, ProviderName, Trigger};
 use weft_runtime::provider::Provider;
 use weft_runtime::state::State;
 
 use super::{NewCondition, Reconciler};
-use crate::deploy::not_allowed;
 use crate::desired::Desired;
 use crate::ingress::triggers;
 
@@ -51,7 +50,7 @@ impl Reconciler {
     ) -> Result<&Provider, String> {
         let known = desired.providers.get(provider);
         if known.is_some_and(|known| !known.allows(&actor.app_name())) {
-            return Err(not_allowed(actor, provider.as_str()).to_string());
+            return Err(FaultKind::not_allowed(actor, provider.as_str()).to_string());
         }
         let open = self.providers.get(provider).map(|(_, open)| &**open);
         open.ok_or_else(|| format!("{provider} is not open"))

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use weft_lattice::control::{CommitError, Index, ReadError, Replica, StorageError, TakeOver, Transaction};
+use weft_util::error_chain;
 
 use super::codec::MemberChanges;
 use super::node::{self, Node, NodeError};
@@ -385,11 +386,4 @@ fn copy_whole(from: &Path, to: &Path) -> std::io::Result<()> {
         }
     }
     std::fs::rename(&unfinished, to)
-}
-
-/// The text of an error with its causes.
-fn error_chain(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(error.source(), |error| error.source());
-    let causes: Vec<_> = causes.map(ToString::to_string).collect();
-    [vec![error.to_string()], causes].concat().join(": ")
 }

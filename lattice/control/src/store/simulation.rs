@@ -8,8 +8,8 @@ mod linearizability;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::oneshot;
@@ -65,7 +65,7 @@ struct Outbox(Arc<Mutex<Vec<(NodeId, Bytes)>>>);
 
 impl Peers for Outbox {
     fn send(&self, to: NodeId, message: Bytes) {
-        self.0.lock().unwrap().push((to, message));
+        self.0.lock().push((to, message));
     }
 }
 
@@ -195,7 +195,7 @@ impl Run {
     /// Posts what a host has sent.
     fn post(&mut self, at: usize) {
         let from = self.hosts[at].id;
-        let sent = std::mem::take(&mut *self.hosts[at].outbox.0.lock().unwrap());
+        let sent = std::mem::take(&mut *self.hosts[at].outbox.0.lock());
         for (to, bytes) in sent {
             assert!(bytes.len() < 1 << 20, "a message of {} bytes", bytes.len());
             let copies = if self.chance(self.faults.loss) {
@@ -722,7 +722,7 @@ fn repeated_read_has_a_new_context_for_each_attempt() {
             .iter()
             .for_each(|(_, bytes)| node.receive(bytes).unwrap());
         node.tick().and_then(|()| node.run()).unwrap();
-        std::mem::take(&mut *host.outbox.0.lock().unwrap())
+        std::mem::take(&mut *host.outbox.0.lock())
     };
     let mut messages = Vec::new();
     for _ in 0..100 {

@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
+use weft_util::Backoff;
 
 use super::Replica;
-use crate::backoff::Backoff;
 use crate::control::{
     ControlStore, Entry, Event, Index, Origin, Position, RANGE_LEN_MAX, ROW_OVERHEAD, ReadError, Relation,
     WatchError, is_journal, room_in_message,
@@ -206,7 +206,7 @@ pub async fn follow<'a>(
     loop {
         match step(replica, &mut call, at_once).await {
             Ok(moved) => {
-                backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+                backoff.reset();
                 at_once &= moved;
                 told(if moved {
                     FollowResult::Changed
@@ -219,7 +219,7 @@ pub async fn follow<'a>(
             Err(error) => told(FollowResult::Failed(&error.to_string())),
         }
         at_once = true;
-        backoff.wait().await;
+        tokio::time::sleep(backoff.next_exact()).await;
     }
 }
 

@@ -5,12 +5,13 @@
 //! the faults end.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
@@ -69,7 +70,7 @@ struct CallLog(Arc<Mutex<Ledger>>);
 
 impl CallLog {
     fn lock(&self) -> MutexGuard<'_, Ledger> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -208,7 +209,7 @@ impl World {
                 let (client, targets, call_log) = (client.clone(), targets.clone(), call_log.clone());
                 let number = take(&next);
                 running.spawn(async move {
-                    let targets = targets.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                    let targets = targets.lock().clone();
                     let call = one_call(&client, &targets, &call_log, number, ttl, idempotent);
                     match gives_up {
                         // The caller gives up midway.
@@ -231,7 +232,7 @@ fn place_of(at: usize) -> Locality {
 }
 
 fn take(next: &Mutex<u64>) -> u64 {
-    let mut next = next.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut next = next.lock();
     *next += 1;
     *next
 }
@@ -410,7 +411,7 @@ fn update_targets(all: &[Host], gone: Option<&Address>) {
             .client
             .targets("default", &candidates, weights)
             .expect("a token");
-        *host.targets.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(targets);
+        *host.targets.lock() = Arc::new(targets);
         if let Some(gone) = gone {
             host.server.peer_gone(gone);
         }
@@ -462,11 +463,7 @@ async fn finish(world: &mut World, mut all: Vec<Host>, mut seen: (u64, u64)) -> 
     sleep(Duration::from_secs(3)).await;
     for host in &all {
         for _ in 0..3 {
-            let targets = host
-                .targets
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone();
+            let targets = host.targets.lock().clone();
             let number = take(&world.next) * 1_000_000;
             let before = world.call_log.lock().report.clone();
             let second = Duration::from_secs(3);

@@ -8,12 +8,13 @@
 //! an inbox may cover only one message.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_nats::StatusCode;
 use bytes::Bytes;
 use futures::StreamExt;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use weft_nats_client::Subscriber;
 
@@ -109,7 +110,7 @@ impl Outbox {
     /// Queues a message for `to`, or refuses it if too much is queued.
     pub(super) fn enqueue(&self, to: &Subject, number: u64, payload: Bytes) -> Result<(), TransportError> {
         let len_max = self.len_max();
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         let len = payload.len() + PART_LEN;
         if waiting.len + len > WAITING_LEN_MAX {
             self.sender.counters.refused.fetch_add(1, Relaxed);
@@ -133,7 +134,7 @@ impl Outbox {
     pub(super) async fn run(self: Arc<Self>) {
         loop {
             self.ready.notified().await;
-            if self.waiting().full.is_empty() {
+            if self.waiting.lock().full.is_empty() {
                 tokio::task::yield_now().await;
             }
             self.flush().await;
@@ -142,7 +143,7 @@ impl Outbox {
 
     /// Sends all queued messages.
     pub(super) async fn flush(&self) {
-        let Waiting { full, pending, .. } = std::mem::take(&mut *self.waiting());
+        let Waiting { full, pending, .. } = std::mem::take(&mut *self.waiting.lock());
         for (to, batch) in full.into_iter().chain(pending) {
             self.send(&to, batch.parts).await;
         }
@@ -186,10 +187,6 @@ impl Outbox {
         counters.batches.fetch_add(1, Relaxed);
         counters.batched.fetch_add(count, Relaxed);
         Ok(())
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -46,7 +46,7 @@ async fn batched_calls_run_once_and_get_their_own_replies() {
             assert_eq!(outcome.unwrap().body, body);
         }
     }
-    for (body, executed) in b.echo.bodies.lock().unwrap().iter() {
+    for (body, executed) in b.echo.bodies.lock().iter() {
         let wanted = if body == "first" { 1 } else { 3 };
         assert_eq!(*executed, wanted, "{body:?}");
     }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
+use weft_servers::eventually;
 
 use super::SLACK;
 use super::server::{Server, free_ports};
@@ -104,9 +105,10 @@ fn callers(
 
 async fn until_more(answered: &AtomicU32) {
     let before = answered.load(Ordering::Relaxed);
-    while answered.load(Ordering::Relaxed) < before + 200 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually("more calls are answered", async || {
+        answered.load(Ordering::Relaxed) >= before + 200
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -144,7 +146,7 @@ async fn calls_continue_when_one_of_three_servers_is_killed() {
 
     let mut executed: BTreeMap<Bytes, u32> = BTreeMap::new();
     for host in [&b, &c] {
-        for (body, times) in &*host.echo.bodies.lock().unwrap() {
+        for (body, times) in &*host.echo.bodies.lock() {
             *executed.entry(body.clone()).or_default() += times;
         }
     }
@@ -192,7 +194,7 @@ async fn no_call_is_lost_when_the_server_of_caller_and_callee_is_a_lame_duck() {
     until_more(&answered).await;
     stop.cancel();
     for Ended { body, outcome, .. } in calls.join_all().await.into_iter().flatten() {
-        let times = |host: &Host| host.echo.bodies.lock().unwrap().get(&body).copied().unwrap_or(0);
+        let times = |host: &Host| host.echo.bodies.lock().get(&body).copied().unwrap_or(0);
         assert_eq!((&outcome.unwrap(), times(&b) + times(&c)), (&body, 1));
     }
     assert_eq!(moved.stats().disconnects, 0);

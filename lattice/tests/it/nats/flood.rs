@@ -1,11 +1,12 @@
 //! More messages arrive than are processed: only their receiver is affected.
 
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use weft_lattice::envelope::{FailureKind, Frame, FrameKind, Side, StreamId};
 use weft_lattice::stream::{Duplex, FRAME_DATA_MAX, StreamError, WINDOW};
@@ -58,7 +59,7 @@ impl Handler for Blocked {
     fn handle(&self, request: Bytes) -> BoxFuture<'static, Option<Bytes>> {
         tokio::task::block_in_place(|| {
             // The dropped sender releases all later ones too.
-            let _ = self.0.lock().unwrap().recv();
+            let _ = self.0.lock().recv();
         });
         future::ready(Some(request)).boxed()
     }

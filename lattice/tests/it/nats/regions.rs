@@ -9,6 +9,7 @@ use weft_lattice::membership::{Membership, Standing};
 use weft_lattice::rpc::{Locality, Ring};
 use weft_lattice::subject::{Address, Subjects};
 use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
+use weft_servers::{eventually, when};
 
 use super::LONG;
 use super::cluster::Cluster;
@@ -88,17 +89,13 @@ async fn until_they_see_each_other(members: &[&Member]) {
             .map(|known| known.address)
             .collect()
     };
-    for _ in 0..600 {
-        if members.iter().all(|member| seen(member) == all) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    let views: Vec<_> = members
-        .iter()
-        .map(|member| (&member.host.address, seen(member)))
-        .collect();
-    panic!("they see {views:#?}");
+    eventually("all members see each other", async || {
+        when(
+            members.iter().map(|member| seen(member)).collect::<Vec<_>>(),
+            |views| views.iter().all(|view| *view == all),
+        )
+    })
+    .await;
 }
 
 /// Calls until a reply comes from `ring`. Returns how many calls failed before that; those end in time too.

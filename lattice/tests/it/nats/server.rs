@@ -14,6 +14,7 @@ use tokio::net::{TcpListener, TcpStream as Stream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
+use weft_servers::{eventually, when};
 
 /// A server that ends when this is dropped.
 pub(super) struct Server {
@@ -107,13 +108,10 @@ impl Server {
 
     /// Waits until its monitoring returns `part` at `path`.
     pub(super) async fn wait_for_monitoring(&self, path: &str, part: &str) {
-        for _ in 0..600 {
-            if self.monitoring(path).contains(part) {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        panic!("no {part} in {path}: {}\n{}", self.monitoring(path), self.log());
+        eventually(&format!("{path} has {part}"), async || {
+            when(self.monitoring(path), |page| page.contains(part))
+        })
+        .await;
     }
 
     pub(super) fn settings(&self, host: &str) -> NatsSettings {

@@ -3,12 +3,11 @@
 //! Owns authentication: with a token if the registry names a service for tokens, and else with user and password. These
 //! are sent to no other host than the registry and its token service.
 
-use std::sync::{Mutex, PoisonError};
-
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, LOCATION, WWW_AUTHENTICATE};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::OnceCell;
 use url::Url;
@@ -227,15 +226,12 @@ impl<'r> Registry<'r> {
             (None, _) => None,
         };
         let is_new = found.is_some();
-        *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = found;
+        *self.authorization.lock() = found;
         Ok(is_new)
     }
 
     fn authorization(&self) -> Option<String> {
-        self.authorization
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.authorization.lock().clone()
     }
 
     /// Fetches a token from the service that the challenge names.

@@ -1,13 +1,14 @@
 //! Registries that require a token, store blobs on other hosts, or return wrong content.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, LOCATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
@@ -29,7 +30,7 @@ async fn answer(State(fake): State<Fake>, request: Request) -> Response {
     let authorization = request.headers().get(AUTHORIZATION);
     let authorization = authorization.map_or("-", |value| value.to_str().unwrap());
     let line = format!("{} {authorization}", request.uri());
-    fake.asked.lock().unwrap().push(line);
+    fake.asked.lock().push(line);
     let path = request.uri().path();
     if path == "/token" {
         if request.method() == Method::POST {
@@ -38,7 +39,6 @@ async fn answer(State(fake): State<Fake>, request: Request) -> Response {
                 .unwrap();
             fake.asked
                 .lock()
-                .unwrap()
                 .push(String::from_utf8_lossy(&form).into_owned());
         }
         return r#"{"access_token": "t0"}"#.into_response();
@@ -63,13 +63,13 @@ async fn answer(State(fake): State<Fake>, request: Request) -> Response {
         return StatusCode::NOT_FOUND.into_response();
     }
     if request.method() == Method::POST {
-        let to = HeaderValue::from_str(&fake.leads_to.lock().unwrap()).unwrap();
+        let to = HeaderValue::from_str(&fake.leads_to.lock()).unwrap();
         return (StatusCode::ACCEPTED, [(LOCATION, to)]).into_response();
     }
     if path.contains("/manifests/") {
         return fake.manifest.into_response();
     }
-    let to = HeaderValue::from_str(&fake.leads_to.lock().unwrap()).unwrap();
+    let to = HeaderValue::from_str(&fake.leads_to.lock()).unwrap();
     (StatusCode::TEMPORARY_REDIRECT, [(LOCATION, to)]).into_response()
 }
 
@@ -122,7 +122,7 @@ async fn a_token_comes_from_the_named_service_and_goes_only_to_the_registry() {
     assert_eq!(pulled(&fake).await.unwrap().bytes, WASM);
     let digest = Digest::of(WASM);
     assert_eq!(
-        *fake.asked.lock().unwrap(),
+        *fake.asked.lock(),
         [
             "/v2/a/b/manifests/x -".to_owned(),
             "/token?service=s&scope=repository%3Aa%2Fb%3Apull Basic bWU6Yw==".to_owned(),
@@ -147,7 +147,7 @@ async fn identity_token_is_exchanged_by_oauth() {
         .await
         .unwrap();
     assert_eq!(
-        fake.asked.lock().unwrap()[1..3],
+        fake.asked.lock()[1..3],
         [
             "/token -",
             "service=s&scope=repository%3Aa%2Fb%3Apull&grant_type=refresh_token&refresh_token=a%2Bb&client_id=weft"
@@ -166,11 +166,11 @@ async fn credentials_are_not_sent_to_the_host_of_an_upload() {
     };
     for place in ["elsewhere", "curious"] {
         let to = format!("http://{}/{place}", fake.store);
-        to.clone_into(&mut fake.leads_to.lock().unwrap());
+        to.clone_into(&mut fake.leads_to.lock());
         let reference = format!("oci://{}/a/b:x", fake.own).parse().unwrap();
         // This registry refuses the manifest. The test only looks at the upload of the blobs.
         let _ = push(&component, &reference, &registries(&fake)).await;
-        let asked = fake.asked.lock().unwrap();
+        let asked = fake.asked.lock();
         let uploads = asked.iter().filter(|line| line.starts_with(&format!("/{place}")));
         let uploads: Vec<_> = uploads.collect();
         assert!(
@@ -208,7 +208,7 @@ async fn endless_and_invalid_redirects_are_errors() {
     let mut servers = JoinSet::new();
     let fake = fake(&mut servers, &manifest(&json!([layer(LAYER, 8)]))).await;
     for to in ["", "ftp://127.0.0.1/x"] {
-        to.clone_into(&mut fake.leads_to.lock().unwrap());
+        to.clone_into(&mut fake.leads_to.lock());
         let error = pulled(&fake).await.unwrap_err();
         assert!(
             error.contains("307") || error.contains("not over TLS"),
@@ -217,7 +217,7 @@ async fn endless_and_invalid_redirects_are_errors() {
     }
     // A redirect to itself.
     let here = format!("http://{}/v2/again", fake.store);
-    here.clone_into(&mut fake.leads_to.lock().unwrap());
+    here.clone_into(&mut fake.leads_to.lock());
     let error = pulled(&fake).await.unwrap_err();
     assert!(error.contains("401") || error.contains("307"), "{error}");
 }

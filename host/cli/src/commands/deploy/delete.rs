@@ -11,7 +11,7 @@ use weft_host::data::DataDir;
 use weft_host::deploy::Deployer;
 use weft_host::desired::Desired;
 
-use super::app::print_warnings_and_conditions;
+use super::apply::print_warnings_and_conditions;
 use crate::app::files;
 use crate::client::admin::{Answer, HostArgs, percent_encoded};
 use crate::failure::{Exit, Failure};
@@ -47,7 +47,7 @@ pub(crate) fn run(delete: &Delete, output: Output) -> Result<(), Failure> {
         What::App { name, host } => (name, host),
         What::Host(host) => return host.forget(output),
     };
-    let name = app_files::app_of(name)?.map_or_else(|| name.clone(), |app| app.to_string());
+    let name = files::app_of(name)?.map_or_else(|| name.clone(), |app| app.to_string());
     let client = host.client()?;
     let found: Apps = match client.get(&format!("/v1/apps?name={}", percent_encoded(&name))) {
         Err(failure) if failure.exit == Exit::Unreachable => {

@@ -4,7 +4,7 @@ use http::Method;
 use weft_api::{DeleteLink, LinkTo, PutLink};
 use weft_compose::{AllowPattern, LinkKey};
 
-use super::app::show;
+use super::apply::show;
 use crate::args::allow;
 use crate::client::admin::HostArgs;
 use crate::failure::{Exit, Failure};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use http::Method;
 use weft_api::Changed;
 
-use super::app;
+use super::apply;
 use crate::app::overrides::Overrides;
 use crate::app::source::RegistryArgs;
 use crate::client::admin::{Answer, HostArgs};
@@ -37,7 +37,7 @@ pub(crate) struct Plan {
 /// Returns whether something would change.
 pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
     let client = plan.host.client()?;
-    let mut request = deploy::request(&client, (&plan.file, &plan.overrides), &plan.registries, output)?;
+    let mut request = apply::request(&client, (&plan.file, &plan.overrides), &plan.registries, output)?;
     request.dry_run = true;
     let planning = || client.send(Method::POST, "/v1/deploy", &request);
     let answer: Answer<Changed> = with_progress("planning", output, planning)?;
@@ -67,6 +67,6 @@ pub(crate) fn show(planned: &Changed) -> Result<(), Failure> {
     let parts = [difference, summary.as_str()].into_iter();
     let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
     print(&parts.join("\n\n"))?;
-    deploy::print_warnings_and_conditions(planned);
+    apply::print_warnings_and_conditions(planned);
     Ok(())
 }

@@ -42,13 +42,13 @@ pub(crate) fn run(push: &Push, output: Output) -> Result<(), Failure> {
                 path: None,
             };
             packing::pack(source, &[all.into()], &registries)
-                .map_err(|(_, text)| Failure::text(Exit::Input, text))?
+                .map_err(|error| Failure::text(Exit::Input, error.reason))?
         }
-        false => registry::component(source, &registries)?,
+        false => source::component(source, &registries)?,
     };
     if let Some(to) = &push.to {
         component.validate()?;
-        let reference = registry::push(&component, to, &registries)?;
+        let reference = source::push(&component, to, &registries)?;
         return match output {
             Output::Text => print(&reference.to_string()),
             Output::Json => {

@@ -3,7 +3,7 @@
 use http::Method;
 use weft_api::{Changed, Revision, Revisions, RollBack};
 
-use super::{app, plan};
+use super::{apply, plan};
 use crate::client::admin::{Answer, HostArgs, percent_encoded};
 use crate::failure::Failure;
 use crate::output::{Output, print, print_json, with_progress};
@@ -71,6 +71,6 @@ pub(crate) fn roll_back(rollback: &Rollback, output: Output) -> Result<(), Failu
         planned if planned.difference.is_some() && planned.changed && output == Output::Text => {
             plan::show(&planned)
         }
-        _ => deploy::show(&changed, output),
+        _ => apply::show(&changed, output),
     }
 }

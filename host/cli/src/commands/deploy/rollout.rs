@@ -7,7 +7,7 @@ use http::Method;
 use weft_api::{ChangeRollout, Revisions, Rollout, RolloutAction, Rollouts, StartedRollout};
 use weft_compose::rollout::Phase;
 
-use super::app;
+use super::apply;
 use crate::client::admin::{AdminClient, HostArgs, percent_encoded};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &RolloutArgs, output: Output) -> Result<(), Failure> {
         action,
         by: None,
     };
-    deploy::show(
+    apply::show(
         &host.client()?.send(Method::POST, "/v1/rollouts", &request)?,
         output,
     )

@@ -13,7 +13,7 @@ use weft_host::data;
 use weft_runtime::files::make_folder;
 use weft_secrets::{Context, KeyFileError, Keyring, Recipient, Secret};
 
-use super::app::show;
+use super::apply::show;
 use crate::client::admin::{AdminClient, Answer, HostArgs};
 use crate::commands::observe::get::{self, Get};
 use crate::failure::{Exit, Failure};

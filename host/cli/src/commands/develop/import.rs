@@ -20,7 +20,7 @@ pub(crate) struct Import {
 }
 
 pub(crate) fn run(import: &Import, output: Output) -> Result<(), Failure> {
-    let (file, source) = (import.file.to_string_lossy(), app_files::text(&import.file)?);
+    let (file, source) = (import.file.to_string_lossy(), files::text(&import.file)?);
     let is_toml = import
         .file
         .extension()

@@ -32,7 +32,7 @@ pub(crate) struct Inspect {
 
 pub(crate) fn run(args: &Inspect, output: Output) -> Result<(), Failure> {
     let registries = RegistryArgs::from_env().registries(args.file.to_str())?;
-    let component = registry::component(&args.file, &registries)?;
+    let component = source::component(&args.file, &registries)?;
     component.validate()?;
     let mut inspection = inspect(&component).map_err(|reason| {
         Failure::text(

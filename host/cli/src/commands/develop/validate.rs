@@ -24,17 +24,17 @@ pub(crate) struct Validate {
 }
 
 pub(crate) fn files(files: &[PathBuf], output: Output) -> Result<(), Failure> {
-    let manifests: Vec<_> = files.iter().map(|file| app_files::parsed(file)).collect();
+    let manifests: Vec<_> = files.iter().map(|file| files::parsed(file)).collect();
     let references = manifests
         .iter()
         .flatten()
-        .flat_map(|(manifest, _)| app_files::references(manifest));
+        .flat_map(|(manifest, _)| files::references(manifest));
     let registries = RegistryArgs::from_env().registries(references)?;
     let mut faults = Vec::new();
     let mut sound = Vec::new();
     for (file, manifest) in iter::zip(files, manifests) {
         let read = manifest.and_then(|(manifest, text)| {
-            let deployment = app_files::with_components(manifest, &text, file, &registries)?;
+            let deployment = files::with_components(manifest, &text, file, &registries)?;
             Ok((deployment, text))
         });
         let (deployment, text) = match read {
@@ -70,7 +70,7 @@ pub(crate) fn files(files: &[PathBuf], output: Output) -> Result<(), Failure> {
             }
         }
         if faults.len() == before
-            && let Err(failure) = app_files::check(&deployment, &text)
+            && let Err(failure) = files::check(&deployment, &text)
         {
             faults.push(failure.message);
         }

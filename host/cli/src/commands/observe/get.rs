@@ -564,6 +564,7 @@ mod tests {
     use serde_json::{Value, from_value, json};
 
     use super::*;
+    use crate::table::table;
 
     #[test]
     fn link_rows_show_current_and_declared_targets() {

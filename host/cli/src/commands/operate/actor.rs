@@ -4,7 +4,7 @@ use http::Method;
 use weft_compose::HostName;
 
 use crate::client::admin::HostArgs;
-use crate::commands::deploy::app::show;
+use crate::commands::deploy::apply::show;
 use crate::failure::Failure;
 use crate::output::Output;
 

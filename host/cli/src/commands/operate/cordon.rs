@@ -5,7 +5,7 @@ use weft_api::{Cordon, NamedHost};
 use weft_compose::HostName;
 
 use crate::client::admin::HostArgs;
-use crate::commands::deploy::app;
+use crate::commands::deploy::apply;
 use crate::failure::Failure;
 use crate::output::Output;
 
@@ -25,7 +25,7 @@ impl OfHost {
             drain: false,
             by: None,
         };
-        deploy::show(
+        apply::show(
             &self.host.client()?.send(Method::PUT, "/v1/cordons", &request)?,
             output,
         )
@@ -44,6 +44,6 @@ impl OfHost {
             host: self.name.clone(),
             by: None,
         };
-        deploy::show(&self.host.client()?.send(Method::DELETE, path, &request)?, output)
+        apply::show(&self.host.client()?.send(Method::DELETE, path, &request)?, output)
     }
 }

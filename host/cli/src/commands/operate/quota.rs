@@ -5,7 +5,7 @@ use weft_api::{DeleteQuota, PutQuota};
 
 use crate::args::bytes;
 use crate::client::admin::HostArgs;
-use crate::commands::deploy::app::show;
+use crate::commands::deploy::apply::show;
 use crate::failure::Failure;
 use crate::output::Output;
 

@@ -6,7 +6,7 @@ use weft_compose::token::Role;
 use weft_runtime::digest::Digest;
 
 use crate::client::admin::HostArgs;
-use crate::commands::deploy::app;
+use crate::commands::deploy::apply;
 use crate::commands::observe::get::{self, Get, Kind};
 use crate::failure::Failure;
 use crate::output::{Output, print, print_json, print_stderr};
@@ -79,7 +79,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
         Command::List(host) => get::run(&Get::all(Kind::Tokens, host), output),
         Command::Revoke { name, host } => {
             let request = DeleteToken { name, by: None };
-            deploy::show(
+            apply::show(
                 &host.client()?.send(Method::DELETE, "/v1/tokens", &request)?,
                 output,
             )

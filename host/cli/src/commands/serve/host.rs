@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use weft_compose::manifest::{HOST_LABEL_LEN_MAX, HOST_LABELS_MAX};
+use weft_compose::{HOST_LABEL_LEN_MAX, HOST_LABELS_MAX};
 use weft_compose::{HostName, Limits};
 use weft_host::config::Config;
 use weft_host::mesh::LatticeSettings;

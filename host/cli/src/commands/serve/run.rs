@@ -90,7 +90,7 @@ pub(crate) fn run(run: Run) -> Result<ExitCode, Failure> {
 
 fn deployment(run: Run, limits: &Limits) -> Result<(Deployment, ActorName), Failure> {
     let registries = RegistryArgs::from_env().registries(run.file.to_str())?;
-    let mut deployment = app_files::component(&run.file, true, limits, &run.allow, &registries)?;
+    let mut deployment = files::component(&run.file, true, limits, &run.allow, &registries)?;
     deployment.manifest.triggers.clear();
     let mut descriptions = deployment.files.values().filter_map(Description::read);
     let is_command = descriptions.all(|component| component.export(INTERFACE, FUNCTION).is_some());
@@ -111,7 +111,7 @@ fn deployment(run: Run, limits: &Limits) -> Result<(Deployment, ActorName), Fail
     actor.files = run.files.into_iter().map(Into::into).collect();
     if !actor.files.is_empty() {
         let packed = packing::pack(Path::new(""), &actor.files, &registries)
-            .map_err(|(_, text)| Failure::text(Exit::Input, text))?;
+            .map_err(|error| Failure::text(Exit::Input, error.reason))?;
         deployment.files.insert(key_of_files(name), packed);
     }
     let actor = actor.name.value.clone();
@@ -132,7 +132,7 @@ async fn on_host(config: Config, actor: &ActorName) -> Result<ExitCode, Failure>
     .map_err(|error| Failure::new(Exit::Usage, &error))?;
     let ran = async {
         let host = Host::start(config, data, &telemetry, LogBuffer::default()).await?;
-        let code = host.status().run_command(actor).await;
+        let code = host.run_command(actor).await;
         host.drain().await;
         code.map_err(|error| Failure::text(Exit::Failed, error.to_string()))
     };

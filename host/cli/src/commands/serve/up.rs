@@ -4,12 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::RangedU64ValueParser;
-use rustix::process::{Signal, set_parent_process_death_signal};
 use serde_json::json;
 use weft_compose::limits::REUSE;
 use weft_compose::units::{duration_text, size_text};
 use weft_compose::{AllowPattern, Limits};
-use weft_host::admin::HostStatus;
 use weft_host::config::{Config, Deployment, Purpose};
 use weft_host::data::DataDir;
 use weft_host::deploy::BY_COMPONENT;
@@ -17,10 +15,11 @@ use weft_host::host::Host;
 use weft_host::logs::LogBuffer;
 use weft_host::panics;
 use weft_host::shutdown::Signals;
+use weft_host::status::HostStatus;
 use weft_observability::{LogFormat, Telemetry, TelemetryConfig};
 use weft_runtime::component::inspect::{HANDLER, INCOMING_HANDLER};
 use weft_runtime::system::raise_open_files;
-use weft_runtime::{engine, memory};
+use weft_runtime::{engine, reclaim};
 
 use super::serving::Serving;
 use crate::app::files;
@@ -108,7 +107,7 @@ impl Up {
 
 pub(crate) fn run(up: Up, output: Output) -> Result<(), Failure> {
     let limits = up.component_limits();
-    let deployments = app_files::read(&up.files, &limits, &up.allow_http)?;
+    let deployments = files::read(&up.files, &limits, &up.allow_http)?;
     if up.print_manifest {
         return print_manifest(deployments);
     }
@@ -120,7 +119,7 @@ pub(crate) fn run(up: Up, output: Output) -> Result<(), Failure> {
             for component in deployment.files.values() {
                 component.validate().and_then(|()| component.check_imports())?;
             }
-            app_files::check(deployment, &deployment.manifest.to_yaml())?;
+            files::check(deployment, &deployment.manifest.to_yaml())?;
         }
         let files: Vec<_> = up.files.iter().map(|file| file.display().to_string()).collect();
         let text = format!(
@@ -139,7 +138,7 @@ pub(crate) fn run(up: Up, output: Output) -> Result<(), Failure> {
             Purpose::Development
         };
         // A parent that is killed can't stop it.
-        set_parent_process_death_signal(Some(Signal::TERM))
+        weft_runtime::platform::stop_with_parent()
             .map_err(|error| Failure::new(Exit::Environment, &error))?;
     }
     run_host(config, output, log_format)
@@ -161,7 +160,7 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
         .max_blocking_threads(BLOCKING_THREADS_MAX)
         .thread_name("weft")
         .on_thread_start(engine::on_thread_start)
-        .on_thread_park(memory::on_thread_park)
+        .on_thread_park(reclaim::on_thread_park)
         .build()
         .map_err(|error| Failure::new(Exit::Environment, &error))
 }
@@ -220,10 +219,10 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
 }
 
 fn print_manifest(deployments: Vec<Deployment>) -> Result<(), Failure> {
-    let deployment = app_files::printed(deployments)?;
+    let deployment = files::printed(deployments)?;
     let text = deployment.manifest.to_yaml();
     // Only a manifest that can be deployed is printed.
-    app_files::check(&deployment, &text).map_err(|failure| {
+    files::check(&deployment, &text).map_err(|failure| {
         let text = format!(
             "{}\nno manifest is printed, as a host would refuse it: also name the component that exports what is missing",
             failure.message

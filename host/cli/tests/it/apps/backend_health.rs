@@ -1,11 +1,11 @@
 //! Backends that go down and recover: what operators see, and what callers get meanwhile.
 
 use serde_json::Value;
-use weft_servers::{Certificate, Nats, Postgres, Redis};
+use weft_servers::{Certificate, Nats, Postgres, Redis, eventually, when};
 
 use super::{Load, component, kv_app};
 use crate::support::guests::{MESSENGER, SQL};
-use crate::support::{AppFile, Weft, get, wait_until};
+use crate::support::{AppFile, Weft, get};
 
 const VALUES: &str = "default/store/values";
 
@@ -44,15 +44,12 @@ async fn first(weft: &Weft, kind: &str) -> Value {
 }
 
 async fn wait_for_state(weft: &Weft, state: &str) -> Value {
-    let mut provider = Value::Null;
-    for _ in 0..600 {
-        provider = first(weft, "providers").await;
-        if provider["state"] == state {
-            return provider;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
-    panic!("the provider never was {state}: {provider}\n{}", weft.log());
+    eventually(&format!("the provider is {state}"), async || {
+        when(first(weft, "providers").await, |provider| {
+            provider["state"] == state
+        })
+    })
+    .await
 }
 
 async fn metric(weft: &Weft, name: &str, provider: &str) -> String {
@@ -216,15 +213,24 @@ routes:
         ] {
             assert!(conditions.contains(of), "{backend}: {conditions}");
         }
-        let begun = std::time::Instant::now();
+        let events = "default/post/events";
+        let refusals = async || {
+            metric(&weft, "weft_provider_refused_total", events)
+                .await
+                .parse::<u64>()
+                .unwrap()
+        };
+        let before = refusals().await;
         let refused = publish().await;
         assert!(
             refused.text().contains("unavailable"),
             "{backend}: {}",
             refused.text()
         );
-        assert!(begun.elapsed() < std::time::Duration::from_secs(1), "{backend}");
-        let events = "default/post/events";
+        assert!(
+            refusals().await > before,
+            "{backend}: the call did not fail at once"
+        );
         assert_eq!(metric(&weft, "weft_provider_up", events).await, "0", "{backend}");
         assert_eq!(
             metric(&weft, "weft_provider_circuit_open", events).await,
@@ -270,7 +276,7 @@ async fn provider_switches_to_a_changed_address_without_failed_calls() {
     assert_eq!(two.cli(&["get", "weft:{default/store/one}:v:last"]).trim(), "v");
     // Connections that nothing uses any more are closed.
     let clients = || one.cli(&["client", "list"]).matches(" addr=").count();
-    wait_until("the old server has no client but this", || clients() == 1).await;
+    eventually("the old server has no client but this", async || clients() == 1).await;
 }
 
 #[tokio::test]

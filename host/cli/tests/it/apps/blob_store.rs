@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::join_all;
+use weft_servers::eventually;
 
 use super::component;
 use crate::support::guests::BLOB;
@@ -303,7 +304,7 @@ async fn uploads_of_disconnected_clients_leave_no_files_and_others_succeed() {
                 let chunk = bytes::Bytes::from(vec![b'y'; 64 << 10]);
                 sender.send(Ok(http_body::Frame::data(chunk))).await.unwrap();
             }
-            crate::support::wait_until("it is being written", || !files(&staging).is_empty()).await;
+            eventually("it is being written", async || !files(&staging).is_empty()).await;
         };
         tokio::select! {
             _ = answer => panic!("an answer before the body's end"),
@@ -313,7 +314,7 @@ async fn uploads_of_disconnected_clients_leave_no_files_and_others_succeed() {
     join_all((0..4).map(leave)).await;
     join_all((0..4).map(write)).await;
     weft.wait_until_idle().await;
-    crate::support::wait_until("nothing is being written", || files(&staging).is_empty()).await;
+    eventually("nothing is being written", async || files(&staging).is_empty()).await;
     let mut names: Vec<_> = ok(&weft, "GET", "/fs/list?container=c", "")
         .await
         .lines()

@@ -4,9 +4,10 @@ use std::cell::RefCell;
 
 use futures::future::join_all;
 use serde_json::{Value, json};
+use weft_servers::eventually;
 
 use super::{again, kv_app, shop};
-use crate::support::{Weft, wait_until};
+use crate::support::Weft;
 
 const CLIENTS: usize = 8;
 
@@ -27,7 +28,7 @@ async fn killed_while_writing<T, W: Future<Output = Option<T>>>(
     };
     let kill = async {
         let enough = || acknowledged.borrow().len() >= acknowledged_min;
-        wait_until("enough is written", enough).await;
+        eventually("enough is written", async || enough()).await;
         weft.signal("-KILL");
     };
     tokio::join!(join_all((0..CLIENTS).map(client)), kill);

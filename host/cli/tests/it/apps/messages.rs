@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use futures::future::join_all;
 use serde_json::Value;
-use weft_servers::Nats;
+use weft_servers::{Nats, eventually, when};
 
 use super::{Load, again, component};
 use crate::support::guests::{HELLO, MESSENGER};
@@ -66,18 +66,10 @@ async fn heard(weft: &Weft, path: &str) -> String {
 }
 
 async fn wait_until_heard(weft: &Weft, path: &str, expected: &str) {
-    let wait = async {
-        while heard(weft, path).await != expected {
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
-    };
-    if tokio::time::timeout(WAIT_MAX, wait).await.is_err() {
-        panic!(
-            "{path} is {}, not {expected}: {}",
-            heard(weft, path).await,
-            weft.log()
-        );
-    }
+    eventually(&format!("{path} is {expected}"), async || {
+        when(heard(weft, path).await, |heard| heard == expected)
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use serde_json::Value;
-use weft_servers::{Redis, free_port};
+use weft_servers::{Redis, eventually, free_port};
 
 use super::{Load, again, kv_app};
-use crate::support::{AppFile, Weft, over_unix, wait_until};
+use crate::support::{AppFile, Weft, over_unix};
 
 const CLIENTS: usize = 6;
 
@@ -157,7 +157,7 @@ async fn killed_at(step: &str) {
     let app = redis_at(&server.url());
     let kill = async {
         let enough = || acknowledged.counted.get() >= 50;
-        wait_until("enough is written", enough).await;
+        eventually("enough is written", async || enough()).await;
         // The command fails when the host is killed.
         let manifest = path(&app);
         let args = ["deploy", &manifest, "--copy"];
@@ -168,7 +168,7 @@ async fn killed_at(step: &str) {
                 let mut lines = log.lines();
                 lines.any(|line| line.contains("data migration reached its next step") && line.contains(step))
             };
-            wait_until(&format!("the move is {step}"), is_there).await;
+            eventually(&format!("the move is {step}"), async || is_there()).await;
             weft.signal("-KILL");
         };
         tokio::join!(deploy, killed);
@@ -176,7 +176,7 @@ async fn killed_at(step: &str) {
     tokio::join!(join_all((0..CLIENTS).map(client)), kill);
     let weft = again(weft.kill());
     // The host resumes the migration after its restart, without the command.
-    wait_until("the move has ended", || {
+    eventually("the move has ended", async || {
         let provider = provider(&weft);
         provider["backend"] == "redis" && provider["move"].is_null()
     })
@@ -242,9 +242,15 @@ async fn a_migration_waits_while_its_server_is_down_and_can_be_cancelled() {
     let args = ["deploy", &file, "--copy"];
     let deploy = weft.try_cli(&args);
     let gone = async {
-        wait_until("it copies", || provider(&weft)["move"]["keys"].as_u64() > Some(0)).await;
+        eventually("it copies", async || {
+            provider(&weft)["move"]["keys"].as_u64() > Some(0)
+        })
+        .await;
         server.kill();
-        wait_until("it waits", || provider(&weft)["move"]["waiting"].is_string()).await;
+        eventually("it waits", async || {
+            provider(&weft)["move"]["waiting"].is_string()
+        })
+        .await;
         // Calls succeed meanwhile, and a plain deploy of the new manifest is refused, as it would separate the app from
         // its data.
         assert!(acknowledged.write(&weft, 0, 0).await);

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::future::join_all;
 use serde_json::Value;
-use weft_servers::S3;
+use weft_servers::{S3, eventually};
 
 use super::{Load, again, component};
 use crate::support::guests::BLOB;
-use crate::support::{AppFile, Weft, over_unix, put_until, wait_until};
+use crate::support::{AppFile, Weft, over_unix, put_until};
 
 const CLIENTS: usize = 4;
 /// Length of a client's objects in bytes: more than one chunk, so that an incomplete object is noticed.
@@ -260,7 +260,7 @@ async fn killed_at(step: &str) {
     };
     let s3 = on(&server, "");
     let kill = async {
-        wait_until("enough is written", || acknowledged.count.get() >= 40).await;
+        eventually("enough is written", async || acknowledged.count.get() >= 40).await;
         // The command fails when the host is killed.
         let manifest = path(&s3);
         let args = ["deploy", &manifest, "--copy"];
@@ -271,7 +271,7 @@ async fn killed_at(step: &str) {
                 let mut lines = log.lines();
                 lines.any(|line| line.contains("data migration reached its next step") && line.contains(step))
             };
-            wait_until(&format!("the move is {step}"), is_there).await;
+            eventually(&format!("the move is {step}"), async || is_there()).await;
             weft.signal("-KILL");
         };
         tokio::join!(deploy, killed);
@@ -279,7 +279,7 @@ async fn killed_at(step: &str) {
     tokio::join!(join_all((0..CLIENTS).map(client)), kill);
     let weft = again(weft.kill());
     // The host resumes the migration after its restart, without the command.
-    wait_until("the move has ended", || {
+    eventually("the move has ended", async || {
         let provider = provider(&weft);
         provider["backend"] == "s3" && provider["move"].is_null()
     })

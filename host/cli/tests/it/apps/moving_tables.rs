@@ -7,12 +7,12 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 use weft_capabilities::{Sql, SqlValue};
 use weft_postgres::{PostgresOptions, PostgresSql};
-use weft_servers::{Postgres, Redis};
+use weft_servers::{Postgres, Redis, eventually};
 
 use super::shop::manifest;
 use super::{Load, again, component};
 use crate::support::guests::SQL;
-use crate::support::{AppFile, Weft, over_unix, wait_until};
+use crate::support::{AppFile, Weft, over_unix};
 
 const CLIENTS: usize = 4;
 
@@ -186,7 +186,7 @@ async fn killed_at(step: &str) {
     let client = async |_: usize| while receipts.order(&weft).await {};
     let app = shop_on(&server);
     let kill = async {
-        wait_until("enough is ordered", || receipts.count() >= 60).await;
+        eventually("enough is ordered", async || receipts.count() >= 60).await;
         let manifest = path(&app);
         let args = ["deploy", &manifest, "--copy"];
         // The command fails when the host is killed.
@@ -197,14 +197,14 @@ async fn killed_at(step: &str) {
                 let mut lines = log.lines();
                 lines.any(|line| line.contains("data migration reached its next step") && line.contains(step))
             };
-            wait_until(&format!("the move is {step}"), is_there).await;
+            eventually(&format!("the move is {step}"), async || is_there()).await;
             weft.signal("-KILL");
         };
         tokio::join!(deploy, killed);
     };
     tokio::join!(join_all((0..CLIENTS).map(client)), kill);
     let weft = again(weft.kill());
-    wait_until("the move has ended", || {
+    eventually("the move has ended", async || {
         let provider = provider(&weft, "default/shop/ledger");
         provider["backend"] == "postgres" && provider["move"].is_null()
     })

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use weft_observability::test_collector::TestCollector;
+use weft_servers::eventually;
 
 use super::{Load, again};
 use crate::support::{AppFile, Reply, Weft, full, guest, request, send};
@@ -86,7 +87,7 @@ async fn trace_of_an_order_has_a_span_for_each_call_and_store_operation() {
         spans.filter(|span| span.trace_id == trace_id).collect::<Vec<_>>()
     };
     // Each span is exported when it ends, and the request's span ends last.
-    crate::support::wait_until("the request's span came", || {
+    eventually("the request's span came", async || {
         of_trace().iter().any(|span| span.name == "POST")
     })
     .await;

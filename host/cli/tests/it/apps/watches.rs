@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use weft_observability::test_collector::TestCollector;
-use weft_servers::{Nats, Redis};
+use weft_servers::{Nats, Redis, eventually, when};
 
 use super::{Load, again, component};
 use crate::support::guests::{HELLO, KV, KV2, WATCHER};
@@ -59,15 +59,10 @@ async fn told(weft: &Weft, what: &str) -> String {
 }
 
 async fn wait_until_told(weft: &Weft, what: &str, expected: &str) {
-    let wait = async {
-        while told(weft, what).await != expected {
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
-    };
-    if tokio::time::timeout(WAIT_MAX, wait).await.is_err() {
-        let now = told(weft, what).await;
-        panic!("{what} is {now:?}, not {expected:?}: {}", weft.log());
-    }
+    eventually(&format!("{what} is {expected:?}"), async || {
+        when(told(weft, what).await, |told| told == expected)
+    })
+    .await;
 }
 
 async fn counted(weft: &Weft, outcome: &str) -> u64 {
@@ -80,18 +75,8 @@ async fn counted(weft: &Weft, outcome: &str) -> u64 {
 
 /// Waits for the metric too: a watcher records a notification before its invocation has ended.
 async fn wait_until_counted(weft: &Weft, outcome: &str, expected: u64) {
-    let wait = async {
-        while counted(weft, outcome).await < expected {
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
-    };
-    drop(tokio::time::timeout(WAIT_MAX, wait).await);
-    assert_eq!(
-        counted(weft, outcome).await,
-        expected,
-        "{outcome}: {}",
-        weft.log()
-    );
+    let reached = async || when(counted(weft, outcome).await, |count| *count >= expected);
+    assert_eq!(eventually(outcome, reached).await, expected, "{outcome}");
 }
 
 /// Checks the behaviour that all backends have in common.

@@ -1,10 +1,11 @@
 //! A guest's own spans, metrics and logs.
 
 use weft_observability::test_collector::TestCollector;
+use weft_servers::eventually;
 
 use super::ask;
 use crate::support::guests::TRACED;
-use crate::support::{WAIT_MAX, Weft, assert_has, get, guest, wait_until};
+use crate::support::{WAIT_MAX, Weft, assert_has, get, guest};
 
 #[tokio::test]
 async fn guests_telemetry_joins_that_of_the_host_within_bounds() {
@@ -36,7 +37,7 @@ async fn guests_telemetry_joins_that_of_the_host_within_bounds() {
     );
     assert_has(&own.raw, "cache missed");
     assert_has(&weft.cli(&["trace", &trace]).await, "load basket");
-    wait_until("the record is logged", || {
+    eventually("the record is logged", async || {
         weft.log()
             .lines()
             .any(|line| line.contains("basket is empty shop.region=north") && line.contains(&trace))

@@ -1,9 +1,9 @@
 //! Instances of WASI 0.3 that serve several requests, in turn or at once.
 
 use futures::future::join_all;
+use weft_servers::eventually;
 
 use super::{ask, serve, service};
-use crate::support::wait_until;
 
 #[tokio::test]
 async fn instance_serves_as_many_at_once_as_the_manifest_says() {
@@ -31,8 +31,12 @@ async fn idle_instance_is_reused_up_to_its_limit() {
 #[tokio::test]
 async fn trap_ends_the_requests_of_its_instance_and_no_others() {
     let weft = serve(&service("limits: { reuse: 99, instanceConcurrency: 2 }", ""));
-    let waiting =
-        async |count| wait_until("requests wait", || weft.log().matches(" waits").count() == count).await;
+    let waiting = async |count| {
+        eventually("requests wait", async || {
+            weft.log().matches(" waits").count() == count
+        })
+        .await
+    };
     let second_instance = async {
         waiting(2).await;
         let (beside, trapped) = tokio::join!(weft.get("/count/9"), async {

@@ -3,9 +3,11 @@
 use std::process::{Command, Output};
 use std::sync::Arc;
 
+use weft_servers::eventually;
+
 use super::{Arena, handmade};
 use crate::support::guests::{HELLO, HELLO_JS};
-use crate::support::{AppFile, Weft, guest, wait_until};
+use crate::support::{AppFile, Weft, guest};
 
 /// `cargo xtask bench --only compile` deploys 200.
 const COMPONENTS: usize = 24;
@@ -53,7 +55,7 @@ async fn deploy_and(weft: &Weft, harm: impl Fn(u32)) -> Output {
     let arguments = ["deploy", path.to_str().unwrap()];
     let deploying = weft.try_cli(&arguments);
     let harming = async {
-        wait_until("a process compiles", || {
+        eventually("a process compiles", async || {
             !weft.children("compile-child").is_empty()
         })
         .await;
@@ -64,7 +66,7 @@ async fn deploy_and(weft: &Weft, harm: impl Fn(u32)) -> Output {
     };
     let (output, ()) = tokio::join!(deploying, harming);
     assert_eq!(weft.get("/plain").await.status, 200);
-    wait_until("no process compiles", || {
+    eventually("no process compiles", async || {
         weft.children("compile-child").is_empty()
     })
     .await;

@@ -4,11 +4,12 @@ use std::cell::Cell;
 use std::os::unix::fs::PermissionsExt as _;
 
 use serde_json::json;
+use weft_servers::eventually;
 
 use super::moving::{run, succeeded};
 use super::{Lattice, component};
 use crate::support::guests::{BLOB, KV, SQL};
-use crate::support::{AppFile, Weft, assert_has, wait_until};
+use crate::support::{AppFile, Weft, assert_has};
 
 const PROVIDERS: [&str; 3] = ["values", "tables", "objects"];
 
@@ -115,7 +116,7 @@ async fn backups_taken_under_writes_are_restored_on_another_host_after_the_home_
         }
     };
     let backing_up = async {
-        wait_until("some writes are acknowledged", || acknowledged.get() >= 30).await;
+        eventually("some writes are acknowledged", async || acknowledged.get() >= 30).await;
         let before = acknowledged.get();
         for provider in PROVIDERS {
             succeeded(
@@ -239,7 +240,7 @@ async fn scheduled_backups_are_restored_and_one_that_fails_is_a_condition() {
     // The third backup from now began after the write, and has made the older ones expire.
     let mut seen = names();
     let wanted = seen.len() + 3;
-    wait_until("three more backups are made", || {
+    eventually("three more backups are made", async || {
         let now = names();
         let is_pruned = now.len() == 2;
         seen.extend(now);
@@ -300,7 +301,7 @@ async fn single_host_backs_up_to_each_new_target_and_never_replaces_a_lost_file_
         listed["backups"][0]["name"].as_str().unwrap(),
     ])
     .await;
-    wait_until("the store is open", || {
+    eventually("the store is open", async || {
         host.api("/v1/conditions")["conditions"] == json!([])
     })
     .await;

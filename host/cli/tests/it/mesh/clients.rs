@@ -3,17 +3,18 @@
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Output, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_nats::{ConnectOptions, Event};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tempfile::TempDir;
 use weft_lattice::envelope::{Failure, FailureKind, HttpRequest, HttpResponse, InvocationId, Reply, Request};
 use weft_lattice::subject::Address;
-use weft_servers::Nats;
+use weft_servers::{Nats, eventually};
 
 use super::{Lattice, calls, component, hosts_of, one};
 use crate::support::guests::{FAULT, HELLO};
@@ -157,7 +158,7 @@ impl RestrictedLattice {
         let read = lines.clone();
         std::thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
-                read.lock().unwrap().push(serde_json::from_str(&line).unwrap());
+                read.lock().push(serde_json::from_str(&line).unwrap());
             }
         });
         Follower { child, lines }
@@ -200,7 +201,7 @@ struct Follower {
 
 impl Follower {
     fn has(&self, is_it: impl Fn(&Value) -> bool) -> bool {
-        self.lines.lock().unwrap().iter().any(is_it)
+        self.lines.lock().iter().any(is_it)
     }
 }
 
@@ -431,7 +432,7 @@ async fn nats_client_calls_actors_by_subject_and_reaches_nothing_else() {
     let _listens = client.subscribe("weft.default.>").await.unwrap();
     client.flush().await.unwrap();
     let all = subjects.len() + 1;
-    crate::support::wait_until("the server has refused all", || {
+    eventually("the server has refused all", async || {
         refused.load(Ordering::Relaxed) >= all
     })
     .await;

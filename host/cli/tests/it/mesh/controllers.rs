@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
+use weft_servers::{eventually, when};
 
 use super::{Lattice, one};
 use crate::support::guests::HELLO;
@@ -34,32 +35,25 @@ async fn controllers_of(host: &Weft) -> (Vec<(String, String)>, u64) {
 
 /// Waits until `host` sees these voters, any of which may fail.
 async fn wait_for_voters(host: &Weft, names: &[&str]) {
-    let mut seen = (Vec::new(), 0);
-    for _ in 0..300 {
-        seen = controllers_of(host).await;
-        let voters = seen.0.iter().filter(|(_, role)| role != "learner");
-        let voters: Vec<_> = voters.map(|(name, _)| name.as_str()).collect();
-        if voters == names && seen.1 == (names.len() as u64 - 1) / 2 {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("the voters are not {names:?}, but {seen:?}\n{}", host.log());
+    let are_voters = |(members, tolerance): &(Vec<(String, String)>, u64)| {
+        let voters = members.iter().filter(|(_, role)| role != "learner");
+        voters.map(|(name, _)| name).eq(names) && *tolerance == (names.len() as u64 - 1) / 2
+    };
+    eventually(&format!("the voters are {names:?}"), async || {
+        when(controllers_of(host).await, are_voters)
+    })
+    .await;
 }
 
 /// Waits until both the list of controllers and the conditions say what to do.
 async fn wait_for_advice(host: &Weft, advice: &str) {
-    let mut told = [String::new(), String::new()];
-    for _ in 0..300 {
+    eventually(&format!("both views say `{advice}`"), async || {
         let listed = host.try_cli(&["get", "controllers"]).await.stderr;
         let conditions = host.try_cli(&["get", "conditions"]).await.stdout;
-        told = [listed, conditions].map(|text| String::from_utf8(text).unwrap());
-        if told.iter().all(|text| text.contains(advice)) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("nothing says `{advice}`: {told:?}\n{}", host.log());
+        let texts = [listed, conditions].map(|text| String::from_utf8(text).unwrap());
+        when(texts, |texts| texts.iter().all(|text| text.contains(advice)))
+    })
+    .await;
 }
 
 pub(super) async fn leader_of(host: &Weft) -> String {

@@ -5,12 +5,12 @@ use std::cell::Cell;
 use serde_json::json;
 use weft_capabilities::Sql as _;
 use weft_postgres::{PostgresOptions, PostgresSql};
-use weft_servers::{Nats, Postgres, Redis, S3};
+use weft_servers::{Nats, Postgres, Redis, S3, eventually};
 
 use super::moving::{run, store, succeeded, tables};
 use super::{Lattice, component};
 use crate::support::guests::{BLOB, SQL};
-use crate::support::{AppFile, Weft, assert_has, wait_until};
+use crate::support::{AppFile, Weft, assert_has};
 
 fn at(backend: &str, url: &str) -> String {
     format!("{backend}, config: {{ url: '{url}' }}")
@@ -408,7 +408,7 @@ async fn any_sqlite_database_moves_to_another_host_under_writes() {
         // Between two other hosts, to the leader, from the leader, and back to a host that had the data before.
         for to in ["h3", "h1", "h2"] {
             let wanted = written.get() + 20;
-            wait_until("more is written", || written.get() >= wanted).await;
+            eventually("more is written", async || written.get() >= wanted).await;
             succeeded(&run(&lattice, &["provider", "move", "tables", "--to", to]).await);
         }
         is_over.set(true);

@@ -1,13 +1,13 @@
 //! Stores in files: which host has them, how they move to another one, and what is seen when their host is away.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde_json::{Value, json};
+use weft_servers::eventually;
 
 use super::Lattice;
 use super::moving::{fill, is_there, more, run, store, succeeded, tables, written_while};
-use crate::support::{Weft, over_unix, wait_until, weft};
+use crate::support::{Weft, over_unix, weft};
 
 fn providers(host: &Weft) -> Value {
     let socket = host.data.path().join("admin.sock");
@@ -16,18 +16,6 @@ fn providers(host: &Weft) -> Value {
 
 fn provider(host: &Weft) -> Value {
     providers(host)["providers"][0].clone()
-}
-
-async fn wait_for_condition(host: &Weft, text: &str) -> String {
-    let mut told = String::new();
-    for _ in 0..300 {
-        told = host.cli(&["get", "conditions"]).await;
-        if told.contains(text) {
-            return told;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("`{text}` is not in: {told}\n{}", host.log());
 }
 
 #[tokio::test]
@@ -80,7 +68,7 @@ async fn data_arrives_whole_though_its_home_is_killed_while_it_moves() {
     let url = lattice.nats.url();
     let moving =
         std::thread::spawn(move || weft(&["provider", "move", "values", "--to", "h3", "--nats", &url]));
-    wait_until("the data moves", || {
+    eventually("the data moves", async || {
         !provider(&lattice.hosts[0])["move"].is_null()
     })
     .await;
@@ -149,7 +137,7 @@ async fn tables_in_one_hosts_file_move_to_another_host_while_they_are_written() 
     let change = async {
         for to in ["h3", "h1"] {
             let wanted = done.get() + 60;
-            wait_until("more is written", || done.get() >= wanted).await;
+            eventually("more is written", async || done.get() >= wanted).await;
             succeeded(&run(&lattice, &["provider", "move", "tables", "--to", to]).await);
         }
         over.set(true);
@@ -176,9 +164,11 @@ async fn a_home_that_is_away_or_has_lost_its_files_is_a_condition_and_no_empty_s
     assert_eq!(lattice.hosts[2].send("PUT", "/one/key", "v").await.status, 200);
     // The first commit is the deploy, the second one records that the home has made the files.
     let is_recorded = || providers(&lattice.hosts[0])["index"].as_u64() >= Some(2);
-    wait_until("the control store knows the files", is_recorded).await;
+    eventually("the control store knows the files", async || is_recorded()).await;
     let data = lattice.hosts.remove(1).kill();
-    let told = wait_for_condition(&lattice.hosts[1], "has its data, h2, can't be reached").await;
+    let told = lattice.hosts[1]
+        .cli_until(&["get", "conditions"], "has its data, h2, can't be reached")
+        .await;
     assert!(told.contains("weft provider move default/store/values"), "{told}");
     assert_ne!(lattice.hosts[1].get("/one/key").await.status, 200);
 
@@ -187,7 +177,8 @@ async fn a_home_that_is_away_or_has_lost_its_files_is_a_condition_and_no_empty_s
     std::fs::remove_file(&file).unwrap();
     let url = lattice.nats.url();
     let home = Weft::host(&url, "h2", &[], data);
-    wait_for_condition(&home, "its data is missing on h2").await;
+    home.cli_until(&["get", "conditions"], "its data is missing on h2")
+        .await;
     assert!(!file.exists(), "an empty store took the place of the lost one");
 
     // A backup is used as soon as it is there.

@@ -1,8 +1,10 @@
 //! Messages between actors on different hosts.
 
+use weft_servers::{eventually, when};
+
 use super::{Lattice, component};
+use crate::support::AppFile;
 use crate::support::guests::MESSENGER;
-use crate::support::{AppFile, WAIT_MAX};
 
 /// An app with `sender`, served at `/`, and `reader`, which handles `orders.*`.
 fn post() -> AppFile {
@@ -37,20 +39,12 @@ impl Lattice {
 
     async fn wait_until_heard(&self, body: &str, expected: &str) {
         let path = format!("/heard/{body}");
-        let heard = async || self.hosts[0].get(&path).await.text().to_owned();
-        let wait = async {
-            while heard().await != expected {
-                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-            }
-        };
-        if tokio::time::timeout(WAIT_MAX, wait).await.is_err() {
-            let logs: Vec<_> = self.hosts.iter().map(|host| host.log()).collect();
-            panic!(
-                "{path} is {}, not {expected}\n{}",
-                heard().await,
-                logs.join("\n---\n")
-            );
-        }
+        eventually(&format!("{path} is {expected}"), async || {
+            when(self.hosts[0].get(&path).await.text().to_owned(), |heard| {
+                heard == expected
+            })
+        })
+        .await;
     }
 }
 

@@ -11,11 +11,11 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 use weft_capabilities::{Sql, SqlValue};
 use weft_postgres::{PostgresOptions, PostgresSql};
-use weft_servers::{Nats, Postgres, Redis};
+use weft_servers::{Nats, Postgres, Redis, eventually};
 
 use super::{Lattice, component, hosts_of};
 use crate::support::guests::{KV, SQL};
-use crate::support::{AppFile, WAIT_MAX, Weft, get, over_unix, wait_until, weft};
+use crate::support::{AppFile, WAIT_MAX, Weft, get, over_unix, weft};
 
 pub(super) fn store(backend: &str) -> AppFile {
     let kv = component(KV);
@@ -84,7 +84,7 @@ pub(super) async fn is_there(hosts: &[Weft], (values, counted): &(BTreeMap<Strin
 
 pub(super) async fn more(counted: &Cell<u64>) {
     let wanted = counted.get() + 60;
-    wait_until("more is written", || counted.get() >= wanted).await;
+    eventually("more is written", async || counted.get() >= wanted).await;
 }
 
 /// Runs `weft deploy --copy` over the lattice without blocking the clients.
@@ -170,7 +170,7 @@ async fn killed_host_blocks_a_migrations_switch_until_it_is_forced() {
     let begun = moved(&lattice, &app, &[]);
     let first = &lattice.hosts[0];
     let blocked = async {
-        wait_until("it copies", || moving(first)["move"]["step"] == "copying").await;
+        eventually("it copies", async || moving(first)["move"]["step"] == "copying").await;
         // Freezing the new backend keeps the copy from ending before the lattice notices that the host is gone.
         two.freeze();
         drop(gone.kill());
@@ -181,7 +181,7 @@ async fn killed_host_blocks_a_migrations_switch_until_it_is_forced() {
                 .to_string()
                 .contains("h3 took part")
         };
-        wait_until("it waits for h3", waits).await;
+        eventually("it waits for h3", async || waits()).await;
         for host in &lattice.hosts {
             assert_eq!(host.send("PUT", "/one/blocked", "v").await.status, 200);
         }
@@ -225,7 +225,7 @@ async fn restarted_host_is_ready_even_if_it_cannot_apply_a_migration_step() {
     assert_eq!(first.send("PUT", "/one/key", "v").await.status, 200);
     let app = store("redis, config: { url: \"${env:WEFT_SECRET_NEW_URL}\" }");
     let change = async {
-        wait_until("it copies", || moving(first)["move"]["step"] == "copying").await;
+        eventually("it copies", async || moving(first)["move"]["step"] == "copying").await;
         second.wait_for_log("WEFT_SECRET_NEW_URL is not set").await;
         // It took part, so the migration waits for it.
         let second = start("h2", &[], &[], second.kill());
@@ -263,13 +263,13 @@ async fn suspended_host_sends_paused_writes_to_the_new_store_when_it_resumes() {
         lines.any(|line| line.contains("data migration reached its next step") && line.contains(text))
     };
     let change = async {
-        wait_until("it copies", || said("copying")).await;
+        eventually("it copies", async || said("copying")).await;
         // The first host has many keys to drain, the late one none.
         two.freeze();
         fill(first, "noted", 40).await;
         two.thaw();
-        wait_until("writes are held", || said("holding")).await;
-        wait_until("it drains", || said("draining")).await;
+        eventually("writes are held", async || said("holding")).await;
+        eventually("it drains", async || said("draining")).await;
         two.freeze();
         let mut is_ahead = false;
         for _ in 0..40 {
@@ -297,7 +297,7 @@ async fn suspended_host_sends_paused_writes_to_the_new_store_when_it_resumes() {
         assert!(waits.is_err(), "it was not held: {}", waits.unwrap().text());
         late.signal("-STOP");
         two.thaw();
-        wait_until("data migration finished", || {
+        eventually("data migration finished", async || {
             first.log().contains("data migration finished")
         })
         .await;
@@ -368,7 +368,7 @@ async fn tables_in_one_hosts_file_migrate_while_all_hosts_have_transactions() {
     ));
     let more = async || {
         let wanted = done.get() + 60;
-        wait_until("more is written", || done.get() >= wanted).await;
+        eventually("more is written", async || done.get() >= wanted).await;
     };
     let change = async {
         more().await;

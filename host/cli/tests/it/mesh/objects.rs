@@ -4,12 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use weft_servers::S3;
+use weft_servers::{S3, eventually};
 
 use super::moving::{moved, succeeded};
 use super::{Lattice, component};
 use crate::support::guests::BLOB;
-use crate::support::{AppFile, put_until, wait_until};
+use crate::support::{AppFile, put_until};
 
 /// Limit on the growth of a host's memory while an object of 64 MiB passes through it: room for the instance and some
 /// messages.
@@ -114,7 +114,7 @@ async fn objects_in_one_hosts_folder_migrate_while_all_hosts_write_without_loss(
     };
     let more = async || {
         let wanted = count.get() + 30;
-        wait_until("more is written", || count.get() >= wanted).await;
+        eventually("more is written", async || count.get() >= wanted).await;
     };
     let change = async {
         more().await;

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tempfile::TempDir;
+use weft_servers::{eventually, when};
 
 use super::{Lattice, component, one};
 use crate::support::guests::{HELLO, KV};
@@ -82,17 +82,14 @@ fn controller(lattice: &Lattice, name: &str, data: Arc<TempDir>) -> Weft {
 
 /// Waits until `host` shows `count` controllers that are not learners, or with `learner` one that is.
 async fn wait_for_controllers(host: &Weft, count: usize, learner: bool) {
-    let mut told = String::new();
-    for _ in 0..300 {
-        let output = host.try_cli(&["get", "controllers"]).await;
-        told = String::from_utf8(output.stdout).unwrap();
-        let voters = told.matches("voter").count() + told.matches("leader").count();
-        if voters == count && told.contains("learner") == learner {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("{told}\n{}", host.log());
+    eventually(&format!("{count} controllers vote"), async || {
+        let listed = String::from_utf8(host.try_cli(&["get", "controllers"]).await.stdout).unwrap();
+        let voters = listed.matches("voter").count() + listed.matches("leader").count();
+        when(listed, |listed| {
+            voters == count && listed.contains("learner") == learner
+        })
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -1,11 +1,12 @@
 //! The leader places actors as hosts come, are drained and die.
 
 use serde_json::{Value, json};
+use weft_servers::eventually;
 
 use super::controllers::fresh;
 use super::{Lattice, component};
 use crate::support::guests::HELLO;
-use crate::support::{AppFile, Weft, assert_all_ok, assert_has, get, under_requests, wait_until};
+use crate::support::{AppFile, Weft, assert_all_ok, assert_has, get, under_requests};
 
 fn placed(placement: &str) -> AppFile {
     let hello = component(HELLO);
@@ -38,7 +39,7 @@ impl Lattice {
             let should_run = hosts.contains(&host.ready["host"].as_str().unwrap());
             actor["placed_on"] == json!(hosts) && actor["applied_revision"].is_null() != should_run
         };
-        wait_until(&format!("it runs on {hosts:?}"), || {
+        eventually(&format!("it runs on {hosts:?}"), async || {
             self.hosts.iter().all(is_placed)
         })
         .await;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use weft_servers::Nats;
+use weft_servers::{Nats, eventually, when};
 
 use super::component;
 use crate::apps::secrets::put_by;
 use crate::support::guests::KV;
-use crate::support::{AppFile, WAIT_MAX, Weft, get, wait_until, weft};
+use crate::support::{AppFile, WAIT_MAX, Weft, get, weft};
 
 /// The folder of programs that a host may start.
 struct Programs(tempfile::TempDir);
@@ -91,13 +91,12 @@ async fn deploy(host: &Weft, app: &AppFile) {
 }
 
 async fn wait_until_served(host: &Weft) {
-    let served = async {
-        while host.send("PUT", "/b/key", "v").await.status != 200 {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    let served = tokio::time::timeout(WAIT_MAX, served).await;
-    assert!(served.is_ok(), "{}", host.log());
+    eventually("the provider is served", async || {
+        when(host.send("PUT", "/b/key", "v").await.status, |status| {
+            *status == 200
+        })
+    })
+    .await;
 }
 
 async fn condition(host: &Weft, text: &str) {
@@ -167,9 +166,9 @@ async fn provider_process_and_its_children_die_with_a_killed_host() {
     let host = host(&nats, &["--allow-commands", programs.path()]);
     let age = format!("86400.{}", std::process::id());
     deploy(&host, &app(&format!("[stubborn, '{age}']"))).await;
-    wait_until("it runs", || !running(&["sleep", &age]).is_empty()).await;
+    eventually("it runs", async || !running(&["sleep", &age]).is_empty()).await;
     host.kill();
-    wait_until("nothing of it is left", || {
+    eventually("nothing of it is left", async || {
         programs.running(&[]).is_empty() && running(&["sleep", &age]).is_empty()
     })
     .await;
@@ -181,11 +180,14 @@ async fn removed_provider_process_is_killed_after_its_grace_period() {
     programs.put("stubborn", "#!/bin/sh\ntrap '' TERM\nwhile :; do sleep 1; done\n");
     let host = host(&nats, &["--allow-commands", programs.path()]);
     deploy(&host, &app("[stubborn]")).await;
-    wait_until("it runs", || !programs.running(&["stubborn"]).is_empty()).await;
+    eventually("it runs", async || !programs.running(&["stubborn"]).is_empty()).await;
     host.cli(&["delete", "app", "store"]).await;
-    wait_until("it has ended", || programs.running(&["stubborn"]).is_empty()).await;
+    eventually("it has ended", async || {
+        programs.running(&["stubborn"]).is_empty()
+    })
+    .await;
     // A zombie would remain as a child with an empty command line.
-    wait_until("it has no child", || host.children("").is_empty()).await;
+    eventually("it has no child", async || host.children("").is_empty()).await;
 }
 
 #[tokio::test]
@@ -251,7 +253,7 @@ async fn provider_process_runs_on_each_host_that_has_all_its_labels() {
     };
     let file = app_by("[waiter]", "hostLabels: { disk: ssd }");
     deploy(&hosts[0].0, &file).await;
-    wait_until("two of them run", || run() == [false, true, true]).await;
+    eventually("two of them run", async || run() == [false, true, true]).await;
     // A host reports the process only after it has applied the whole change.
     let told = async {
         while !process(&hosts[1].0).await["pid"].is_u64() {
@@ -263,10 +265,10 @@ async fn provider_process_runs_on_each_host_that_has_all_its_labels() {
 
     file.write(&manifest("[waiter]", "hostLabels: { disk: ssd, rack: 7 }"));
     deploy(&hosts[0].0, &file).await;
-    wait_until("one of them runs", || run() == [false, true, false]).await;
+    eventually("one of them runs", async || run() == [false, true, false]).await;
     file.write(&manifest("[waiter]", "host: h3"));
     deploy(&hosts[0].0, &file).await;
-    wait_until("that which is named runs", || run() == [false, false, true]).await;
+    eventually("that which is named runs", async || run() == [false, false, true]).await;
 }
 
 #[tokio::test]
@@ -318,7 +320,7 @@ while :; do sleep 0.1; done
         let put = put_by("store/token", value, &["--nats", &nats.url()]).await;
         assert!(put.status.success(), "{}", String::from_utf8_lossy(&put.stderr));
         let line = format!("CARTS_TOKEN={value}\n");
-        wait_until("it has the value", || told().contains(&line)).await;
+        eventually("it has the value", async || told().contains(&line)).await;
     };
     put(first).await;
     for line in [
@@ -341,7 +343,7 @@ while :; do sleep 0.1; done
 
     // The host notices by itself that the file has changed.
     std::fs::write(files.path().join("pin"), "n3w-pin\n").unwrap();
-    wait_until("it has the file's value", || {
+    eventually("it has the file's value", async || {
         told().contains("CARTS_PIN=n3w-pin\n")
     })
     .await;

@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 use weft_host::admin::with_query;
 use weft_observability::metrics::names_of_readings;
 use weft_observability::test_collector::TestCollector;
-use weft_servers::{Nats, Prometheus};
+use weft_servers::{Nats, Prometheus, eventually};
 
 use super::{Lattice, ORDER, calls, component, post};
 use crate::apps::shop::manifest;
 use crate::support::guests::{FAULT, HELLO};
-use crate::support::{AppFile, WAIT_MAX, assert_has, get, wait_until};
+use crate::support::{AppFile, WAIT_MAX, assert_has, get};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../observability");
 const RULES: &str = include_str!("../../../../../observability/alerts/rules.yaml");
@@ -235,7 +235,7 @@ async fn each_panel_and_each_selector_of_an_alert_has_series() {
     )
     .await;
     let id = &exemplars[0]["exemplars"][0]["labels"]["trace_id"];
-    wait_until("the exemplar's trace is there", || {
+    eventually("the exemplar's trace is there", async || {
         collector
             .spans()
             .iter()
@@ -308,7 +308,7 @@ async fn top_metrics_and_prometheus_count_the_same_in_a_closed_window() {
     // Later requests are not in a window that has ended.
     let until = top["end"].as_u64().unwrap().next_multiple_of(10);
     for host in &lattice.hosts {
-        wait_until("the next sample has begun", || {
+        eventually("the next sample has begun", async || {
             host.api("/v1/stats?local=true&window_s=1")["start"].as_u64() >= Some(until)
         })
         .await;

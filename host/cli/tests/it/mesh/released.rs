@@ -1,8 +1,6 @@
 //! Opens the data folders of hosts of a lattice that an earlier build wrote.
 
-use std::time::Duration;
-
-use weft_servers::Nats;
+use weft_servers::{Nats, eventually, when};
 
 use super::Lattice;
 use crate::released::data::{assert_stored_data, folder};
@@ -46,16 +44,13 @@ async fn version_and_the_list_of_hosts_name_the_commit() {
 }
 
 async fn wait_for_three_voters(host: &Weft) {
-    let mut told = String::new();
-    for _ in 0..300 {
-        let output = host.try_cli(&["get", "controllers"]).await;
-        told = String::from_utf8(output.stdout).unwrap();
-        if told.matches("voter").count() == 2 && told.contains("leader") {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("{told}\n{}", host.log());
+    eventually("three controllers vote", async || {
+        let listed = String::from_utf8(host.try_cli(&["get", "controllers"]).await.stdout).unwrap();
+        when(listed, |listed| {
+            listed.matches("voter").count() == 2 && listed.contains("leader")
+        })
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
+use weft_servers::{eventually, when};
 
 use super::{Lattice, calls, hosts_of, one};
 use crate::support::guests::HELLO;
@@ -26,15 +27,13 @@ fn fresh() -> Arc<TempDir> {
 
 /// Waits until the conditions of a host contain each of `texts`.
 async fn wait_for_conditions(host: &Weft, texts: &[&str]) {
-    let mut told = String::new();
-    for _ in 0..300 {
-        told = over_unix(&host.data.path().join("admin.sock"), "/v1/conditions");
-        if texts.iter().all(|text| told.contains(text)) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("{texts:?} are not all in: {told}\n{}", host.log());
+    let socket = host.data.path().join("admin.sock");
+    eventually(&format!("the conditions have {texts:?}"), async || {
+        when(over_unix(&socket, "/v1/conditions"), |conditions| {
+            texts.iter().all(|text| conditions.contains(text))
+        })
+    })
+    .await;
 }
 
 #[tokio::test]

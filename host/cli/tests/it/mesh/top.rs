@@ -4,9 +4,10 @@ use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 
 use serde_json::json;
+use weft_servers::eventually;
 
 use super::{Lattice, calls_with};
-use crate::support::{Weft, assert_has, wait_until};
+use crate::support::{Weft, assert_has};
 
 #[tokio::test]
 async fn top_shows_what_runs_waits_and_is_shed() {
@@ -18,7 +19,7 @@ async fn top_shows_what_runs_waits_and_is_shed() {
         .await;
     lattice.place("callee", "h2").await;
     let requests = futures::future::join_all((0..5).map(|_| lattice.hosts[1].get("/wait?ms=100000")));
-    let seen = wait_until("the callee is saturated", || {
+    let seen = eventually("the callee is saturated", async || {
         let row = lattice.hosts[0].api("/v1/stats?name=default/calls/callee")["actors"][0].take();
         row["shed"] == 2 && row["load"] == json!({ "in_flight": 2, "queued": 1, "instances": 2 })
     });

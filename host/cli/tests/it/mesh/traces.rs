@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use weft_observability::test_collector::{CollectedSpan, TestCollector};
-use weft_servers::Nats;
+use weft_servers::{Nats, eventually};
 
 use super::{Lattice, ORDER, calls};
-use crate::support::{AppFile, assert_has, full, request, send, wait_until, weft};
+use crate::support::{AppFile, assert_has, full, request, send, weft};
 
 /// An order, up to the invocation of `orders`.
 const UNTIL_ORDERS: &str = "\
@@ -70,7 +70,10 @@ async fn assert_trace(
             .into_iter()
             .filter(|span| format!("{:032x}", span.trace_id) == id)
     };
-    wait_until("the receiver has all spans", || received().count() == spans.len()).await;
+    eventually("the receiver has all spans", async || {
+        received().count() == spans.len()
+    })
+    .await;
     let same = spans.iter().map(|span| {
         let found = received()
             .find(|found| span["span_id"] == format!("{:016x}", found.span_id))
@@ -138,7 +141,7 @@ async fn failed_order_is_gathered_from_all_hosts_with_sampling_off() {
         &lattice.cli(&["trace", &id[..8]]),
         "cause: shop/orders orders.place on h3",
     );
-    wait_until("the receiver has the lines of both hosts", || {
+    eventually("the receiver has the lines of both hosts", async || {
         let lines = collector
             .lines()
             .into_iter()

@@ -1,6 +1,6 @@
 //! Watches of actors that run on several hosts.
 
-use weft_servers::{Nats, Redis};
+use weft_servers::{Nats, Redis, eventually, when};
 
 use super::{Lattice, component};
 use crate::support::guests::{KV, WATCHER};
@@ -35,23 +35,14 @@ impl Lattice {
 
     async fn wait_until_told(&self, key: &str, expected: &str) {
         let path = format!("/told/{key}.sets");
-        let told = async || {
+        eventually(&format!("{path} is {expected}"), async || {
             let reply = self.hosts[0].get(&path).await;
-            match reply.status {
-                200 => reply.text().to_owned(),
-                _ => String::new(),
-            }
-        };
-        let wait = async {
-            while told().await != expected {
-                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-            }
-        };
-        if tokio::time::timeout(WAIT_MAX, wait).await.is_err() {
-            let logs: Vec<_> = self.hosts.iter().map(|host| host.log()).collect();
-            let told = told().await;
-            panic!("{path} is {told:?}, not {expected}\n{}", logs.join("\n---\n"));
-        }
+            when(
+                if reply.status == 200 { reply.text() } else { "" }.to_owned(),
+                |told| told == expected,
+            )
+        })
+        .await;
     }
 
     /// The number of changes that were handled on each host.

@@ -1,8 +1,10 @@
 //! `weft dev`.
 
+use weft_servers::eventually;
+
 use super::{APP, Folder};
 use crate::support::guests::{CALLEE, CALLER, FAULT, HELLO, KV, SECRET};
-use crate::support::{assert_has, get, guest, wait_until};
+use crate::support::{assert_has, get, guest};
 
 #[tokio::test]
 async fn the_last_good_build_is_served_until_there_is_a_better_one() {
@@ -76,7 +78,10 @@ async fn a_save_during_a_build_is_served_and_a_build_that_writes_its_sources_doe
     project.write("src/step", "sh -c 'echo $$ sleeps; exec sleep 600'");
     let child = format!("/proc/{}/exe", dev.wait_for("sleeps").split(' ').next().unwrap());
     dev.interrupt().unwrap();
-    wait_until("the build has ended", || std::fs::read_link(&child).is_err()).await;
+    eventually("the build has ended", async || {
+        std::fs::read_link(&child).is_err()
+    })
+    .await;
 }
 
 #[tokio::test]

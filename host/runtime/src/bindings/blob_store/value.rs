@@ -4,12 +4,13 @@
 //! guest that writes faster than the store waits.
 
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, poll_fn};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use wasmtime::component::{LinkerInstance, Resource, ResourceType};
 use wasmtime_wasi::p2::{
     DynInputStream, DynOutputStream, InputStream, OutputStream, Pollable, StreamError, StreamResult,
@@ -91,7 +92,7 @@ enum Written {
 
 impl OutgoingValue {
     fn lock(&self) -> MutexGuard<'_, Outgoing> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Waits until no chunk is being written. May be dropped and called again.

@@ -6,9 +6,9 @@ use wasmtime::component::{ComponentExportIndex, Instance};
 use weft_capabilities::messaging::Message;
 
 use super::{BrokerMessage, resources, streams};
-use crate::call::Step;
 use crate::component::description::Description;
 use crate::spy::json_of_bytes;
+use crate::step::Step;
 use crate::store::InstanceState;
 
 /// The usual interface.

@@ -10,7 +10,7 @@ use super::{SendError, is_reserved, publish, request, send, timeout};
 use crate::bindings::function::{
     Context, HeapLen as _, Held, Interface, define, handle, hold, plain, resource,
 };
-use crate::component::abi::Abi;
+use crate::engine::Abi;
 use crate::invocation::Call;
 use crate::link::{Import, Links};
 use crate::store::InstanceState;

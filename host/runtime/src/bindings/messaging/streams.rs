@@ -13,7 +13,7 @@ use weft_capabilities::messaging::{BODY_LEN_MAX, Message, MessagingError};
 use self::wit::wasmcloud::messaging::types::{BrokerMessage, Error, HandleMessageError};
 use super::{CONSUMED, SendError, publish, request};
 use crate::bindings::function::{Context, HeapLen, Held, Interface, define, hold, plain, stream};
-use crate::component::abi::Abi;
+use crate::engine::Abi;
 use crate::store::InstanceState;
 
 mod wit {

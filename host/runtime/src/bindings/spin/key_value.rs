@@ -7,7 +7,7 @@ use super::wit::fermyon::spin::key_value::Error;
 use crate::bindings::function::{HeapLen as _, Interface, define, handle, method, plain, resource, streamed};
 use crate::bindings::key_value::{BucketRef, PAGE_LEN, by_label};
 use crate::bindings::operation::observed;
-use crate::component::abi::Abi;
+use crate::engine::Abi;
 use crate::invocation::Call;
 
 /// Bytes of all keys of a store, which are listed at once: some 300,000.

@@ -24,7 +24,7 @@ use crate::bindings::function::{
     Context, HeapLen, Held, Interface, define, handle, hold, method, plain, resource, streamed,
 };
 use crate::bindings::operation::observed;
-use crate::component::abi::Abi;
+use crate::engine::Abi;
 use crate::invocation::Call;
 
 /// The longest text of trusted certificates: those of all regions of a cloud.

@@ -10,7 +10,7 @@ use super::servers::{ADDRESS_LEN_MAX, Unreachable, addresses};
 use super::wit::fermyon::spin::redis::{Error, RedisParameter, RedisResult};
 use crate::bindings::function::{HeapLen, Interface, define, handle, method, plain, resource};
 use crate::bindings::operation::observed;
-use crate::component::abi::Abi;
+use crate::engine::Abi;
 use crate::invocation::Call;
 
 type Connection = Arc<Open>;

@@ -1,84 +1,18 @@
-//! The servers that an actor names by address: whether it may reach them, and its pools of connections.
+//! The servers that an actor names by address: whether it may reach them.
 //!
 //! A pool connects only to addresses that were checked, and is found by them. So neither a changed link nor a changed
 //! name leads to a connection that is not allowed. Actors share no pool.
 
-use std::any::Any;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
 
-use weft_compose::fault::excerpt;
+use weft_compose::text::excerpt;
 
 use crate::bindings::sockets::log_denial;
-use crate::digest::Digest;
 use crate::invocation::Call;
 use crate::link::NameIndex;
 
-/// Pools of one actor. The least recently used one gives way.
-const POOLS_MAX: usize = 8;
-/// A pool that is not used for so long closes its connections, before routers forget them.
-const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The longest address, with its user, password and options.
 pub(super) const ADDRESS_LEN_MAX: usize = 4 << 10;
-
-/// The pools of one actor, the least recently used first.
-#[derive(Default)]
-pub(crate) struct Servers(Mutex<Vec<Pool>>);
-
-struct Pool {
-    key: Digest,
-    pool: Arc<dyn Any + Send + Sync>,
-    used: Instant,
-}
-
-impl Servers {
-    fn pools(&self) -> MutexGuard<'_, Vec<Pool>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The pool for `settings`, which must include the resolved addresses. `make` may block.
-    pub(super) async fn pool<T: Any + Send + Sync>(
-        &self,
-        settings: String,
-        make: impl FnOnce() -> Result<T, String> + Send + 'static,
-    ) -> Result<Arc<T>, String> {
-        let key = Digest::of(settings.as_bytes());
-        let find = |pools: &mut Vec<Pool>| {
-            let found = pools.remove(pools.iter().position(|pool| pool.key == key)?).pool;
-            pools.push(Pool {
-                key,
-                pool: found.clone(),
-                used: Instant::now(),
-            });
-            found.downcast().ok()
-        };
-        if let Some(found) = find(&mut self.pools()) {
-            return Ok(found);
-        }
-        let made = Arc::new(
-            tokio::task::spawn_blocking(make)
-                .await
-                .map_err(|error| error.to_string())??,
-        );
-        let mut pools = self.pools();
-        Ok(find(&mut pools).unwrap_or_else(|| {
-            if pools.len() == POOLS_MAX {
-                pools.remove(0);
-            }
-            pools.push(Pool {
-                key,
-                pool: made.clone(),
-                used: Instant::now(),
-            });
-            made
-        }))
-    }
-
-    pub(crate) fn sweep(&self, now: Instant) {
-        self.pools().retain(|pool| now < pool.used + IDLE_MAX);
-    }
-}
 
 /// Why an actor does not reach a server.
 #[derive(Debug, thiserror::Error)]

@@ -17,7 +17,7 @@ use crate::bindings::function::{
 };
 use crate::bindings::operation::observed;
 use crate::bindings::sql::control::Control;
-use crate::component::abi::Abi;
+use crate::engine::Abi;
 use crate::invocation::Call;
 
 type Connection = Arc<Mutex<Session>>;

@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::join_all;
 use weft_api::{StoreFile, StoreFiles};
 use weft_compose::capability::is_single_host;
+use weft_compose::encoding::{decode, encode};
 use weft_compose::key::{self, Key};
 use weft_compose::migration::BackendConfig;
-use weft_compose::record::{ProviderRecord, decode, encode};
+use weft_compose::record::ProviderRecord;
 use weft_compose::{HostName, ProviderName};
 use weft_lattice::control::{Entry, Index};
 
@@ -30,7 +31,7 @@ pub(in crate::admin) async fn ask_hosts(mesh: &Mesh, backups: &Backups) -> Files
         .filter_map(|member| member.host.name.parse::<HostName>().ok());
     let names: BTreeSet<_> = names.filter(|name| *name != mesh.name).collect();
     let asked = names.into_iter().map(async |name| {
-        let answer: StoreFiles = mesh.ask(&name, "/v1/files").await?;
+        let answer: StoreFiles = mesh.peers().ask(&name, "/v1/files").await?;
         Some((name, answer.files))
     });
     let mut files: Files = join_all(asked).await.into_iter().flatten().collect();

@@ -25,10 +25,13 @@ use weft_capabilities::Backoff;
 use weft_capabilities::queue::{Queued, Receiver};
 use weft_compose::{ActorName, HostName};
 use weft_observability::trace::{Kind, Name, Parent, Tracer};
-use weft_runtime::actor::ActorInfo;
-use weft_runtime::call::{self, Step};
-use weft_runtime::invocation::{Call, CallError, ErrorKind};
-use weft_runtime::state::{ActorIndex, Callee, State};
+use weft_runtime::actor_info::ActorInfo;
+use weft_runtime::call;
+use weft_runtime::callee::{ActorIndex, Callee};
+use weft_runtime::error::{CallError, ErrorKind};
+use weft_runtime::invocation::Call;
+use weft_runtime::state::State;
+use weft_runtime::step::Step;
 
 use crate::ingress::invoke::GuestTasks;
 

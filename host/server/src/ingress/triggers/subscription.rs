@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use weft_capabilities::messaging::{Delivery, Listen, Messaging, MessagingError, Subscription};
 use weft_compose::{ActorName, SubscriptionRecord};
 use weft_observability::metrics::MessageOutcome;
-use weft_runtime::actor::ActorInfo;
+use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::link::scope_of;
 use weft_runtime::provider::{Backend, Provider};
 

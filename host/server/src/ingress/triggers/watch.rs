@@ -12,7 +12,7 @@ use weft_capabilities::{Bucket, Change, Changes, KeyValue, Watch};
 use weft_compose::{ActorName, WatchRecord};
 use weft_observability::metrics::MessageOutcome;
 use weft_remote::called_by;
-use weft_runtime::actor::ActorInfo;
+use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::component::description::Description;
 use weft_runtime::provider::{Backend, Gate, Provider};
 

@@ -36,7 +36,7 @@ pub(crate) struct Build {
 pub(super) fn run(build: &Build, output: Output) -> Result<(), Failure> {
     let project = build.project.find()?;
     catch_signals()?;
-    let (manifest, _) = app_files::parsed(&project.manifest)?;
+    let (manifest, _) = files::parsed(&project.manifest)?;
     build_all(&project, &manifest, &mut Scanner::new(&project), build.force)?;
     validate::files(&[project.manifest], output)
 }

@@ -185,9 +185,9 @@ impl Watcher<'_> {
 
         self.is_stale = !build_all(project, &manifest, &mut self.scanner, false)?;
         let built = Instant::now();
-        let registries = RegistryArgs::from_env().registries(app_files::references(&manifest))?;
-        let mut deployment = app_files::with_components(manifest, &text, &project.manifest, &registries)?;
-        app_files::check(&deployment, &text)?;
+        let registries = RegistryArgs::from_env().registries(files::references(&manifest))?;
+        let mut deployment = files::with_components(manifest, &text, &project.manifest, &registries)?;
+        files::check(&deployment, &text)?;
         self.hold_migrations(&mut deployment);
         let changed = self.host.deploy(project, deployment, self.output)?;
         for line in changed

@@ -86,7 +86,7 @@ impl Draft {
         self.files
             .get(file)
             .cloned()
-            .map_or_else(|| app_files::text(file), Ok)
+            .map_or_else(|| files::text(file), Ok)
     }
 
     pub(super) fn manifest(&self) -> Result<Manifest, Failure> {

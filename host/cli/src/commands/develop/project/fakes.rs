@@ -108,11 +108,11 @@ impl Fakes {
         manifest: Manifest,
         text: &str,
     ) -> Result<Deployment, Failure> {
-        let registries = RegistryArgs::from_env().registries(app_files::references(&manifest))?;
-        let mut deployment = app_files::with_components(manifest, text, &project.manifest, &registries)?;
+        let registries = RegistryArgs::from_env().registries(files::references(&manifest))?;
+        let mut deployment = files::with_components(manifest, text, &project.manifest, &registries)?;
         // Components come first, as a file of answers gets its types from its callers.
         let mut fakes = Vec::from_iter(&self.fakes);
-        fakes.sort_by_key(|(_, file)| !app_files::is_component(file));
+        fakes.sort_by_key(|(_, file)| !files::is_component(file));
         for (name, file) in fakes {
             if deployment.manifest.actors.contains_key(name) {
                 replace_actor(&mut deployment, name, file)?;
@@ -123,7 +123,7 @@ impl Fakes {
                 .filter(|provider| provider.capability == Capability::Sql)
             {
                 database.migrations.get_or_insert_with(|| ".".to_owned().into());
-                let sql = app_files::text_of("the fake", file)?;
+                let sql = files::text_of("the fake", file)?;
                 deployment
                     .migrations
                     .entry(name.clone())
@@ -135,7 +135,7 @@ impl Fakes {
                     });
             }
         }
-        app_files::check(&deployment, text)?;
+        files::check(&deployment, text)?;
         Ok(deployment)
     }
 
@@ -226,7 +226,7 @@ fn adopt(manifest: &mut Manifest) -> Result<Vec<ActorName>, NameError> {
 
 fn replace_actor(deployment: &mut Deployment, name: &str, file: &Path) -> Result<(), Failure> {
     let Deployment { manifest, files, .. } = deployment;
-    let has_answers = !app_files::is_component(file);
+    let has_answers = !files::is_component(file);
     let component = if has_answers {
         let mut interfaces = answers::Interfaces::default();
         for (caller, component) in files
@@ -245,7 +245,7 @@ fn replace_actor(deployment: &mut Deployment, name: &str, file: &Path) -> Result
                 .map_err(refused)?;
         }
         let bytes = interfaces
-            .component(&app_files::text_of("the fake", file)?)
+            .component(&files::text_of("the fake", file)?)
             .map_err(|why| refused(format!("{}:{why}", file.display())))?;
         manifest
             .triggers
@@ -273,7 +273,7 @@ fn write_keys(
     file: &Path,
     write: impl Fn(String, StoreOperation) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let text = app_files::text_of("the fake", file)?;
+    let text = files::text_of("the fake", file)?;
     let buckets: BTreeMap<String, BTreeMap<String, Value>> =
         serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
             refused(format!(

@@ -19,7 +19,7 @@ use super::process::Process;
 use super::{Project, log};
 use crate::app::files;
 use crate::client::admin::AdminClient;
-use crate::commands::deploy::{app, rollout, secret};
+use crate::commands::deploy::{apply, rollout, secret};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_stderr};
 
@@ -129,7 +129,7 @@ impl LocalHost {
         }
         self.put_secrets(project, manifest)?;
         let (app, text) = (manifest.app.value.clone(), manifest.to_yaml());
-        let mut request = deploy::pushed(&self.client, deployment, text, &project.manifest, output)?;
+        let mut request = apply::pushed(&self.client, deployment, text, &project.manifest, output)?;
         request.by = Some(BY.to_owned());
         // Under its previous name, the app still has its routes.
         let Apps { mut apps, .. } = self.client.get("/v1/apps")?;
@@ -233,7 +233,7 @@ fn read_env(project: &Project) -> Result<BTreeMap<String, String>, Failure> {
     if !file.is_file() {
         return Ok(BTreeMap::new());
     }
-    let text = app_files::text_of("the file", &file)?;
+    let text = files::text_of("the file", &file)?;
     super::env_file::parse(&text, |name| std::env::var(name).ok()).map_err(|error| {
         Failure::text(
             Exit::Input,

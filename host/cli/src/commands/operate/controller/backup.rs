@@ -13,8 +13,9 @@ use serde_json::json;
 use weft_api::{Artifacts, Import, Imported, MissingKey, StoredRecord, StoredRecords};
 use weft_capabilities::error_chain;
 use weft_compose::capability::is_single_host;
+use weft_compose::encoding::decode;
 use weft_compose::key::{self, Key};
-use weft_compose::record::{ActorRecord, AppRecord, ProviderRecord, decode};
+use weft_compose::record::{ActorRecord, AppRecord, ProviderRecord};
 use weft_compose::revision::RevisionRecord;
 use weft_runtime::digest::Digest;
 

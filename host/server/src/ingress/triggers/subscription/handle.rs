@@ -5,12 +5,14 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use weft_capabilities::messaging::{Delivery, Guarantee, Message};
 use weft_compose::SubscriptionRecord;
-use weft_compose::fault::one_line;
+use weft_compose::text::one_line;
 use weft_observability::metrics::{MessageOutcome, Outcome};
 use weft_runtime::bindings::messaging::handler::{self, HANDLER, Handle};
 use weft_runtime::bindings::messaging::parent_of;
-use weft_runtime::invocation::{Call, CallError, ErrorKind};
-use weft_runtime::state::{ActorIndex, State};
+use weft_runtime::callee::ActorIndex;
+use weft_runtime::error::{CallError, ErrorKind};
+use weft_runtime::invocation::Call;
+use weft_runtime::state::State;
 
 use crate::ingress::triggers::run::{Context, Removed, redelivery_delay, retry_until_admitted};
 

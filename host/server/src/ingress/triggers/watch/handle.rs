@@ -10,10 +10,12 @@ use wasmtime::component::{ComponentExportIndex, Instance, Resource};
 use weft_capabilities::Change;
 use weft_observability::metrics::MessageOutcome;
 use weft_runtime::bindings::key_value::OpenBucket;
-use weft_runtime::call::Step;
-use weft_runtime::invocation::{Call, CallError, ErrorKind};
+use weft_runtime::callee::ActorIndex;
+use weft_runtime::error::{CallError, ErrorKind};
+use weft_runtime::invocation::Call;
 use weft_runtime::spy::json_of_bytes;
-use weft_runtime::state::{ActorIndex, State};
+use weft_runtime::state::State;
+use weft_runtime::step::Step;
 use weft_runtime::store::InstanceState;
 
 use super::{ON_DELETE, ON_SET, WATCHERS, WatchSource, position};

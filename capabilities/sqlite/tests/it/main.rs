@@ -1,0 +1,249 @@
+//! The backend on a file, as in a host.
+#![cfg(test)]
+
+mod full;
+mod kill;
+mod stack;
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use weft_capabilities::conformance::{self, SqlDialect};
+use weft_capabilities::sql::{Sql, SqlError, SqlValue};
+use weft_sqlite::{OpenError, SqliteOptions, SqliteSql};
+
+fn open(path: &Path) -> Result<SqliteSql, OpenError> {
+    SqliteSql::open(path, SqliteOptions::default())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn passes_the_conformance_suite() {
+    let folder = tempfile::tempdir().unwrap();
+    let count = AtomicU32::new(0);
+    let dialect = SqlDialect {
+        blob: "BLOB",
+        integer: "INTEGER",
+        transactions_conflict: false,
+    };
+    let open = || -> Arc<dyn Sql> {
+        let name = count.fetch_add(1, Ordering::Relaxed).to_string();
+        Arc::new(open(&folder.path().join(name)).unwrap())
+    };
+    conformance::sql(open, dialect).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_tables_between_databases() {
+    let folder = tempfile::tempdir().unwrap();
+    let count = AtomicU32::new(0);
+    let dialect = SqlDialect {
+        blob: "BLOB",
+        integer: "INTEGER",
+        transactions_conflict: false,
+    };
+    let open = || -> Arc<dyn Sql> {
+        let name = count.fetch_add(1, Ordering::Relaxed).to_string();
+        Arc::new(open(&folder.path().join(name)).unwrap())
+    };
+    conformance::sql_tables(open, dialect).await;
+}
+
+async fn run(database: &dyn Sql, statement: &str) -> Result<u64, SqlError> {
+    database
+        .execute(statement, Vec::new(), None)
+        .await
+        .map(|executed| executed.rows_affected)
+}
+
+async fn ask(database: &dyn Sql, statement: &str) -> Result<Vec<Vec<SqlValue>>, SqlError> {
+    database
+        .query(statement, Vec::new(), None)
+        .await
+        .map(|rows| rows.rows)
+}
+
+#[tokio::test]
+async fn acknowledged_sqlite_writes_survive_close_and_drop() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("a.sqlite");
+    run(&open(&path).unwrap(), "CREATE TABLE t (i INTEGER)")
+        .await
+        .unwrap();
+    for n in 0..4 {
+        let database = open(&path).unwrap();
+        assert_eq!(
+            ask(&database, "SELECT count(*) FROM t").await.unwrap(),
+            [[SqlValue::Integer(n)]]
+        );
+        run(&database, "INSERT INTO t VALUES (1)").await.unwrap();
+        if n % 2 == 0 {
+            Sql::close(&database).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn other_files_pragmas_and_lasting_session_state_are_denied() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = open(&folder.path().join("a.sqlite")).unwrap();
+    run(&database, "CREATE TABLE t (i INTEGER)").await.unwrap();
+    let elsewhere = folder.path().join("b.sqlite");
+    for statement in [
+        format!("ATTACH DATABASE '{}' AS b", elsewhere.display()),
+        "DETACH DATABASE main".to_owned(),
+        format!("VACUUM INTO '{}'", elsewhere.display()),
+        "PRAGMA synchronous = OFF".to_owned(),
+        "PRAGMA journal_mode = DELETE".to_owned(),
+        "PRAGMA writable_schema = ON".to_owned(),
+        "PRAGMA foreign_keys = OFF".to_owned(),
+        "SELECT load_extension('x')".to_owned(),
+        "CREATE TEMP TABLE x (i INTEGER)".to_owned(),
+        "CREATE VIRTUAL TABLE x USING rtree(id, a, b)".to_owned(),
+        "CREATE VIRTUAL TABLE temp.x USING fts5(t)".to_owned(),
+        "BEGIN".to_owned(),
+    ] {
+        for error in [
+            ask(&database, &statement).await.err(),
+            run(&database, &statement).await.err(),
+        ] {
+            assert!(
+                matches!(error, Some(SqlError::Denied { .. } | SqlError::Syntax { .. })),
+                "{statement}: {error:?}"
+            );
+        }
+    }
+    assert!(!elsewhere.exists());
+    assert_eq!(ask(&database, "PRAGMA table_info(t)").await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_statement_follows_a_schema_that_changes_under_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = open(&folder.path().join("a.sqlite")).unwrap();
+    run(&database, "CREATE TABLE t (a INTEGER)").await.unwrap();
+    run(&database, "INSERT INTO t VALUES (1)").await.unwrap();
+    for columns in 1..10 {
+        for _ in 0..10 {
+            assert_eq!(ask(&database, "SELECT * FROM t").await.unwrap()[0].len(), columns);
+        }
+        let add = format!("ALTER TABLE t ADD COLUMN b{columns} TEXT");
+        if columns % 2 == 0 {
+            run(&database, &add).await.unwrap();
+        } else {
+            let mut transaction = database.begin(None).await.unwrap();
+            transaction.execute(&add, Vec::new()).await.unwrap();
+            transaction.commit().await.unwrap();
+        }
+    }
+    run(&database, "DROP TABLE t").await.unwrap();
+    assert!(matches!(
+        ask(&database, "SELECT * FROM t").await,
+        Err(SqlError::Syntax { .. })
+    ));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn too_deeply_nested_statement_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = open(&folder.path().join("a.sqlite")).unwrap();
+    let nest = |open: &str, middle: &str, close: &str, depth: usize| {
+        format!("SELECT {}{middle}{}", open.repeat(depth), close.repeat(depth))
+    };
+    for depth in [50, 190, 2_000] {
+        for statement in [
+            nest("(", "1", ")", depth),
+            nest("-", "1", "", depth),
+            nest("(SELECT ", "1", ")", depth),
+            nest("* FROM (SELECT ", "1", ")", depth),
+            nest("1 UNION ALL SELECT ", "1", "", depth),
+            nest("abs(", "1", ")", depth),
+        ] {
+            // The statement may be refused or not, but the process must survive.
+            drop(ask(&database, &statement).await);
+        }
+    }
+    run(&database, "CREATE VIEW v0 AS SELECT 1 AS a").await.unwrap();
+    let mut views = 0;
+    for view in 1..2_500 {
+        let create = format!("CREATE VIEW v{view} AS SELECT a FROM v{}", view - 1);
+        if run(&database, &create).await.is_err() {
+            break;
+        }
+        views = view;
+        if view % 250 == 0 {
+            drop(ask(&database, &format!("SELECT a FROM v{view}")).await);
+        }
+    }
+    drop(ask(&database, &format!("SELECT a FROM v{views}")).await);
+    assert!(views < 2_499, "the number of nested views is unlimited");
+    assert_eq!(
+        ask(&database, "SELECT 1").await.unwrap(),
+        [[SqlValue::Integer(1)]]
+    );
+}
+
+#[tokio::test]
+async fn long_query_moves_off_its_callers_thread() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = open(&folder.path().join("a.sqlite")).unwrap();
+    // Short at first, because of its parameter, and so prepared; long at last.
+    let count =
+        "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < $1) SELECT count(*) FROM n";
+    for to in [10, 10, 3_000_000] {
+        let mut query = Box::pin(Sql::query(&database, count, vec![SqlValue::Integer(to)], None));
+        let at_once = futures::poll!(&mut query).is_ready();
+        assert!(
+            !at_once || to == 10,
+            "the long read ran on its caller's thread to the end"
+        );
+        if !at_once {
+            assert_eq!(query.await.unwrap().rows, [[SqlValue::Integer(to)]]);
+        }
+    }
+}
+
+#[test]
+fn says_what_is_wrong_with_a_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let foreign = folder.path().join("foreign");
+    fs::write(&foreign, "redb".repeat(1_000)).unwrap();
+    assert!(matches!(open(&foreign), Err(OpenError::Foreign { .. })));
+    assert!(matches!(
+        open(&folder.path().join("no/such/folder")),
+        Err(OpenError::Sqlite { .. })
+    ));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn last_row_id_is_that_of_the_transaction_and_an_error_outside() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = open(&folder.path().join("db")).unwrap();
+    for statement in [
+        "CREATE TABLE t (n)",
+        "INSERT INTO t VALUES ('last_insert_rowid()')",
+    ] {
+        database.execute(statement, Vec::new(), None).await.unwrap();
+    }
+    for read in [
+        "SELECT Last_Insert_RowId ()",
+        "WITH a AS (SELECT 'insert') SELECT last_insert_rowid() FROM a",
+    ] {
+        let error = database.query(read, Vec::new(), None).await.unwrap_err();
+        assert!(error.to_string().contains("RETURNING"), "{error}");
+    }
+    database
+        .query("SELECT 'last_insert_rowid()'", Vec::new(), None)
+        .await
+        .unwrap();
+    let mut transaction = database.begin(None).await.unwrap();
+    for (statement, id) in [("UPDATE t SET n = 1", 0), ("INSERT INTO t VALUES (2)", 2)] {
+        transaction.execute(statement, Vec::new()).await.unwrap();
+        let found = transaction
+            .query("SELECT last_insert_rowid()", Vec::new())
+            .await
+            .unwrap();
+        assert_eq!(found.rows, [[SqlValue::Integer(id)]]);
+    }
+}

@@ -1,0 +1,42 @@
+//! Encodes and decodes records, and checks the version of their format.
+
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize as _, Deserializer, Serialize};
+
+/// The current version of all records.
+pub const VERSION: u32 = 1;
+
+/// A stored value can't be decoded as a record.
+#[derive(Debug, thiserror::Error)]
+#[error("`{key}` in the control store can't be read")]
+pub struct RecordError {
+    /// Its key.
+    pub key: String,
+    source: serde_json::Error,
+}
+
+/// Reads the record at `key`.
+///
+/// # Errors
+/// It is not a record of this kind, or one of a version that this build does not know.
+pub fn decode<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, RecordError> {
+    serde_json::from_slice(value).map_err(|source| RecordError {
+        key: key.to_owned(),
+        source,
+    })
+}
+
+/// The bytes of a record: the same for equal records.
+pub fn encode<T: Serialize>(record: &T) -> Vec<u8> {
+    serde_json::to_vec(record).expect("a record's maps have texts as keys, and nothing else can fail")
+}
+
+/// Refuses records of a version that this build does not know.
+pub(crate) fn known_version<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
+    match u32::deserialize(from)? {
+        VERSION => Ok(VERSION),
+        v => Err(D::Error::custom(format!(
+            "version {v} is not supported by this host, only {VERSION}: upgrade it"
+        ))),
+    }
+}

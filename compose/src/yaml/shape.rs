@@ -1,0 +1,90 @@
+//! Describes the keys of a map, for the reader and for the JSON Schema.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// A map with a fixed set of keys.
+pub(crate) struct Object {
+    /// What faults call it, for example "an actor".
+    pub(crate) place: &'static str,
+    pub(crate) keys: &'static [Key],
+}
+
+impl Object {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> + Clone {
+        self.keys.iter().map(|key| key.name)
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.names().any(|known| known == name)
+    }
+}
+
+pub(crate) struct Key {
+    pub(crate) name: &'static str,
+    pub(crate) required: bool,
+    pub(crate) about: &'static str,
+    pub(crate) shape: Shape,
+}
+
+/// The type of a value.
+pub(crate) enum Shape {
+    ApiVersion,
+    Label,
+    Text {
+        len_max: usize,
+    },
+    Component,
+    Count(RangeInclusive<u64>),
+    Duration(RangeInclusive<Duration>),
+    Size(RangeInclusive<u64>),
+    Function,
+    Bool,
+    /// The name of a provider or an actor, short or full.
+    Name,
+    Allow,
+    Capability,
+    Backend,
+    BackendConfig,
+    Host,
+    Path,
+    Method,
+    /// A text with a grammar that the parser checks. Editors get `pattern`, the closest regular expression.
+    Pattern {
+        pattern: &'static str,
+        len_max: usize,
+        examples: &'static [&'static str],
+    },
+    Config,
+    /// [`LIMITS`].
+    Limits,
+    Headers,
+    List(&'static Shape),
+    /// A map from names to objects.
+    Named(&'static Object),
+    /// A map from interfaces to link targets.
+    Links,
+    /// A map from names to sources of secrets.
+    Secrets,
+    /// An app, or all apps of a namespace.
+    Apps,
+    Object(&'static Object),
+}
+
+pub(crate) const fn required(name: &'static str, about: &'static str, shape: Shape) -> Key {
+    Key {
+        name,
+        required: true,
+        about,
+        shape,
+    }
+}
+
+pub(crate) const fn optional(name: &'static str, about: &'static str, shape: Shape) -> Key {
+    Key {
+        name,
+        required: false,
+        about,
+        shape,
+    }
+}

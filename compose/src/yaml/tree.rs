@@ -1,0 +1,359 @@
+//! Parses YAML into a tree of bounded size, whose values have their positions.
+//!
+//! Owns the bounds on what is parsed. It must not know what a manifest is. An alias shares the value of its anchor, but
+//! counts as a copy of it, so that code that walks the tree has a bound too: a text of a few lines can expand to
+//! billions of values.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
+
+use super::API_VERSION;
+use crate::fault::{Collector, FaultKind, Span};
+use crate::text::excerpt;
+
+/// Bytes of a manifest: forty times the largest known one.
+pub(crate) const TEXT_LEN_MAX: usize = 4 << 20;
+
+/// Nesting levels of lists and maps. A manifest has six.
+pub(crate) const DEPTH_MAX: usize = 32;
+
+/// Values, which take some 100 MB of memory. An alias counts as a copy of its anchor's value, a long text as several.
+pub(crate) const NODES_MAX: usize = 1_000_000;
+
+/// Bytes of text that count as one more value, as the model copies the text of each alias.
+const NODE_LEN: usize = 100;
+
+/// Bytes of a key, as faults quote it: names have up to 63, keys of a configuration 255.
+const KEY_LEN_MAX: usize = 1_024;
+
+/// A value and its position.
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) span: Span,
+    pub(crate) value: Value,
+    /// Number of values in it, including itself and keys.
+    weight: usize,
+    /// Nesting levels in it, including its own.
+    height: usize,
+}
+
+#[derive(Debug)]
+pub(crate) enum Value {
+    /// A text as it was written; `plain` if it has no quotes, so that it may be a number or null.
+    Scalar {
+        text: String,
+        plain: bool,
+    },
+    List(Vec<Rc<Node>>),
+    Map(Vec<Entry>),
+}
+
+/// A key with its value.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) key: String,
+    pub(crate) key_span: Span,
+    pub(crate) node: Rc<Node>,
+}
+
+impl Node {
+    /// Whether it is null: `~`, `null` or nothing at all.
+    pub(crate) fn is_null(&self) -> bool {
+        matches!(&self.value, Value::Scalar { text, plain: true } if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL"))
+    }
+    /// Whether it is null, or a list or map without entries.
+    pub(crate) fn is_empty(&self) -> bool {
+        match &self.value {
+            Value::Scalar { .. } => self.is_null(),
+            Value::List(items) => items.is_empty(),
+            Value::Map(entries) => entries.is_empty(),
+        }
+    }
+}
+
+impl Node {
+    /// This map with other entries.
+    pub(crate) fn with_entries(&self, entries: Vec<Entry>) -> Self {
+        let children = || entries.iter().map(|entry| &entry.node);
+        Self {
+            span: self.span,
+            weight: 1 + entries.len() + children().map(|node| node.weight).sum::<usize>(),
+            height: 1 + children().map(|node| node.height).max().unwrap_or(0),
+            value: Value::Map(entries),
+        }
+    }
+
+    /// Whether it has more values than a text may have.
+    pub(crate) fn is_too_large(&self) -> bool {
+        self.weight > NODES_MAX
+    }
+}
+
+impl Entry {
+    /// The same key with the same value, which both share.
+    pub(crate) fn copy(&self) -> Self {
+        Self {
+            key: self.key.clone(),
+            key_span: self.key_span,
+            node: self.node.clone(),
+        }
+    }
+}
+
+/// A list or map whose end was not parsed yet.
+struct Open {
+    span: Span,
+    anchor: usize,
+    value: Value,
+    key: Option<(String, Span)>,
+    weight: usize,
+    height: usize,
+}
+
+/// Stops the parser. The fault was reported already.
+struct Stopped;
+
+struct Builder<'a> {
+    faults: &'a mut Collector,
+    open: Vec<Open>,
+    anchors: HashMap<usize, Rc<Node>>,
+    nodes: usize,
+    root: Option<Rc<Node>>,
+}
+
+/// Parses one document, whose lines are counted on from `before`. `None` if its end was not reached; the reason is in
+/// `faults`.
+pub(crate) fn read(text: &str, before: u32, faults: &mut Collector) -> Option<Rc<Node>> {
+    let start = Span {
+        line: before + 1,
+        column: 1,
+        len: 1,
+    };
+    if text.len() > TEXT_LEN_MAX {
+        faults.push(start, || FaultKind::TextTooLong {
+            len: text.len(),
+            max: TEXT_LEN_MAX,
+        });
+        return None;
+    }
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let mut builder = Builder {
+        faults,
+        open: Vec::new(),
+        anchors: HashMap::new(),
+        nodes: 0,
+        root: None,
+    };
+    let mut parser = Parser::new_from_str(text);
+    while let Some(event) = parser.next_event() {
+        let applied = match event {
+            Ok((event, span)) => builder.apply(event, place(span, before)),
+            Err(error) => builder.syntax(&error, before),
+        };
+        if let Err(Stopped) = applied {
+            return None;
+        }
+    }
+    match builder.root {
+        Some(root) if !root.is_null() => Some(root),
+        _ => {
+            builder.faults.push(start, || FaultKind::Empty {
+                expected: API_VERSION,
+            });
+            None
+        }
+    }
+}
+
+impl Builder<'_> {
+    fn apply(&mut self, event: Event<'_>, span: Span) -> Result<(), Stopped> {
+        match event {
+            Event::DocumentStart(_) if self.root.is_some() => self.stop(span, FaultKind::SeveralDocuments),
+            Event::Scalar(text, style, anchor, tag) => {
+                self.check_tag(tag, span);
+                let plain = style == ScalarStyle::Plain;
+                let weight = 1 + text.len() / NODE_LEN;
+                let value = Value::Scalar {
+                    text: text.into_owned(),
+                    plain,
+                };
+                self.add(
+                    Rc::new(Node {
+                        span,
+                        value,
+                        weight,
+                        height: 1,
+                    }),
+                    span,
+                    anchor,
+                )
+            }
+            Event::SequenceStart(anchor, tag) => {
+                self.enter(Value::List(Vec::new()), start(span), anchor, tag)
+            }
+            Event::MappingStart(anchor, tag) => self.enter(Value::Map(Vec::new()), start(span), anchor, tag),
+            Event::SequenceEnd | Event::MappingEnd => self.leave(),
+            Event::Alias(anchor) => match self.anchors.get(&anchor).cloned() {
+                Some(node) => self.add(node, span, 0),
+                // The parser knows the anchor, so the alias is within the anchor's own value.
+                None => self.stop(span, FaultKind::RecursiveAlias),
+            },
+            _ => Ok(()),
+        }
+    }
+
+    fn enter(
+        &mut self,
+        value: Value,
+        span: Span,
+        anchor: usize,
+        tag: Option<Cow<'_, Tag>>,
+    ) -> Result<(), Stopped> {
+        self.check_tag(tag, span);
+        if self.key_is_next() {
+            return self.stop(span, FaultKind::KeyNotText);
+        }
+        if self.open.len() >= DEPTH_MAX {
+            return self.stop(span, FaultKind::TooDeep { max: DEPTH_MAX });
+        }
+        self.open.push(Open {
+            span,
+            anchor,
+            value,
+            key: None,
+            weight: 1,
+            height: 1,
+        });
+        Ok(())
+    }
+
+    fn leave(&mut self) -> Result<(), Stopped> {
+        let Some(Open {
+            span,
+            anchor,
+            value,
+            weight,
+            height,
+            ..
+        }) = self.open.pop()
+        else {
+            return Ok(());
+        };
+        if let Value::Map(entries) = &value {
+            let mut seen: HashMap<&str, u32> = HashMap::new();
+            for Entry { key, key_span, .. } in entries {
+                if let Some(first) = seen.get(key.as_str()).copied() {
+                    self.faults.push(*key_span, || FaultKind::DuplicateKey {
+                        key: key.clone(),
+                        first,
+                    });
+                } else {
+                    seen.insert(key, key_span.line);
+                }
+            }
+        }
+        // Its children were counted when they were added, and `add` counts them again.
+        self.nodes -= weight - 1;
+        self.add(
+            Rc::new(Node {
+                span,
+                value,
+                weight,
+                height,
+            }),
+            span,
+            anchor,
+        )
+    }
+
+    fn add(&mut self, node: Rc<Node>, span: Span, anchor: usize) -> Result<(), Stopped> {
+        self.nodes += node.weight;
+        if self.nodes > NODES_MAX {
+            return self.stop(span, FaultKind::TooManyNodes { max: NODES_MAX });
+        }
+        if self.open.len() + node.height > DEPTH_MAX + 1 {
+            return self.stop(span, FaultKind::TooDeep { max: DEPTH_MAX });
+        }
+        if anchor != 0 {
+            self.anchors.insert(anchor, node.clone());
+        }
+        if self.key_is_next() {
+            let Value::Scalar { text, .. } = &node.value else {
+                return self.stop(span, FaultKind::KeyNotText);
+            };
+            if text.len() > KEY_LEN_MAX {
+                let (what, len, max) = ("a key".to_owned(), text.len(), KEY_LEN_MAX);
+                return self.stop(span, FaultKind::ValueTooLong { what, len, max });
+            }
+            if let Some(open) = self.open.last_mut() {
+                open.key = Some((text.clone(), span));
+                open.weight += node.weight;
+            }
+            return Ok(());
+        }
+        let Some(open) = self.open.last_mut() else {
+            self.root = Some(node);
+            return Ok(());
+        };
+        open.weight += node.weight;
+        open.height = open.height.max(node.height + 1);
+        match (&mut open.value, open.key.take()) {
+            (Value::Map(entries), Some((key, key_span))) => entries.push(Entry { key, key_span, node }),
+            (Value::List(items), _) => items.push(node),
+            // A scalar is never open, and the key of a map comes before its value.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn key_is_next(&self) -> bool {
+        matches!(
+            self.open.last(),
+            Some(Open {
+                value: Value::Map(_),
+                key: None,
+                ..
+            })
+        )
+    }
+
+    /// Reports tags. Those of YAML itself (`!!str`) are ignored, as the key determines the type.
+    fn check_tag(&mut self, tag: Option<Cow<'_, Tag>>, span: Span) {
+        if let Some(tag) = tag.filter(|tag| !tag.is_yaml_core_schema()) {
+            self.faults
+                .push(span, || FaultKind::Tag(excerpt(&tag.to_string())));
+        }
+    }
+
+    fn syntax(&mut self, error: &ScanError, before: u32) -> Result<(), Stopped> {
+        let at = *error.marker();
+        self.stop(
+            place(saphyr_parser::Span::empty(at), before),
+            FaultKind::Syntax(excerpt(error.info())),
+        )
+    }
+
+    fn stop(&mut self, span: Span, kind: FaultKind) -> Result<(), Stopped> {
+        self.faults.push(span, || kind);
+        Err(Stopped)
+    }
+}
+
+/// The position at which a list or map starts.
+fn start(span: Span) -> Span {
+    Span { len: 1, ..span }
+}
+
+fn place(span: saphyr_parser::Span, before: u32) -> Span {
+    // Texts are shorter than 4 GiB.
+    let number = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
+    let one_line = span.start.line() == span.end.line();
+    Span {
+        line: number(span.start.line()).saturating_add(before),
+        column: number(span.start.col() + 1),
+        len: if one_line { number(span.len()).max(1) } else { 1 },
+    }
+}

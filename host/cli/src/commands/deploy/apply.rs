@@ -1,0 +1,198 @@
+//! `weft deploy`: deploys an app to a running host.
+
+use std::collections::{BTreeMap, HashSet};
+use std::path::{Path, PathBuf};
+
+use http::Method;
+use weft_api::{App, Apps, Changed, Condition, Route, SkippedFiles};
+use weft_compose::AppName;
+use weft_host::config::Deployment;
+use weft_host::deploy::{self, BY_COMPONENT};
+
+use super::push;
+use crate::app::files;
+use crate::app::overrides::Overrides;
+use crate::app::source::RegistryArgs;
+use crate::client::admin::{AdminClient, Answer, HostArgs};
+use crate::failure::Failure;
+use crate::output::{Output, print, print_json, print_stderr, with_progress};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft deploy app.yaml\n  weft deploy hello.wasm                at /, or at /hello if another app has the route /\n  weft deploy app.yaml --dry-run        show what would change\n  weft deploy app.yaml --overlay staging.yaml --set actors.front.config.mode=test\n  weft deploy app.yaml --copy           also migrate data to the backends in the file\n\nComponents that the host lacks are sent first. A manifest that is already deployed changes nothing\nand keeps links that were changed at run time; a changed manifest resets them. What the host can't\napply is listed as conditions: the rest of the app is deployed nevertheless, and the host retries.\n\nThe exit code is 1 if a new revision fails its probes or the bounds of its rollout; the previous one\nhas all calls then."
+)]
+pub(crate) struct Deploy {
+    /// Manifest (.yaml) or component (.wasm, oci://...). A component is deployed as an app with its name.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Show what would change, without deploying it. Components are still sent, to check the links.
+    #[arg(long)]
+    dry_run: bool,
+    /// Deploy only if the app was not changed since `weft plan` printed this index.
+    #[arg(long, value_name = "INDEX", conflicts_with = "copy")]
+    expect: Option<u64>,
+    /// Replace the current revision at once, without probes and the steps of its rollout.
+    #[arg(long)]
+    immediate: bool,
+    /// Have the new revision probed, and give it no calls until `weft rollout resume`.
+    #[arg(long, conflicts_with = "immediate")]
+    paused: bool,
+    /// Don't wait for the end of the rollout.
+    #[arg(long)]
+    detach: bool,
+    /// First migrate the data of each key-value, sql and blob-store provider whose backend or address changes.
+    ///
+    /// Actors can use the providers meanwhile. The host copies all data, holds writes for a moment while it copies what
+    /// was written since, and switches the provider. No acknowledged write is lost. If this command is interrupted, the
+    /// host continues: run it again to wait for the end.
+    #[arg(long, conflicts_with = "dry_run")]
+    copy: bool,
+    /// With --copy: overwrite and delete keys, rows and objects of the app that the new backend already has.
+    #[arg(long, requires = "copy")]
+    replace: bool,
+    /// With --copy: don't wait for hosts that took part and can't be reached. Writes that they acknowledge meanwhile
+    /// are lost.
+    #[arg(long, requires = "copy")]
+    force: bool,
+    /// With --copy: copy the tables of a Postgres schema even though other parts of the database stay behind, such as other
+    /// schemas and functions.
+    #[arg(long, requires = "copy")]
+    leave_behind: bool,
+    /// What to do with schema migrations that an earlier version of Weft skipped in a database. Without this option they
+    /// stay skipped, and a warning names them.
+    #[arg(long, value_enum, value_name = "ACTION")]
+    skipped_migrations: Option<Skipped>,
+    #[command(flatten)]
+    overrides: Overrides,
+    #[command(flatten)]
+    registries: RegistryArgs,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Skipped {
+    /// Run the files.
+    Run,
+    /// Record the files as done without running them, because their changes were made in another way.
+    Record,
+}
+
+pub(crate) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
+    let client = deploy.host.client()?;
+    let mut request = request(
+        &client,
+        (&deploy.file, &deploy.overrides),
+        &deploy.registries,
+        output,
+    )?;
+    request.skipped_migrations = deploy.skipped_migrations.map(|action| match action {
+        Skipped::Run => SkippedFiles::Run,
+        Skipped::Record => SkippedFiles::Record,
+    });
+    (request.dry_run, request.expect) = (deploy.dry_run, deploy.expect);
+    (request.immediate, request.paused) = (deploy.immediate, deploy.paused);
+    if deploy.copy {
+        let options = crate::commands::operate::provider::MigrationOptions {
+            replace: deploy.replace,
+            force: deploy.force,
+            leave_behind: deploy.leave_behind,
+        };
+        crate::commands::operate::provider::migrate_data(&client, &request, &options, output)?;
+    }
+    let deploying = || client.send(Method::POST, "/v1/deploy", &request);
+    let changed = with_progress("deploying", output, deploying)?;
+    show(&changed, output)?;
+    let Changed { rollout, index, .. } = changed.read()?;
+    match rollout.filter(|_| !(deploy.dry_run || deploy.detach)) {
+        Some(started) => super::rollout::follow(&client, &started, index, deploy.paused, output),
+        None => Ok(()),
+    }
+}
+
+/// The request that deploys the app or component in `file`. The components that the host lacks are sent to it.
+pub(crate) fn request(
+    client: &AdminClient,
+    (file, overrides): (&Path, &Overrides),
+    registries: &RegistryArgs,
+    output: Output,
+) -> Result<weft_api::Deploy, Failure> {
+    let (mut deployment, mut text) = files::one(file, overrides, registries)?;
+    files::check(&deployment, &text)?;
+    if deployment.by == BY_COMPONENT
+        && let Some(holder) = root_holder(client, &deployment.manifest.app.value)?
+    {
+        deploy::below_name(&mut deployment.manifest);
+        text = deployment.manifest.to_yaml();
+        let name = deployment.manifest.app.value.app();
+        print_stderr(&format!(
+            "weft: {name} is served at /{name}, as {holder} has the route /"
+        ));
+    }
+    pushed(client, deployment, text, file, output)
+}
+
+/// Sends the components that the host lacks, and returns the request that deploys them with the manifest `text`.
+pub(crate) fn pushed(
+    client: &AdminClient,
+    deployment: Deployment,
+    text: String,
+    file: &Path,
+    output: Output,
+) -> Result<weft_api::Deploy, Failure> {
+    let mut digests = BTreeMap::new();
+    let mut sent = HashSet::new();
+    for (actor, component) in deployment.files {
+        digests.insert(actor, component.digest.to_string());
+        // Several actors may run the same component.
+        if sent.insert(component.digest) {
+            push::send(client, component, output)?;
+        }
+    }
+    Ok(weft_api::Deploy {
+        manifest: text,
+        file: file.display().to_string(),
+        digests,
+        migrations: deployment.migrations,
+        skipped_migrations: None,
+        by: None,
+        dry_run: false,
+        expect: None,
+        immediate: false,
+        paused: false,
+    })
+}
+
+/// Another app with a route for all requests that match no other route.
+fn root_holder(client: &AdminClient, own: &AppName) -> Result<Option<String>, Failure> {
+    let Apps { apps, .. } = client.get("/v1/apps")?;
+    let takes_all = |route: &Route| {
+        route.path == "/" && route.host.is_none() && route.methods.is_empty() && route.headers.is_empty()
+    };
+    let is_holder = |app: &App| app.name != own.as_str() && app.routes.iter().any(takes_all);
+    Ok(apps.into_iter().find(is_holder).map(|app| app.name))
+}
+
+/// Prints what a command changed, with warnings and conditions.
+pub(crate) fn show(changed: &Answer<Changed>, output: Output) -> Result<(), Failure> {
+    if output == Output::Json {
+        return print_json(&changed.json);
+    }
+    let mut changed = changed.read()?;
+    if !changed.changed {
+        changed.summary.push("nothing to change".to_owned());
+    }
+    print(&changed.summary.join("\n"))?;
+    print_warnings_and_conditions(&changed);
+    Ok(())
+}
+
+/// Prints the warnings of a change, and the conditions: what the host could not apply yet.
+pub(crate) fn print_warnings_and_conditions(changed: &Changed) {
+    for warning in &changed.warnings {
+        print_stderr(&format!("weft: warning: {warning}"));
+    }
+    for Condition { subject, reason, .. } in &changed.conditions {
+        print_stderr(&format!("weft: condition: {subject}: {reason}"));
+    }
+}

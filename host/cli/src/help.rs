@@ -1,0 +1,132 @@
+//! Lists the commands in `weft --help` under headings. clap itself has only one list of commands.
+
+use std::fmt::Write as _;
+
+use clap::Command;
+use clap::builder::StyledStr;
+
+/// The widest line of the help.
+pub(crate) const WIDTH_MAX: usize = 100;
+
+/// The headings, and the commands under each of them.
+const GROUPS: [(&str, &[&str]); 4] = [
+    (
+        "Develop",
+        &[
+            "new",
+            "add",
+            "wit",
+            "build",
+            "dev",
+            "test",
+            "up",
+            "run",
+            "call",
+            "inspect",
+            "validate",
+            "schema",
+            "import",
+            "completions",
+        ],
+    ),
+    (
+        "Deploy",
+        &[
+            "deploy",
+            "plan",
+            "history",
+            "rollback",
+            "rollout",
+            "link",
+            "secret",
+            "push",
+            "artifacts",
+            "delete",
+        ],
+    ),
+    (
+        "Observe",
+        &[
+            "get", "logs", "events", "top", "console", "trace", "spy", "profile", "doctor",
+        ],
+    ),
+    (
+        "Operate",
+        &[
+            "host",
+            "actor",
+            "drain",
+            "cordon",
+            "uncordon",
+            "controller",
+            "token",
+            "quota",
+            "provider",
+            "schedule",
+            "messages",
+            "kv",
+            "sql",
+            "blob",
+        ],
+    ),
+];
+
+/// The layout of the help of `weft`, whose commands are those of `cli`.
+pub(crate) fn template(cli: &Command) -> StyledStr {
+    let header = cli.get_styles().get_header();
+    let mut text = StyledStr::from("{about-with-newline}\n{usage-heading} {usage}\n\n");
+    for (heading, names) in GROUPS {
+        let commands = names.iter().filter_map(|name| cli.find_subcommand(name));
+        let entries = commands.map(|command| {
+            Command::new(command.get_name().to_owned())
+                .about(command.get_about().cloned().unwrap_or_default())
+        });
+        // clap aligns and wraps the entries, as the help of a command that has only these.
+        let list = Command::new(heading)
+            .subcommands(entries)
+            .disable_help_subcommand(true)
+            .max_term_width(WIDTH_MAX)
+            .help_template("\n{subcommands}")
+            .render_help();
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "{header}{heading}:{header:#}\n{}", list.ansi());
+    }
+    let _ = write!(
+        text,
+        "Run `weft help COMMAND` for the help of a command.\n\n{header}Options:{header:#}\n{{options}}{{after-help}}"
+    );
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_command_is_under_exactly_one_heading() {
+        let cli = crate::command_line();
+        let visible = cli.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut visible: Vec<_> = visible.map(Command::get_name).collect();
+        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+        visible.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, visible);
+    }
+
+    #[test]
+    fn help_lists_the_commands_under_their_headings() {
+        let help = crate::command_line().render_help().to_string();
+        for start in [
+            "Develop:\n  new ",
+            "Deploy:\n  deploy ",
+            "Observe:\n  get ",
+            "Operate:\n  host ",
+            "Options:\n ",
+        ] {
+            assert!(
+                help.contains(&format!("\n\n{start}")),
+                "{start:?} is not in {help}"
+            );
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! A component that is loaded at its first call, and unloaded after it has been idle for long.
+//!
+//! Owns the step from a digest and a description to machine code, which is made once for all callers, and what callers
+//! get while it fails. It must not know actors, nor where components are stored: [`crate::artifact`] loads and evicts.
+
+use std::ops::Deref;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use arc_swap::{ArcSwapOption, Guard};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::watch;
+use weft_capabilities::Backoff;
+
+use crate::artifact::Components;
+use crate::component::description::Description;
+use crate::digest::Digest;
+use crate::engine::Engine;
+use crate::error::{CallError, ErrorKind};
+use crate::loader::LoadedComponent;
+
+/// How long a failed load is not retried at first; this doubles up to [`RETRY_MAX`].
+const RETRY_MIN: Duration = Duration::from_millis(250);
+/// The longest such delay: a repaired component is loaded within half a minute.
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// A component of deployed actors.
+pub struct LazyComponent {
+    /// The digest of its bytes.
+    pub digest: Digest,
+    /// Its imports and exports.
+    pub description: Description,
+    loader: Weak<Components>,
+    loaded: ArcSwapOption<LoadedComponent>,
+    /// The tick of its last call.
+    used: AtomicU32,
+    /// The current tick, of all components; seldom written, so that reading it costs nothing.
+    clock: Arc<AtomicU32>,
+    loading: Mutex<Loading>,
+}
+
+#[derive(Default)]
+enum Loading {
+    #[default]
+    Not,
+    Runs(watch::Receiver<Option<Loaded>>),
+    Failed {
+        backoff: Backoff,
+        until: Instant,
+        reason: Arc<str>,
+    },
+}
+
+/// The result of a load. The reason for a failure is for the operator.
+pub(crate) type Loaded = Result<Arc<LoadedComponent>, Arc<str>>;
+
+/// Loading a component for a call failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("failed to load the component {digest}: {reason}")]
+pub struct LoadError {
+    digest: Digest,
+    reason: Arc<str>,
+}
+
+impl From<LoadError> for CallError {
+    fn from(error: LoadError) -> Self {
+        Self::refused(ErrorKind::Unavailable, Some(wasmtime::Error::new(error)))
+    }
+}
+
+/// A loaded component, held only until it is instantiated: the instance itself holds the code that it runs. To be
+/// dropped before the instance is called: the first few of a thread cost no reference count.
+pub struct ComponentGuard(Guard<Option<Arc<LoadedComponent>>>);
+
+impl Deref for ComponentGuard {
+    type Target = LoadedComponent;
+
+    fn deref(&self) -> &LoadedComponent {
+        self.0.as_deref().expect("made of a component that is loaded")
+    }
+}
+
+impl LazyComponent {
+    /// A component that `loader` will load at its first call.
+    pub(crate) fn new(
+        digest: Digest,
+        description: Description,
+        loader: Weak<Components>,
+        clock: Arc<AtomicU32>,
+    ) -> Self {
+        Self {
+            digest,
+            description,
+            loader,
+            loaded: ArcSwapOption::empty(),
+            used: AtomicU32::new(clock.load(Ordering::Relaxed)),
+            clock,
+            loading: Mutex::default(),
+        }
+    }
+
+    /// A component that stays loaded for as long as this lives.
+    pub fn pinned(component: LoadedComponent, description: Description) -> Arc<Self> {
+        let this = Self::new(component.digest, description, Weak::new(), Arc::default());
+        this.loaded.store(Some(Arc::new(component)));
+        Arc::new(this)
+    }
+
+    /// The component, if it is loaded. This counts as a use.
+    pub(crate) fn if_loaded(&self) -> Option<ComponentGuard> {
+        let loaded = self.loaded.load();
+        loaded.as_ref()?;
+        let now = self.clock.load(Ordering::Relaxed);
+        // Written once per tick and not once per call, which would move the cache line from core to core.
+        if self.used.load(Ordering::Relaxed) != now {
+            self.used.store(now, Ordering::Relaxed);
+        }
+        Some(ComponentGuard(loaded))
+    }
+
+    /// The component, which is loaded if necessary. Callers that arrive during a load wait for it, and it continues
+    /// when they leave; a caller's own deadline bounds its wait.
+    ///
+    /// # Errors
+    /// If it can't be loaded, or if a load failed recently and is not retried yet.
+    pub async fn get(self: &Arc<Self>) -> Result<ComponentGuard, LoadError> {
+        if let Some(loaded) = self.if_loaded() {
+            return Ok(loaded);
+        }
+        let failed = |reason| LoadError {
+            digest: self.digest,
+            reason,
+        };
+        let mut running = self.join().map_err(failed)?;
+        let loaded = match running.wait_for(Option::is_some).await {
+            Ok(loaded) => loaded.clone(),
+            Err(_) => None,
+        };
+        match loaded {
+            Some(Ok(loaded)) => Ok(ComponentGuard(Guard::from_inner(Some(loaded)))),
+            Some(Err(reason)) => Err(failed(reason)),
+            None => Err(failed(
+                "loading was cancelled because the host is stopping".into(),
+            )),
+        }
+    }
+
+    /// The running load; starts one if there is none.
+    fn join(self: &Arc<Self>) -> Result<watch::Receiver<Option<Loaded>>, Arc<str>> {
+        let mut loading = self.lock();
+        // Another caller's load may have ended since the check.
+        if let Some(loaded) = self.loaded.load_full() {
+            return Ok(watch::channel(Some(Ok(loaded))).1);
+        }
+        match &*loading {
+            // A load whose task ended without a result can't be waited for.
+            Loading::Runs(running) if running.has_changed().is_ok() => return Ok(running.clone()),
+            Loading::Failed { until, reason, .. } if Instant::now() < *until => return Err(reason.clone()),
+            _ => {}
+        }
+        let Some(loader) = self.loader.upgrade() else {
+            return Err("the host stops".into());
+        };
+        let mut backoff = match &*loading {
+            Loading::Failed { backoff, .. } => backoff.clone(),
+            _ => Backoff::new(RETRY_MIN, RETRY_MAX),
+        };
+        let wait = backoff.next_pause();
+        let (done, running) = watch::channel(None);
+        *loading = Loading::Runs(running.clone());
+        drop(loading);
+        let this = self.clone();
+        loader.spawn(loader.clone().load(self.clone()), move |loaded| {
+            let mut loading = this.lock();
+            *loading = match &loaded {
+                Ok(_) => Loading::Not,
+                Err(reason) => {
+                    tracing::error!(component = %this.digest, reason = &**reason, retry_ms = wait.as_millis() as u64, "failed to load a component: its calls fail as unavailable");
+                    Loading::Failed {
+                        backoff,
+                        until: Instant::now() + wait,
+                        reason: reason.clone(),
+                    }
+                }
+            };
+            drop(loading);
+            done.send_replace(Some(loaded));
+        });
+        Ok(running)
+    }
+
+    /// Stores the loaded component. `false` if there was one.
+    pub(crate) fn put(&self, component: Arc<LoadedComponent>) -> bool {
+        self.used
+            .store(self.clock.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.loaded.swap(Some(component)).is_none()
+    }
+
+    /// Unloads the machine code, and returns it if there was some. Instances that run it are not affected.
+    pub(crate) fn evict(&self) -> Option<Arc<LoadedComponent>> {
+        self.loaded.swap(None)
+    }
+
+    /// Whether it is loaded. This does not count as a use.
+    pub fn is_loaded(&self) -> bool {
+        self.loaded.load().is_some()
+    }
+
+    /// Whether it is loaded into another engine than `engine`.
+    pub(crate) fn is_of_other_engine(&self, engine: &Engine) -> bool {
+        let loaded = self.loaded.load();
+        let own = loaded.as_ref().map(|loaded| loaded.pre.engine());
+        own.is_some_and(|own| !engine.all().any(|engine| wasmtime::Engine::same(own, engine)))
+    }
+
+    /// Ticks since its last call.
+    pub(crate) fn idle_ticks(&self) -> u32 {
+        let now = self.clock.load(Ordering::Relaxed);
+        now.wrapping_sub(self.used.load(Ordering::Relaxed))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Loading> {
+        self.loading.lock()
+    }
+}

@@ -1,0 +1,242 @@
+//! Returns memory to the kernel after a peak, and drops what was idle for too long.
+//!
+//! Owns when memory is returned, and the periodic checks of what may change in the kernel: the memory limits
+//! ([`guests`]), and swap, which requires another engine. Each thread returns the free pages of its allocator; the
+//! pool's are returned by unloading components whose unused slots hold more than is worth keeping. It must not know
+//! what runs. [`sweep_idle`] drops idle instances and connections.
+//!
+//! Neither happens by itself: mimalloc returns what a thread has freed only when that thread allocates again, and
+//! wasmtime 48 keeps the pages of every slot that was ever used until the component that used it last is dropped.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::artifact::Components;
+use crate::bindings;
+use crate::engine::{Engine, WARM_SLOTS_MAX};
+use crate::instance::idle;
+use crate::loader::LoadedComponent;
+use crate::memory::guests;
+use crate::state::State;
+use crate::system::{self, SystemFacts};
+
+/// How often instances that were idle for too long are dropped.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// How often live instances are counted.
+const SAMPLE: Duration = Duration::from_secs(1);
+/// Samples in a round: free memory is returned every five seconds. A round costs a thread some microseconds, and each
+/// returned page of 4 KiB that is needed again costs a page fault.
+const ROUND: usize = 5;
+/// Bytes that the memories of unused slots may hold at rest; beyond that, components are unloaded. The slots that are
+/// to stay warm hold this much if each served a plain actor, which dirties some 70 KiB.
+const UNUSED_BYTES_MAX: u64 = WARM_SLOTS_MAX as u64 * (70 << 10);
+
+/// Number of the current round.
+static CURRENT_ROUND: AtomicU32 = AtomicU32::new(0);
+
+/// Returns what this thread has freed, once a round. To be called by a runtime's threads before they park.
+pub fn on_thread_park() {
+    thread_local!(static LAST_ROUND: Cell<u32> = const { Cell::new(0) });
+    let now = CURRENT_ROUND.load(Ordering::Relaxed);
+    if LAST_ROUND.replace(now) != now {
+        // SAFETY: `mi_collect` may be called at any time, from any thread, and only touches free memory.
+        unsafe { libmimalloc_sys::mi_collect(true) };
+    }
+}
+
+/// Returns memory periodically.
+pub struct MemoryReclaimer {
+    /// The components whose unused slots are released.
+    pub components: Arc<Components>,
+    /// Runtimes whose threads allocate, besides the one that this runs on.
+    pub runtimes: Vec<Handle>,
+    /// Limits the memory of guests.
+    pub guests: guests::GuestMemoryMonitor,
+}
+
+impl MemoryReclaimer {
+    /// Runs round by round until `stop`. `tasks` tracks the tasks that wake the threads.
+    pub async fn run(mut self, tasks: TaskTracker, stop: CancellationToken) {
+        let mut every = tokio::time::interval(SAMPLE);
+        every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut recent = Recent::default();
+        let mut released = Vec::new();
+        let mut was_replaced = false;
+        while stop.run_until_cancelled(every.tick()).await.is_some() {
+            // A second later most of their instances have ended. Dropping the last reference to a component unmaps its
+            // unused slots one by one, a microsecond or two each, which no serving thread should wait for.
+            if !released.is_empty() {
+                let released: Vec<Arc<LoadedComponent>> = std::mem::take(&mut released);
+                tasks.spawn_blocking(move || drop(released));
+            }
+            if self.guests.update_pressure() {
+                released = self.components.release();
+            }
+            was_replaced |= self.replace_engine_if_swapped().await;
+            if was_replaced {
+                released.extend(self.components.release_outdated());
+            }
+            let pool = self.components.engine().usage();
+            if !recent.round_is_over(pool.live) {
+                continue;
+            }
+            let unused = Unused {
+                slots: pool.warm_memories,
+                bytes: pool.warm_bytes,
+            };
+            if recent.are_too_many(unused) {
+                released.extend(self.components.release());
+                tracing::debug!(
+                    components = released.len(),
+                    ?unused,
+                    "unloaded components whose unused slots held memory"
+                );
+            }
+            self.wake(&tasks);
+        }
+    }
+
+    /// If swap was turned on, resetting an instance's memory would skip pages that were swapped out, see
+    /// [`SystemFacts::may_scan_pagemap`]. This replaces the engine for good by one that does not scan. Whether it did.
+    async fn replace_engine_if_swapped(&self) -> bool {
+        let engine = self.components.engine();
+        if !engine.report().pagemap_scan || system::may_swap() == Some(false) {
+            return false;
+        }
+        let (profile, slots) = (engine.report().profile, engine.slots());
+        let made = tokio::task::spawn_blocking(move || {
+            let engine = Engine::new(profile, Some(slots), &SystemFacts::read())?;
+            let linker = bindings::linker(&engine)?;
+            Ok::<_, wasmtime::Error>((engine, linker))
+        });
+        match made.await {
+            Ok(Ok((engine, linker))) => {
+                let slots = engine.slots();
+                self.components.replace_engine(engine, linker);
+                tracing::warn!(
+                    slots,
+                    "swap was turned on: instances are reset by a slower method until the host restarts; turn swap off (`swapoff -a`) and restart the host to make resets fast again"
+                );
+                true
+            }
+            Ok(Err(error)) => {
+                tracing::error!(
+                    error = format!("{error:#}"),
+                    "swap was turned on, and creating an engine that is safe with it failed: turn it off (`swapoff -a`)"
+                );
+                false
+            }
+            // The host is stopping.
+            Err(_) => false,
+        }
+    }
+
+    /// Wakes all threads, so that each does a round.
+    fn wake(&self, tasks: &TaskTracker) {
+        CURRENT_ROUND.fetch_add(1, Ordering::Relaxed);
+        for runtime in self.runtimes.iter().chain([&Handle::current()]) {
+            for _ in 0..runtime.metrics().num_workers() {
+                tasks.spawn_on(std::future::ready(()), runtime);
+            }
+        }
+    }
+}
+
+/// Pool memory that belongs to no live instance.
+#[derive(Debug, Clone, Copy, Default)]
+struct Unused {
+    slots: u64,
+    bytes: u64,
+}
+
+/// Live instances at each sample of the last round.
+#[derive(Default)]
+struct Recent {
+    live: VecDeque<u64>,
+    samples: usize,
+}
+
+impl Recent {
+    /// Records a sample. Returns whether it was the last of a round.
+    fn round_is_over(&mut self, live: u64) -> bool {
+        if self.live.len() == ROUND {
+            self.live.pop_front();
+        }
+        self.live.push_back(live);
+        self.samples = (self.samples + 1) % ROUND;
+        self.samples == 0
+    }
+
+    /// Whether more slots are unused than a sudden burst would take: as many instances as were live recently, plus
+    /// those that are kept warm in any case.
+    fn are_too_many(&self, unused: Unused) -> bool {
+        let recent = self.live.iter().max().copied().unwrap_or(0);
+        unused.bytes > UNUSED_BYTES_MAX && unused.slots > recent + u64::from(WARM_SLOTS_MAX)
+    }
+}
+
+/// Drops idle instances and connections of all actors when their idle time is over, until `stop`.
+pub async fn sweep_idle(state: Arc<ArcSwap<State>>, stop: CancellationToken) {
+    let mut every = tokio::time::interval(SWEEP_EVERY);
+    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    while stop.run_until_cancelled(every.tick()).await.is_some() {
+        let state = state.load_full();
+        let now = Instant::now();
+        let are_full = guests::are_full();
+        for actor in state.actors().iter().map(|state| &state.actor) {
+            actor.servers.sweep(now);
+            actor.idle.sweep(state.id(), are_full);
+        }
+        idle::sweep_restored(now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MANY: Unused = Unused {
+        slots: 5_000,
+        bytes: 1 << 30,
+    };
+
+    fn round(recent: &mut Recent, live: u64) {
+        let over: Vec<_> = (0..ROUND).map(|_| recent.round_is_over(live)).collect();
+        assert_eq!(over.iter().filter(|over| **over).count(), 1);
+    }
+
+    #[test]
+    fn memory_of_a_peak_is_released_after_a_period_without_another() {
+        let mut recent = Recent::default();
+        round(&mut recent, 0);
+        assert!(recent.are_too_many(MANY));
+        recent.round_is_over(5_000);
+        assert!(!recent.are_too_many(MANY));
+        round(&mut recent, 10);
+        assert!(recent.are_too_many(MANY));
+    }
+
+    #[test]
+    fn memory_of_the_warm_slots_is_not_released() {
+        let mut recent = Recent::default();
+        round(&mut recent, 0);
+        let slots = u64::from(WARM_SLOTS_MAX);
+        let bytes = UNUSED_BYTES_MAX;
+        assert!(!recent.are_too_many(Unused {
+            slots,
+            bytes: 1 << 30
+        }));
+        assert!(
+            !recent.are_too_many(Unused { slots: 5_000, bytes }),
+            "they hold little"
+        );
+    }
+}

@@ -1,0 +1,166 @@
+//! Records an invocation when it ends, in whatever way: its metrics, its span, and its failure in the log.
+//!
+//! Owns the classification of failed runs. It must not know where calls come from.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use wasmtime::{PoolConcurrencyLimitError, Store};
+use weft_observability::metrics::{InvocationRecord, Outcome, ShedReason, nanos};
+
+use crate::error::{CallError, ErrorKind};
+use crate::invocation::{Call, Caller};
+use crate::spy::Capture;
+use crate::store::InstanceState;
+
+/// Measurements of one invocation, recorded when it ends, even if it is dropped.
+pub struct Record {
+    /// The invocation.
+    pub call: Arc<Call>,
+    /// Time from its arrival until it got a slot.
+    pub admitted: Option<Duration>,
+    /// Time from its arrival until it had an instance.
+    pub started: Option<Duration>,
+    /// Whether its instance was `new`, `restored` or `reused`.
+    pub instance: Option<&'static str>,
+    /// Its peak memory in bytes.
+    pub peak_memory: Option<u64>,
+    /// Collects its payloads, if an operator looks at it.
+    pub capture: Option<Arc<Capture>>,
+    written: bool,
+}
+
+impl Record {
+    /// Creates a record that is written on drop, unless it was written before.
+    pub fn new(call: Arc<Call>) -> Self {
+        Self {
+            capture: Capture::of(&call),
+            call,
+            admitted: None,
+            started: None,
+            instance: None,
+            peak_memory: None,
+            written: false,
+        }
+    }
+
+    /// Ends a call that was shed.
+    pub fn shed(mut self, reason: ShedReason) -> CallError {
+        self.call.actor.metrics.shed(reason);
+        self.call.span.set_cause(&reason.as_str());
+        self.write(Outcome::Overloaded);
+        CallError::shed(reason)
+    }
+
+    /// Ends a call that ran.
+    pub fn finish<T>(mut self, result: Result<T, CallError>) -> Result<T, CallError> {
+        if let Err(error) = &result {
+            if let ErrorKind::Overloaded(reason) = error.kind {
+                self.call.actor.metrics.shed(reason);
+            }
+            error.set_cause_of(&self.call.span);
+            log_failure(&self.call, error.kind, &error.detail());
+        }
+        self.write(
+            result
+                .as_ref()
+                .map_or_else(|error| error.kind.outcome(), |_| Outcome::Ok),
+        );
+        result
+    }
+
+    fn write(&mut self, outcome: Outcome) {
+        self.written = true;
+        let now = Instant::now();
+        let call = &self.call;
+        let total = call.span.end(outcome, now);
+        let queue = self.admitted.unwrap_or(total.duration);
+        call.span.describe(|| {
+            [
+                ("weft.actor.revision", call.target().actor.revision.into()),
+                ("weft.call.hops", u64::from(call.hops).into()),
+                ("weft.queue.duration_us", (nanos(queue) / 1_000).into()),
+            ]
+        });
+        if let Some(instance) = self.instance {
+            call.span.describe(|| [("weft.instance", instance.into())]);
+        }
+        if let Some(caller) = &call.caller {
+            call.span.describe(|| [("weft.caller", caller.as_str().into())]);
+        }
+        if let Some(capture) = &self.capture {
+            capture.end(outcome, total.duration);
+        }
+        self.call.actor.metrics.record(&InvocationRecord {
+            outcome,
+            queue,
+            start: self.started.map(|started| started.saturating_sub(queue)),
+            cpu: self.call.cpu.used_at(now),
+            total,
+            peak_memory: self.peak_memory,
+        });
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        if self.written {
+            return;
+        }
+        if self.call.is_expired() {
+            log_failure(&self.call, ErrorKind::Deadline, "");
+            self.call.span.set_cause(&ErrorKind::Deadline);
+            self.write(Outcome::Deadline);
+        } else {
+            self.write(Outcome::Cancelled);
+        }
+    }
+}
+
+fn log_failure(call: &Call, kind: ErrorKind, detail: &str) {
+    if !call.actor.may_log_failure() {
+        return;
+    }
+    let _entered = call.span.enter();
+    tracing::warn!(
+        actor = call.actor.name.as_str(),
+        invocation = %call.id,
+        trace_id = call.span.trace_id().map(|id| format!("{id:032x}")),
+        error.kind = kind.as_str(),
+        caller = call.caller.as_ref().map(Caller::as_str),
+        elapsed_ms = call.arrived.elapsed().as_millis() as u64,
+        detail,
+        "an invocation failed: {kind}"
+    );
+}
+
+/// Classifies the error of a failed run.
+pub fn classify(error: wasmtime::Error, store: &Store<InstanceState>) -> CallError {
+    if error.is::<PoolConcurrencyLimitError>() {
+        return CallError::shed(ShedReason::PoolFull);
+    }
+    if let Some(callee) = error.downcast_ref::<CallError>() {
+        let kind = callee.for_caller();
+        return CallError {
+            source: Some(error),
+            ..CallError::started(kind)
+        };
+    }
+    let state = store.data();
+    let memory = &state.memory;
+    let kind = if state.call().cpu.is_exhausted() {
+        ErrorKind::CpuExhausted
+    } else if memory.is_shed {
+        ErrorKind::Overloaded(ShedReason::MemoryFull)
+    } else if memory.refused {
+        ErrorKind::MemoryExhausted
+    } else {
+        ErrorKind::Trap
+    };
+    CallError {
+        kind,
+        // An instance that got no memory at all has not run.
+        may_have_started: !memory.is_shed || memory.used() > 0,
+        source: Some(error),
+    }
+}

@@ -1,0 +1,31 @@
+//! The part of a call that differs between its kinds: what it does with an instance of the callee.
+
+use serde_json::Value as Json;
+use wasmtime::Store;
+use wasmtime::component::{ComponentExportIndex, Instance};
+
+use crate::store::InstanceState;
+
+/// What a call does with an instance of the callee.
+pub trait Step: Send {
+    /// The result of the call.
+    type Output: Send;
+
+    /// Calls the function `export` of `instance`.
+    fn run(
+        self,
+        store: &mut Store<InstanceState>,
+        instance: &Instance,
+        export: &ComponentExportIndex,
+    ) -> impl Future<Output = wasmtime::Result<Self::Output>> + Send;
+
+    /// The arguments, for an operator who looks at the call.
+    fn show_arguments(&self) -> Vec<Json> {
+        Vec::new()
+    }
+
+    /// The result, likewise.
+    fn show_result(_: &Self::Output) -> Option<Json> {
+        None
+    }
+}

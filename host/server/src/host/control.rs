@@ -1,0 +1,213 @@
+//! The stages of a start that open the records, and start the parts that change and apply them.
+
+use std::sync::Arc;
+
+use tokio::sync::{Notify, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use weft_control::Store;
+use weft_http::{HttpClient, Proxies};
+use weft_lattice::control::{ControlStore, Replica};
+
+use super::guests::Guests;
+use super::{HostError, Setup};
+use crate::backup::Backups;
+use crate::command::ProviderProcesses;
+use crate::deploy::Deployer;
+use crate::deploy::schema::Databases;
+use crate::ingress::triggers;
+use crate::leader::Leader;
+use crate::mesh::OwnRecords;
+use crate::migration::Migrator;
+use crate::progress::Progress;
+use crate::reconcile::{Parts, Reconciler};
+use crate::secret::Vault;
+use crate::stored_records;
+
+/// The records of this host.
+pub(super) enum Records {
+    /// The control store of a controller, or of a host without a lattice.
+    Store(Arc<Store>),
+    /// The copy that other hosts of a lattice have.
+    Copy(Replica),
+}
+
+impl Records {
+    pub(super) async fn open(setup: &Setup<'_>) -> Result<Self, HostError> {
+        let data = setup.data;
+        let store = match &setup.mesh {
+            Some(mesh) if !mesh.settings.controller => {
+                let copy = stored_records::for_plain_host(data).await;
+                mesh.records().set(OwnRecords::Copy(copy.clone()));
+                return Ok(Self::Copy(copy));
+            }
+            Some(mesh) => {
+                let store = stored_records::for_controller(data).await?;
+                mesh.records().set(OwnRecords::Store(store.clone()));
+                store
+            }
+            None => Store::open(&data.control(), data.host_id())?,
+        };
+        let metrics = setup.metrics().clone();
+        store.on_sync(move |time| metrics.synced(time));
+        Ok(Self::Store(Arc::new(store)))
+    }
+
+    pub(super) fn control(&self) -> Arc<dyn ControlStore> {
+        match self {
+            Self::Store(store) => store.clone(),
+            Self::Copy(copy) => Arc::new(copy.clone()),
+        }
+    }
+
+    pub(super) fn store(&self) -> Option<&Arc<Store>> {
+        match self {
+            Self::Store(store) => Some(store),
+            Self::Copy(_) => None,
+        }
+    }
+}
+
+/// The parts that change the records and apply them.
+pub(super) struct ControlPlane {
+    pub(super) vault: Arc<Vault>,
+    pub(super) commands: Option<Arc<ProviderProcesses>>,
+    pub(super) progress: watch::Receiver<Progress>,
+    /// Cancelled to end the reconciler.
+    pub(super) reconciling: CancellationToken,
+    pub(super) deployer: Deployer,
+    pub(super) backups: Backups,
+    pub(super) migrator: Migrator,
+    /// Its duties begin when the host serves.
+    pub(super) leader: Leader,
+}
+
+impl ControlPlane {
+    pub(super) fn start(setup: &Setup<'_>, guests: &Guests, records: &Records) -> Result<Self, HostError> {
+        let Setup {
+            config,
+            data,
+            mesh,
+            shutdown,
+            ..
+        } = setup;
+        let vault = Vault::open(
+            config.root_key.clone(),
+            config.secret_files.clone(),
+            data,
+            mesh.is_none(),
+        )?;
+        let vault = Arc::new(vault);
+        let commands = provider_processes(setup, &vault)?;
+        let (reconciler, progress) = reconciler(setup, guests, records, &vault, commands.clone());
+        let (replacements, to_replace) = mpsc::channel(1);
+        let backups = Backups::start(
+            data.host_id(),
+            data.providers(),
+            progress.clone(),
+            mesh.clone(),
+            replacements,
+            shutdown,
+        );
+        let reconciling = CancellationToken::new();
+        shutdown.spawn_essential("the reconciler", reconciler.run(to_replace, reconciling.clone()));
+        let deployer = Deployer::new(
+            records.control(),
+            guests.components.clone(),
+            setup.metrics().clone(),
+            progress.clone(),
+            mesh.clone(),
+            guests.invoker.clone(),
+            Databases {
+                vault: vault.clone(),
+                provider_folder: data.providers(),
+            },
+        );
+        let leader = Leader {
+            host: data.host_id().to_owned(),
+            deployer: deployer.clone(),
+            progress: progress.clone(),
+            mesh: mesh.clone(),
+            invoker: guests.invoker.clone(),
+            runs: Arc::default(),
+            backups: backups.clone(),
+        };
+        let migrator = Migrator {
+            control: records.control(),
+            progress: progress.clone(),
+            mesh: mesh.clone(),
+            migrations: Arc::default(),
+            deployer: deployer.clone(),
+            backups: backups.clone(),
+        };
+        if records.store().is_some() {
+            shutdown.spawn_essential("the migrator", migrator.clone().run(shutdown.end.clone()));
+        }
+        Ok(Self {
+            vault,
+            commands,
+            progress,
+            reconciling,
+            deployer,
+            backups,
+            migrator,
+            leader,
+        })
+    }
+}
+
+/// External providers need a lattice, over which they are called.
+fn provider_processes(
+    setup: &Setup<'_>,
+    vault: &Arc<Vault>,
+) -> Result<Option<Arc<ProviderProcesses>>, HostError> {
+    let Some(mesh) = &setup.mesh else {
+        return Ok(None);
+    };
+    Ok(Some(ProviderProcesses::new(
+        mesh.name.clone(),
+        mesh.settings.clone(),
+        std::env::current_exe().map_err(HostError::Executable)?,
+        setup.config.commands.clone(),
+        vault.clone(),
+    )))
+}
+
+fn reconciler(
+    setup: &Setup<'_>,
+    guests: &Guests,
+    records: &Records,
+    vault: &Arc<Vault>,
+    commands: Option<Arc<ProviderProcesses>>,
+) -> (Reconciler, watch::Receiver<Progress>) {
+    let invoker = &guests.invoker;
+    let proxies = if setup.config.proxy_guests {
+        Proxies::from_env()
+    } else {
+        Proxies::default()
+    };
+    Reconciler::new(Parts {
+        http: HttpClient::with(weft_http::Settings {
+            proxies,
+            ..Default::default()
+        }),
+        control: records.control(),
+        components: guests.components.clone(),
+        metrics: setup.metrics().clone(),
+        pool_slots: invoker.slots.clone(),
+        reusable_slots: guests.reusable_slots.clone(),
+        provider_folder: setup.data.providers(),
+        state: invoker.state.clone(),
+        triggers: Arc::new(triggers::Context {
+            state: invoker.state.clone(),
+            tasks: invoker.tasks.clone(),
+            tracer: setup.telemetry.tracer(),
+            drain: setup.shutdown.drain.clone(),
+            host: setup.mesh.as_ref().map(|mesh| mesh.name.clone()),
+            closed: Notify::new(),
+        }),
+        commands,
+        mesh: setup.mesh.clone(),
+        invoker: invoker.clone(),
+        vault: vault.clone(),
+    })
+}

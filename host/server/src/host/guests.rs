@@ -1,0 +1,158 @@
+//! The stage of a start that prepares to run guests: the engine, components, threads and the HTTP handler.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use weft_observability::HostMetrics;
+use weft_runtime::admission::PoolSlots;
+use weft_runtime::artifact::{Components, Residency};
+use weft_runtime::bindings;
+use weft_runtime::component::aot::AotCache;
+use weft_runtime::component::compile::Compiler;
+use weft_runtime::component::shared::SharedCode;
+use weft_runtime::engine::Engine;
+use weft_runtime::instance::idle::ReusableSlots;
+use weft_runtime::loader::Loader;
+use weft_runtime::memory::guests::GuestMemoryMonitor;
+use weft_runtime::reclaim::{self, MemoryReclaimer};
+use weft_runtime::state::State;
+use weft_runtime::system::SystemFacts;
+
+use super::{HostError, Setup, cores};
+use crate::config::Purpose;
+use crate::data::DataDir;
+use crate::ingress::busy::BusyThreads;
+use crate::ingress::forwarded::TrustedProxies;
+use crate::ingress::handler::Handler;
+use crate::ingress::invoke::GuestTasks;
+use crate::ingress::invoker::Invoker;
+use crate::ingress::listener::Ingress;
+use crate::ingress::workers::Workers;
+
+/// Bytes of machine code on a host for development: that of ten actors in JavaScript or Python.
+const DEVELOPMENT_CODE_BYTES_MAX: u64 = 384 << 20;
+
+/// The parts that run guests.
+pub(super) struct Guests {
+    pub(super) system: SystemFacts,
+    pub(super) components: Arc<Components>,
+    pub(super) reusable_slots: ReusableSlots,
+    /// Makes root calls. It holds the snapshot, the slots of the pool and the threads of guests.
+    pub(super) invoker: Invoker,
+}
+
+impl Guests {
+    pub(super) fn start(setup: &Setup<'_>) -> Result<Self, HostError> {
+        let Setup { config, shutdown, .. } = setup;
+        let system = SystemFacts::read();
+        let engine = Engine::new(config.profile, config.instances, &system)?;
+        let slots = PoolSlots::of_pool(engine.slots());
+        let loader = loader(&engine, setup.data, config.purpose, setup.metrics())?.with_slots(slots.clone());
+        let components = open_components(setup, loader, &system)?;
+        let state = Arc::new(ArcSwap::<State>::default());
+        shutdown
+            .servers
+            .spawn(reclaim::sweep_idle(state.clone(), shutdown.end.clone()));
+        let tasks = GuestTasks {
+            tracker: shutdown.tasks.clone(),
+            shared: tokio::runtime::Handle::current(),
+            busy: BusyThreads::start(cores(), shutdown.end.clone()).map_err(HostError::Threads)?,
+            abort: shutdown.abort.clone(),
+        };
+        Ok(Self {
+            components,
+            reusable_slots: ReusableSlots::of_pool(engine.slots())
+                .restoring(config.restore && system.pagemap_scan),
+            system,
+            invoker: Invoker {
+                state,
+                tasks,
+                limits: config.ingress.clone(),
+                tracer: setup.telemetry.tracer(),
+                slots,
+            },
+        })
+    }
+
+    /// Starts the threads that serve connections. They get none before the listeners are served.
+    pub(super) fn start_ingress(&self, setup: &Setup<'_>) -> Result<Arc<Ingress>, HostError> {
+        let Setup { config, shutdown, .. } = setup;
+        let workers = Workers::start(cores(), &shutdown.end).map_err(HostError::Threads)?;
+        let reclaimer = MemoryReclaimer {
+            components: self.components.clone(),
+            runtimes: workers
+                .runtimes()
+                .chain([self.invoker.tasks.busy.runtime.clone()])
+                .collect(),
+            guests: GuestMemoryMonitor::start(),
+        };
+        shutdown
+            .servers
+            .spawn(reclaimer.run(shutdown.servers.clone(), shutdown.end.clone()));
+        let handler = Arc::new(Handler {
+            state: self.invoker.state.clone(),
+            limits: config.ingress.clone(),
+            previews: config.preview_from.clone(),
+            tasks: self.invoker.tasks.clone(),
+            tracer: setup.telemetry.tracer(),
+            metrics: setup.metrics().clone(),
+            active: Arc::default(),
+        });
+        super::metrics::observe_requests(setup.metrics(), &handler, workers.clone());
+        Ok(Ingress::new(
+            handler,
+            TrustedProxies::new(config.trusted_proxies.clone()),
+            workers,
+            shutdown.tasks.clone(),
+            shutdown.drain.clone(),
+            shutdown.abort.clone(),
+        ))
+    }
+}
+
+fn open_components(
+    setup: &Setup<'_>,
+    loader: Loader,
+    system: &SystemFacts,
+) -> Result<Arc<Components>, HostError> {
+    let Setup {
+        config,
+        data,
+        shutdown,
+        ..
+    } = setup;
+    let mut residency = Residency::of(system, config.unload_after);
+    if let Some(wanted) = config.components_loaded {
+        residency.loaded_max = wanted.min(residency.loaded_max);
+    }
+    let components = Components::open(
+        loader,
+        data.artifacts(),
+        *data.host_key(),
+        residency,
+        setup.metrics().clone(),
+    )
+    .map_err(HostError::Artifacts)?;
+    components.set_bytes_max(config.artifact_bytes);
+    shutdown
+        .servers
+        .spawn(components.clone().run(shutdown.end.clone()));
+    Ok(components)
+}
+
+fn loader(
+    engine: &Arc<Engine>,
+    data: &DataDir,
+    purpose: Purpose,
+    metrics: &HostMetrics,
+) -> Result<Loader, HostError> {
+    let executable = std::env::current_exe().map_err(HostError::Executable)?;
+    let compiler = Compiler::new(executable, metrics.clone()).incremental(purpose != Purpose::Service);
+    let cache = AotCache::new(data.aot(), *data.host_key(), compiler, metrics.clone());
+    let cache = match purpose {
+        Purpose::Development => cache.bounded(DEVELOPMENT_CODE_BYTES_MAX),
+        Purpose::Service | Purpose::Test => cache.sharing(SharedCode::of_user()),
+    };
+    let linker = bindings::linker(engine).map_err(HostError::Link)?;
+    Ok(Loader::new(engine.clone(), linker, cache, metrics.clone()))
+}

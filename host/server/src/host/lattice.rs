@@ -1,0 +1,164 @@
+//! The stage of a start that joins the lattice, and catches up with the changes that this host missed.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::sync::{oneshot, watch};
+use tokio::time::timeout;
+use weft_control::Store;
+use weft_lattice::control::{ControlStore as _, Index, Replica};
+
+use super::control::Records;
+use super::guests::Guests;
+use super::{HostError, Setup};
+use crate::mesh::service::{Api, HostService};
+use crate::mesh::{self, FollowedReplica, JoinContext, JoinError, Mesh};
+use crate::progress::Progress;
+use crate::status::HostStatus;
+
+/// How long a starting host waits for changes that it missed while it was stopped, if the controller does not answer.
+pub(super) const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+
+/// What a starting host needs to take part in its lattice.
+pub(super) struct Joining<'a> {
+    pub(super) setup: &'a Setup<'a>,
+    pub(super) mesh: &'a Arc<Mesh>,
+    pub(super) status: &'a HostStatus,
+    pub(super) records: &'a Records,
+    pub(super) progress: &'a watch::Receiver<Progress>,
+}
+
+impl Joining<'_> {
+    /// Returns when this host has the newest records, or has waited long enough for them. Other hosts are offered `api`.
+    pub(super) async fn run(&self, guests: &Guests, api: Api) -> Result<(), HostError> {
+        let shutdown = self.setup.shutdown;
+        let context = self.context(guests, api);
+        self.join(&context).await?;
+        let (mesh, end) = (self.mesh.clone(), shutdown.end.clone());
+        let exchange = async move { mesh.controllers().run(end).await };
+        shutdown.spawn_essential("the exchange with other controllers", exchange);
+        shutdown.spawn_essential("the mesh", self.mesh.clone().run(context, shutdown.end.clone()));
+        match self.records {
+            Records::Copy(copy) => self.follow(copy.clone()).await,
+            Records::Store(store) => self.catch_up(store).await,
+        }
+        Ok(())
+    }
+
+    fn context(&self, guests: &Guests, api: Api) -> JoinContext {
+        JoinContext {
+            service: Arc::new(HostService {
+                state: guests.invoker.state.clone(),
+                invoker: guests.invoker.clone(),
+                tasks: guests.invoker.tasks.clone(),
+                limits: self.setup.config.ingress.clone(),
+                drain: self.setup.shutdown.drain.clone(),
+                components: guests.components.clone(),
+                control: self.records.control(),
+                mesh: self.mesh.clone(),
+                address: OnceLock::new(),
+                api: OnceLock::from(api),
+            }),
+            progress: self.progress.clone(),
+            components: guests.components.clone(),
+            provider_folder: self.setup.data.providers(),
+            utilization: self.status.utilization.clone(),
+            http: format!("http://{}", self.status.http),
+            metrics: self.setup.metrics().clone(),
+        }
+    }
+
+    /// If joining fails, a host that already has records serves them and joins later. For a new host it is an error.
+    async fn join(&self, context: &JoinContext) -> Result<(), HostError> {
+        let is_new = match self.records {
+            Records::Copy(copy) => copy.position().store.is_empty(),
+            Records::Store(store) => !store
+                .range("", None, 1)
+                .await
+                .is_ok_and(|(entries, _)| !entries.is_empty()),
+        };
+        match self.mesh.join(context).await {
+            Err(error) if is_new || matches!(error, JoinError::Duplicate(_)) => Err(error.into()),
+            Err(error) => {
+                tracing::error!(
+                    error = weft_capabilities::error_chain(&error),
+                    "failed to join the lattice: retrying"
+                );
+                Ok(())
+            }
+            Ok(()) => Ok(()),
+        }
+    }
+
+    /// Keeps a copy of the records current from now on, and marks the host as serving once it has caught up.
+    async fn follow(&self, copy: Replica) {
+        let shutdown = self.setup.shutdown;
+        let has_copy = copy.position().index > Index(0);
+        let (caught_up, catching_up) = watch::channel(None);
+        let following = FollowedReplica {
+            copy,
+            path: self.setup.data.records(),
+            caught_up,
+        };
+        let follow = mesh::follow(self.mesh.clone(), following, shutdown.end.clone());
+        shutdown.spawn_essential("the copy of the records", follow);
+        let is_serving = self.status.is_serving.clone();
+        let caught_up = serve_once_caught_up(catching_up, self.progress.clone(), is_serving, has_copy);
+        let (report, serves) = oneshot::channel();
+        let mesh = self.mesh.clone();
+        shutdown.spawn_until_end(async move {
+            // Other hosts serve the actors that do not run here yet.
+            mesh.wait_for_hosts().await;
+            caught_up.await;
+            // This fails if the start no longer waits.
+            let _ = report.send(());
+        });
+        let _ = timeout(CATCH_UP_MAX, serves).await;
+    }
+
+    /// A controller may have missed that another host has the data of a provider.
+    async fn catch_up(&self, store: &Store) {
+        if !store.status().borrow().is_member() {
+            return;
+        }
+        let mut progress = self.progress.clone();
+        let caught_up = async {
+            store.sync().await.ok();
+            let index = store.index();
+            progress
+                .wait_for(|progress| progress.reconciled >= index)
+                .await
+                .is_ok()
+        };
+        let _ = timeout(CATCH_UP_MAX, caught_up).await;
+    }
+}
+
+/// Marks this host as serving once it has applied the changes that it missed while it was stopped. A host that already
+/// has a copy serves from that if the controller does not answer.
+async fn serve_once_caught_up(
+    mut caught_up: watch::Receiver<Option<Index>>,
+    mut progress: watch::Receiver<Progress>,
+    is_serving: Arc<AtomicBool>,
+    has_copy: bool,
+) {
+    let known = async {
+        caught_up
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|index| *index)
+    };
+    let index = match has_copy {
+        true => tokio::time::timeout(CATCH_UP_MAX, known).await.ok().flatten(),
+        false => known.await,
+    };
+    // Both senders live as long as the host.
+    // Not `applied`: a migration's step that fails here must not keep the host from serving everything else.
+    let reconciled =
+        progress.wait_for(|progress| progress.rounds > 0 && progress.reconciled >= index.unwrap_or_default());
+    if reconciled.await.is_ok() {
+        is_serving.store(true, Ordering::Relaxed);
+    }
+}

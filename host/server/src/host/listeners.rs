@@ -1,0 +1,91 @@
+//! The first stage of a start: takes the host's ports and reads its certificates.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+
+use super::{HostError, Setup};
+use crate::ingress::listener::Ingress;
+use crate::ingress::tls::Certificates;
+use crate::shutdown::Shutdown;
+
+/// The listeners for clients. Connections wait in their backlogs until [`ClientListeners::serve`].
+pub(super) struct ClientListeners {
+    pub(super) http: TcpListener,
+    pub(super) https: Option<TlsListener>,
+}
+
+pub(super) struct TlsListener {
+    pub(super) listener: TcpListener,
+    pub(super) certificates: Arc<Certificates>,
+    acceptor: TlsAcceptor,
+}
+
+/// The listeners for operators, which are served while the host is still starting.
+pub(super) struct OperatorListeners {
+    pub(super) monitor: TcpListener,
+    pub(super) admin: Option<TcpListener>,
+}
+
+impl ClientListeners {
+    pub(super) async fn bind(setup: &Setup<'_>) -> Result<Self, HostError> {
+        let http = listen("HTTP", setup.config.http, "--http").await?;
+        let Some(address) = setup.config.https else {
+            return Ok(Self { http, https: None });
+        };
+        let listener = listen("HTTP over TLS", address, "--https").await?;
+        let certificates = Certificates::load(setup.config.tls.clone(), Some(setup.metrics().clone()))?;
+        let acceptor = certificates.acceptor().map_err(HostError::TlsSetup)?;
+        let https = Some(TlsListener {
+            listener,
+            certificates,
+            acceptor,
+        });
+        Ok(Self { http, https })
+    }
+
+    /// Starts to accept connections on all listeners. Before the apps are loaded, their routes would answer 404.
+    pub(super) fn serve(self, ingress: &Arc<Ingress>, shutdown: &Shutdown) {
+        ingress.serve(self.http, None);
+        if let Some(https) = self.https {
+            shutdown
+                .tasks
+                .spawn(https.certificates.watch(shutdown.drain.clone()));
+            ingress.serve(https.listener, Some(https.acceptor));
+        }
+    }
+}
+
+impl OperatorListeners {
+    pub(super) async fn bind(setup: &Setup<'_>) -> Result<Self, HostError> {
+        let monitor = listen("monitoring", setup.config.monitor, "--monitor").await?;
+        let admin = match setup.config.admin {
+            Some(address) => Some(listen("the admin API", address, "--admin").await?),
+            None => None,
+        };
+        Ok(Self { monitor, admin })
+    }
+}
+
+async fn listen(
+    what: &'static str,
+    address: SocketAddr,
+    flag: &'static str,
+) -> Result<TcpListener, HostError> {
+    TcpListener::bind(address)
+        .await
+        .map_err(|source| HostError::Listen {
+            what,
+            address,
+            flag,
+            source,
+        })
+}
+
+pub(super) fn address_of(listener: &TcpListener) -> SocketAddr {
+    listener
+        .local_addr()
+        .unwrap_or_else(|_| SocketAddr::from(([0, 0, 0, 0], 0)))
+}

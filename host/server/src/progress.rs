@@ -1,0 +1,178 @@
+//! What the reconciler reports to the other parts of a host: how far it has come, and what it could not apply.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+use weft_api::RolloutHost;
+use weft_compose::rollout::Strategy;
+use weft_compose::{ActorName, AppName, HostName, ProviderName};
+use weft_lattice::control::Index;
+use weft_observability::metrics::ProviderReport;
+use weft_runtime::provider::Guard;
+use weft_runtime::quota::Quotas;
+use weft_runtime::rollout::CanaryStats;
+
+use crate::desired::Desired;
+
+/// A part of the desired state that this host could not apply.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Condition {
+    /// The app that it concerns, if it is only one.
+    pub app: Option<AppName>,
+    /// The object that it concerns, for example `actor default/shop/catalog`.
+    pub subject: String,
+    /// The reason.
+    pub reason: String,
+    /// When it began, in seconds since 1970.
+    pub since: u64,
+    /// How often it was tried since then.
+    pub attempts: Option<u64>,
+}
+
+impl From<Condition> for weft_api::Condition {
+    fn from(condition: Condition) -> Self {
+        Self {
+            app: condition.app.map(|app| app.to_string()),
+            subject: condition.subject,
+            reason: condition.reason,
+            hosts: Vec::new(),
+            since: condition.since,
+            attempts: condition.attempts,
+        }
+    }
+}
+
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.subject, self.reason)
+    }
+}
+
+/// How far this host has applied the desired state.
+#[derive(Clone, Default)]
+pub struct Progress {
+    /// The number of completed rounds.
+    pub(crate) rounds: u64,
+    /// The index of the control store that the last round has reconciled, counted as the store does. What could not be
+    /// applied is a condition, and does not hold it back: a host is ready once it serves everything else.
+    pub(crate) reconciled: Index,
+    /// The index up to which this host has applied every step of migrations, counted as the store does. It stays behind
+    /// `reconciled` while a step fails here, since migrations continue when each host has reported the step as applied.
+    pub(crate) applied: Index,
+    /// Parts of the desired state that could not be applied.
+    pub(crate) conditions: Vec<Condition>,
+    /// The desired state.
+    pub(crate) desired: Arc<Desired>,
+    /// Health and write control of each provider that is open here.
+    pub(crate) guards: Arc<BTreeMap<ProviderName, Guard>>,
+    /// The same for the targets of migrations.
+    pub(crate) targets: Arc<BTreeMap<ProviderName, Guard>>,
+    /// The quotas of namespaces, with their use.
+    pub(crate) quotas: Arc<Quotas>,
+    /// Actors that do not run yet on all hosts on which they are placed.
+    pub(crate) pending_hosts: Arc<BTreeMap<ActorName, PendingHosts>>,
+    /// How the revisions that are being rolled out do here.
+    pub(crate) canaries: Arc<BTreeMap<AppName, Arc<CanaryStatus>>>,
+    /// Finds the conditions that change between two rounds. `None` before the first round.
+    pub(crate) live: Option<Arc<dyn ConditionSource>>,
+}
+
+/// Knows the conditions that arise without a change of the desired state, such as a provider that stops answering.
+pub(crate) trait ConditionSource: Send + Sync {
+    /// The conditions that hold at the moment, besides those in `progress`.
+    fn current(&self, progress: &Progress) -> Vec<Condition>;
+
+    /// Those of them that say that an actor has too few hosts.
+    fn unplaced(&self, progress: &Progress) -> Vec<Condition>;
+}
+
+impl Progress {
+    /// All conditions of this host.
+    pub(crate) fn all_conditions(&self) -> Vec<Condition> {
+        let live = self.live.iter().flat_map(|live| live.current(self));
+        self.conditions.iter().cloned().chain(live).collect()
+    }
+
+    /// Actors with fewer hosts than wanted, and those that run nowhere because none of their hosts is there.
+    pub(crate) fn unplaced(&self) -> Vec<Condition> {
+        self.live.iter().flat_map(|live| live.unplaced(self)).collect()
+    }
+
+    /// The numbers of each provider that is open on this host, for metrics.
+    pub(crate) fn provider_reports(&self) -> Vec<ProviderReport> {
+        let reports = self.guards.iter().map(|(name, guard)| {
+            let stats = guard.health.stats();
+            ProviderReport {
+                provider: name.as_str().into(),
+                up: guard.health.state().as_str() != "down",
+                circuit_open: guard.health.is_open(),
+                writes_paused: guard.gate.as_ref().is_some_and(|gate| gate.is_paused()),
+                downs: stats.downs,
+                refused: stats.refused,
+            }
+        });
+        reports.collect()
+    }
+}
+
+/// Present hosts that do not run an actor yet which is placed on them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct PendingHosts {
+    /// Their names.
+    pub hosts: BTreeSet<HostName>,
+    /// Since when, in seconds since 1970.
+    pub since: u64,
+}
+
+/// How a new revision does on this host.
+#[derive(Debug)]
+pub(crate) struct CanaryStatus {
+    /// Its calls.
+    pub(crate) stats: Arc<CanaryStats>,
+    probes: Mutex<Probes>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Probes {
+    pub(crate) waiting: Option<String>,
+    pub(crate) failed: Option<String>,
+    /// A secret or a provider that it lacks. Failed probes are not its fault then.
+    pub(crate) missing: Option<String>,
+}
+
+impl CanaryStatus {
+    pub(crate) fn new(strategy: &Strategy) -> Arc<Self> {
+        Arc::new(Self {
+            stats: CanaryStats::new(strategy.max_p99()),
+            probes: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Probes> {
+        self.probes.lock()
+    }
+
+    pub(crate) fn set_waiting(&self, reason: String) {
+        self.lock().waiting = Some(reason);
+    }
+
+    pub(crate) fn set_missing(&self, missing: Option<String>) {
+        self.lock().missing = missing;
+    }
+
+    /// The report of this host, whose name is `host`.
+    pub(crate) fn report(&self, host: &str) -> RolloutHost {
+        let (probes, counts) = (self.lock(), self.stats.counts());
+        RolloutHost {
+            host: host.to_owned(),
+            waiting: probes.waiting.clone(),
+            failed: probes.failed.clone(),
+            calls: counts.calls,
+            errors: counts.errors,
+            slow: counts.slow,
+            running: self.stats.running(),
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The identity, addresses, load and readiness of this host.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Instant;
+
+use tokio_util::sync::CancellationToken;
+use weft_runtime::artifact::Components;
+use weft_runtime::engine::Engine;
+
+use crate::ingress::listener::Ingress;
+use crate::mesh::Mesh;
+use crate::utilization::Utilization;
+
+/// The state of this host, as the monitor and the admin API report it.
+pub struct HostStatus {
+    /// The host's name in its lattice.
+    pub(crate) host_id: String,
+    /// When the host started.
+    pub(crate) started: Instant,
+    /// The address of HTTP.
+    pub http: SocketAddr,
+    /// The address of HTTP over TLS.
+    pub https: Option<SocketAddr>,
+    /// The monitor's address.
+    pub monitor: SocketAddr,
+    /// The admin API's TCP address, if it has one besides the socket.
+    pub(crate) admin_tcp: Option<SocketAddr>,
+    /// The admin API's socket.
+    pub(crate) admin_socket: PathBuf,
+    /// How busy this host is.
+    pub(crate) utilization: Utilization,
+    /// The utilization that capacity is planned for, in percent.
+    pub(crate) capacity_target: u8,
+    /// Counts open connections.
+    pub ingress: Arc<Ingress>,
+    /// Cancelled when the host begins to stop.
+    pub(crate) leaving: CancellationToken,
+    /// Set once the host serves what is deployed.
+    pub(crate) is_serving: Arc<AtomicBool>,
+    /// The other hosts, if this one is in a lattice.
+    pub(crate) mesh: Option<Arc<Mesh>>,
+    /// Its components, which know the engine.
+    pub(crate) components: Arc<Components>,
+}
+
+impl HostStatus {
+    /// The engine in use, which reports the size of its pool.
+    pub fn engine(&self) -> Arc<Engine> {
+        self.components.engine()
+    }
+
+    /// Whether a load balancer may send requests here, or why not. Conditions of apps are no reason: a single broken
+    /// app would take every host out of service.
+    pub(crate) fn readiness(&self) -> Result<(), &'static str> {
+        if self.leaving.is_cancelled() {
+            return Err("draining\n");
+        }
+        let has_records = || {
+            self.mesh
+                .as_ref()
+                .is_none_or(|mesh| mesh.records().empty_store_fault().is_none())
+        };
+        match self.is_serving.load(Relaxed) && has_records() {
+            true => Ok(()),
+            false => Err("starting\n"),
+        }
+    }
+
+    /// The host's identity, addresses, engine and load.
+    pub fn describe(&self) -> weft_api::Host {
+        let engine = self.engine();
+        let state = match self.leaving.is_cancelled() {
+            true => "draining",
+            false => "ready",
+        };
+        weft_api::Host {
+            host: self.host_id.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: crate::build::commit(),
+            state: state.to_owned(),
+            pid: Some(std::process::id()),
+            uptime_s: Some(self.started.elapsed().as_secs()),
+            http: format!("http://{}", self.http),
+            https: self.https.map(|address| format!("https://{address}")),
+            monitor: Some(format!("http://{}", self.monitor)),
+            admin: Some(format!("unix:{}", self.admin_socket.display())),
+            admin_tcp: self.admin_tcp.map(|address| format!("http://{address}")),
+            engine: serde_json::to_value(self.engine().report()).ok(),
+            live_instances: engine.report().slots.map(|_| engine.usage().live),
+            connections: Some(self.ingress.connections()),
+            lattice: self.mesh.as_ref().map(|mesh| weft_api::Lattice {
+                name: mesh.settings.lattice.to_string(),
+                address: mesh.address(),
+                labels: mesh.settings.labels.clone(),
+                controller: mesh.settings.controller,
+                fault: mesh.fault(),
+            }),
+            seen: None,
+        }
+    }
+}

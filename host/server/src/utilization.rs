@@ -1,0 +1,41 @@
+//! Measures how busy this host is.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use weft_runtime::admission::PoolSlots;
+use weft_runtime::clock::process_cpu_time;
+
+/// Utilization is the average of this many samples, one each second: autoscalers ask every 15 s or so.
+const SAMPLES: u32 = 10;
+
+/// It is rounded to a multiple of this, in percent, as each change is sent to all hosts.
+const STEP: f64 = 5.0;
+
+/// How busy this host is: its processors or its slots, whichever are used more. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct Utilization(Arc<AtomicU8>);
+
+impl Utilization {
+    pub(crate) fn percent(&self) -> u8 {
+        self.0.load(Relaxed)
+    }
+
+    /// Measures it for as long as this is polled.
+    pub(crate) async fn measure(self, slots: PoolSlots, cores: usize) {
+        loop {
+            let (started, used, mut of_slots) = (Instant::now(), process_cpu_time(), 0.0);
+            for _ in 0..SAMPLES {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                of_slots += slots.utilization() / f64::from(SAMPLES);
+            }
+            let of_cpu = process_cpu_time()
+                .saturating_sub(used)
+                .div_duration_f64(started.elapsed())
+                / cores as f64;
+            let percent = (of_cpu.max(of_slots).min(1.0) * 100.0 / STEP).round() * STEP;
+            self.0.store(percent as u8, Relaxed);
+        }
+    }
+}
