@@ -8,7 +8,7 @@ COPY . .
 # The context has no git repository. `--build-arg WEFT_COMMIT=...` names the commit that `weft --version` shows.
 ARG WEFT_COMMIT=unknown
 RUN --mount=type=cache,target=/src/target --mount=type=cache,target=/usr/local/cargo/registry \
-    CARGO_PROFILE_RELEASE_DEBUG=false cargo build --locked --release --package weft && cp target/release/weft /weft
+    cargo build --locked --release --package weft && cp target/release/weft /weft
 
 FROM ${BASE}
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates tini tzdata \

@@ -17,7 +17,7 @@ use anyhow::{Context as _, bail, ensure};
 use crate::cache::{self, Cache};
 use crate::project::Project;
 use crate::setup::wasm::{self, WasmTools};
-use crate::setup::{js, python};
+use crate::setup::{js, venv};
 use crate::sh;
 use stamp::Stamp;
 
@@ -238,7 +238,7 @@ impl Batch<'_> {
                 Ok(tools.version)
             }
             Language::JavaScript => js::version(self.project),
-            Language::Python => python::version(self.project),
+            Language::Python => venv::version(&venv::COMPONENTIZE, self.project),
         }
     }
 
@@ -323,11 +323,12 @@ impl Batch<'_> {
     }
 
     fn build_python(&self, guests: &[&Guest]) -> anyhow::Result<()> {
-        let tools = python::ensure(self.project, self.cache)?;
+        let python = venv::ensure(self.cache, &venv::COMPONENTIZE, self.project)?;
         let wit = self.stage_wit("wit-python", None)?;
         for Guest { name, folder, .. } in guests {
             let output = self.project.guest_build().join(format!("{name}.wasm"));
-            let mut componentize = tools.componentize_py();
+            let mut componentize = Command::new(&python);
+            componentize.args(["-c", "from componentize_py import script; script()"]);
             componentize.arg("--wit-path").arg(&wit);
             componentize.args(["--world", self.world(name)?, "componentize", "--python-path"]);
             componentize.arg(folder).args(["app", "--output"]).arg(&output);

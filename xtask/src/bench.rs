@@ -34,7 +34,7 @@ use clap::ValueEnum as _;
 use serde_json::{Value, json};
 
 use crate::cache::Cache;
-use crate::project::Project;
+use crate::project::{Profile, Project};
 use crate::{actors, setup};
 
 const ROUNDS: usize = 7;
@@ -48,6 +48,9 @@ pub(crate) struct Args {
     /// Run only these parts, separated by commas
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Part>,
+    /// The profile that the programs are built with
+    #[arg(long, value_enum, default_value = "dist")]
+    profile: Profile,
     /// Use the programs in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
@@ -279,7 +282,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
     actors::run(project, &guests)?;
     let programs = match &args.programs {
         Some(folder) => std::path::absolute(folder)?,
-        None => build(project, parts)?,
+        None => build(project, args.profile, parts)?,
     };
     let scratch = project.root().join("target/bench");
     fs::create_dir_all(&scratch)?;
@@ -300,7 +303,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
 }
 
 /// Builds only the programs that these parts need, as linking one takes minutes. Returns their folder.
-fn build(project: &Project, parts: &[Part]) -> anyhow::Result<PathBuf> {
+fn build(project: &Project, profile: Profile, parts: &[Part]) -> anyhow::Result<PathBuf> {
     let mut programs = vec!["weft"];
     if parts
         .iter()
@@ -317,7 +320,7 @@ fn build(project: &Project, parts: &[Part]) -> anyhow::Result<PathBuf> {
     if parts.contains(&Part::Lattice) {
         programs.push("lattice-calls");
     }
-    project.release(&programs)
+    project.release(profile, &programs)
 }
 
 impl Row {

@@ -32,7 +32,7 @@ use self::failures::{Durations, FAILURES};
 use self::testbed::{Programs, Testbed};
 use self::trial::{Observed, Trial};
 use crate::cache::{self, Cache};
-use crate::project::Project;
+use crate::project::{Profile, Project};
 use crate::{actors, setup, test};
 
 #[derive(clap::Args)]
@@ -148,7 +148,7 @@ fn prepare(project: &Project, args: &Args) -> anyhow::Result<Programs> {
     actors::run(project, &["hello", "config"])?;
     let folder = match &args.programs {
         Some(folder) => std::path::absolute(folder)?,
-        None => project.release(&["weft", "weft-load"])?,
+        None => project.release(Profile::Release, &["weft", "weft-load"])?,
     };
     Ok(Programs {
         weft: folder.join("weft"),

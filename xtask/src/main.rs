@@ -52,7 +52,7 @@ enum Command {
     ///
     /// Needs no server. Its data is in the folder `.weft`, so what was ordered is there after a restart too.
     Up {
-        /// Build as for production, which takes half an hour the first time. Goes before all others
+        /// Build as for production, which takes longer. This option must come first
         #[arg(long)]
         release: bool,
         /// Passed on to `weft up`; manifests (.yaml) and components (.wasm) among them take the place of the shop.
@@ -61,7 +61,11 @@ enum Command {
         args: Vec<String>,
     },
     /// Check format, lints and dependencies, as continuous integration does
-    Check,
+    Check {
+        /// Check instead that weft compiles for macOS
+        #[arg(long)]
+        macos: bool,
+    },
     /// Build the guests and run all tests
     Test {
         /// Passed on to the test runner: cargo-nextest if it is there, else `cargo test`
@@ -76,7 +80,7 @@ enum Command {
     Soak(soak::Args),
     /// Write the Grafana dashboards in observability/dashboards from their panels
     Dashboards,
-    /// Make a tar.gz and a .deb for each architecture, in target/package
+    /// Make a tar.gz, a .deb, a Python wheel and an npm package, with checksums, in target/package
     Package(package::Args),
 }
 
@@ -96,7 +100,8 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Setup { what } => setup::run(&project, &what)?,
         Command::Actors { names } => actors::run(&project, &names)?,
         Command::Up { release, args } => return up::run(&project, release, &args),
-        Command::Check => return test::check(&project),
+        Command::Check { macos: false } => return test::check(&project),
+        Command::Check { macos: true } => return test::check_macos(&project),
         Command::Test { args } => return test::run(&project, &args),
         Command::Faults(args) => return faults::run(&project, &args),
         Command::Bench(args) => bench::run(&project, &args)?,

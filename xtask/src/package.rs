@@ -1,4 +1,11 @@
-//! Makes the files that Weft is installed from: a tar.gz and a .deb with the same content.
+//! Makes the files that Weft is installed from, and their checksums.
+//!
+//! The tar.gz and the [`deb`] have the binary with manual pages, completions and a unit for systemd. The Python [`wheel`]
+//! and the [`npm`] package have only the binary. These two are tried from their files, outside of the checkout.
+
+mod deb;
+mod npm;
+mod wheel;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,10 +15,10 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use crate::cache::{self, Cache};
-use crate::project::{Project, RELEASE_LIMIT};
+use crate::project::{Profile, Project, RELEASE_LIMIT};
+use crate::setup::venv;
 use crate::sh;
 
-const CARGO_DEB: &str = "3.8.0";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// For all but the release builds.
 const LIMIT: Duration = Duration::from_secs(20 * 60);
@@ -35,65 +42,125 @@ pub(crate) struct Args {
     /// The architectures
     #[arg(value_parser = ["x86_64", "aarch64"], default_values = ["x86_64", "aarch64"])]
     architectures: Vec<String>,
+    /// The profile that weft is built with
+    #[arg(long, value_enum, default_value = "dist")]
+    profile: Profile,
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
-    // Before anything is built.
+    // Missing tools are reported before anything is built.
     for architecture in args
         .architectures
         .iter()
         .filter(|architecture| !is_native(architecture))
     {
-        let (gcc, package) = (tool(architecture, "gcc"), architecture.replace('_', "-"));
-        ensure!(
-            sh::which(&gcc).is_some(),
-            "{gcc} is missing. Install it (Debian: apt-get install gcc-{package}-linux-gnu), or name one architecture"
-        );
-        let mut rustup = Command::new("rustup");
-        sh::run(
-            "Adding a Rust target",
-            LIMIT,
-            rustup
-                .args(["target", "add", &target(architecture)])
-                .current_dir(project.root()),
-        )?;
+        prepare_cross_compiler(project, architecture)?;
     }
-    let (cargo_deb, output) = (cargo_deb()?, project.root().join("target/package"));
-    let native = project.release(&["weft"])?.join("weft");
+    crate::setup::js::check_node()?;
+    let python = venv::ensure(&Cache::open()?, &venv::PACKAGING, project)?;
+    let cargo_deb = deb::cargo_deb()?;
+
+    let native = build(project, args.profile, std::env::consts::ARCH)?;
+    let output = project.root().join("target/package");
+    cache::remove(&output)?;
+    let mut binaries = Vec::new();
+    let mut native_wheel = None;
     for architecture in &args.architectures {
-        let binary = if is_native(architecture) {
-            native.clone()
-        } else {
-            cross_compile(project, architecture)?
-        };
-        let name = format!("weft-{VERSION}-{architecture}-linux");
-        let folder = output.join(&name);
-        cache::remove(&folder)?;
+        let folder = output.join(format!("weft-{VERSION}-{architecture}-linux"));
         lay_out(project, &native, &folder)?;
-        // The names of functions stay, for backtraces.
-        let mut strip = Command::new(tool(architecture, "strip"));
-        sh::read(
-            LIMIT,
-            strip
-                .arg("--strip-debug")
-                .arg(&binary)
-                .arg("-o")
-                .arg(new_file(&folder, "bin/weft")?),
-        )?;
-        let mut tar = Command::new("tar");
-        tar.args([
-            "--owner=0",
-            "--group=0",
-            "--sort=name",
-            "-czf",
-            &format!("{name}.tar.gz"),
-            &name,
-        ]);
-        sh::run(&format!("Writing {name}.tar.gz"), LIMIT, tar.current_dir(&output))?;
-        deb(&cargo_deb, architecture, &folder, &output)?;
-        cache::remove(&folder)?;
+        let binary = new_file(&folder, "bin/weft")?;
+        fs::copy(build(project, args.profile, architecture)?, &binary)?;
+        let glibc = glibc_of(&binary)?;
+        write_archive(&folder, &output)?;
+        deb::write(&cargo_deb, architecture, glibc, &folder, &output)?;
+        let wheel = wheel::write(project, &python, architecture, glibc, &binary, &output)?;
+        native_wheel = native_wheel.or(is_native(architecture).then_some(wheel));
+        binaries.push((architecture.as_str(), binary));
+    }
+    let npm = npm::write(project, &binaries, &output)?;
+    write_checksums(&output)?;
+    if let Some(wheel) = native_wheel {
+        let home = std::env::temp_dir().join(format!("weft-package-{}", std::process::id()));
+        fs::create_dir(&home).with_context(|| format!("failed to make {}", home.display()))?;
+        let tried = wheel::try_out(&python, &wheel, &home).and_then(|()| npm::try_out(&npm, &home));
+        cache::remove(&home)?;
+        tried?;
     }
     eprintln!("The packages are in {}", output.display());
+    Ok(())
+}
+
+fn prepare_cross_compiler(project: &Project, architecture: &str) -> anyhow::Result<()> {
+    let gcc = gcc(architecture);
+    let package = architecture.replace('_', "-");
+    ensure!(
+        sh::which(&gcc).is_some(),
+        "{gcc} is missing. Install it (Debian: apt-get install gcc-{package}-linux-gnu), or name one architecture"
+    );
+    project.add_target(&target(architecture))
+}
+
+/// Builds only the package `weft`, so that the binary has the features that `cargo install` gives it.
+fn build(project: &Project, profile: Profile, architecture: &str) -> anyhow::Result<PathBuf> {
+    let mut cargo = project.cargo();
+    cargo.args([
+        "build",
+        "--profile",
+        profile.name(),
+        "--locked",
+        "--package",
+        "weft",
+    ]);
+    let mut folder = project.target_dir()?;
+    if !is_native(architecture) {
+        let target = target(architecture);
+        let linker = format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_"));
+        cargo.args(["--target", &target]).env(linker, gcc(architecture));
+        folder.push(target);
+    }
+    sh::run(
+        &format!("Building weft for {architecture} ({})", profile.name()),
+        RELEASE_LIMIT,
+        &mut cargo,
+    )?;
+    Ok(folder.join(profile.name()).join("weft"))
+}
+
+fn write_archive(folder: &Path, output: &Path) -> anyhow::Result<()> {
+    let name = folder.file_name().unwrap_or_default().to_string_lossy();
+    let archive = format!("{name}.tar.gz");
+    let mut tar = Command::new("tar");
+    tar.args(["--owner=0", "--group=0", "--sort=name", "-czf", &archive, &name]);
+    sh::run(&format!("Writing {archive}"), LIMIT, tar.current_dir(output))
+}
+
+/// Removes the folders from which the packages were made, and lists the packages in the file SHA256SUMS.
+fn write_checksums(output: &Path) -> anyhow::Result<()> {
+    let mut packages = Vec::new();
+    for entry in fs::read_dir(output)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            cache::remove(&entry.path())?;
+        } else {
+            packages.push(entry.file_name());
+        }
+    }
+    packages.sort();
+    let sums = sh::read(
+        LIMIT,
+        Command::new("sha256sum").args(packages).current_dir(output),
+    )?;
+    fs::write(output.join("SHA256SUMS"), sums).context("failed to write the checksums")
+}
+
+/// Checks that `weft`, as `installer` provides it, runs and has this version.
+fn prints_version(installer: &str, weft: &mut Command) -> anyhow::Result<()> {
+    let printed = sh::read(LIMIT, weft.arg("--version"))?;
+    ensure!(
+        printed.starts_with(&format!("weft {VERSION} ")),
+        "weft from {installer} printed {printed:?} as its version"
+    );
+    eprintln!("{installer} runs {}", printed.trim_end());
     Ok(())
 }
 
@@ -103,56 +170,6 @@ fn is_native(architecture: &str) -> bool {
 
 fn target(architecture: &str) -> String {
     format!("{architecture}-unknown-linux-gnu")
-}
-
-fn tool(architecture: &str, name: &str) -> String {
-    if is_native(architecture) {
-        name.to_owned()
-    } else {
-        format!("{architecture}-linux-gnu-{name}")
-    }
-}
-
-fn cargo_deb() -> anyhow::Result<PathBuf> {
-    let root = Cache::open()?.entry(&format!("tools/cargo-deb-{CARGO_DEB}"), |root| {
-        let mut cargo = Command::new("cargo");
-        crate::actors::clear_cargo_env(&mut cargo);
-        cargo
-            .args([
-                "install",
-                "cargo-deb",
-                "--locked",
-                "--version",
-                CARGO_DEB,
-                "--root",
-            ])
-            .arg(root);
-        sh::run("Compiling cargo-deb, once", LIMIT, &mut cargo)
-    })?;
-    Ok(root.join("bin/cargo-deb"))
-}
-
-fn cross_compile(project: &Project, architecture: &str) -> anyhow::Result<PathBuf> {
-    let (target, mut cargo) = (target(architecture), project.cargo());
-    cargo.args([
-        "build",
-        "--release",
-        "--locked",
-        "--package",
-        "weft",
-        "--target",
-        &target,
-    ]);
-    cargo.env(
-        format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_")),
-        tool(architecture, "gcc"),
-    );
-    sh::run(
-        &format!("Building weft for {architecture} (release)"),
-        RELEASE_LIMIT,
-        &mut cargo,
-    )?;
-    Ok(project.target_dir()?.join(target).join("release/weft"))
 }
 
 /// The path of a file below `folder`, in a folder that exists.
@@ -179,49 +196,22 @@ fn lay_out(project: &Project, weft: &Path, folder: &Path) -> anyhow::Result<()> 
     sh::read(LIMIT, Command::new(weft).arg("man-pages").arg(pages)).map(drop)
 }
 
-/// Dependencies are read from the binary, as dpkg can't name them for another architecture.
-fn deb(cargo_deb: &Path, architecture: &str, folder: &Path, output: &Path) -> anyhow::Result<()> {
-    let versions = sh::read(
-        LIMIT,
-        Command::new("readelf")
-            .arg("--version-info")
-            .arg(folder.join("bin/weft")),
-    )?;
-    let libc = libc_version(&versions).context("the binary names no version of the C library")?;
-    let manifest = include_str!("../../host/packaging/debian/deb.toml")
-        .replace("{{version}}", VERSION)
-        .replace("{{libc}}", &libc);
-    fs::write(folder.join("Cargo.toml"), manifest)?;
-    fs::write(new_file(folder, "src/lib.rs")?, "")?;
-    fs::write(
-        new_file(folder, "debian/postinst")?,
-        include_str!("../../host/packaging/debian/postinst"),
-    )?;
-    fs::write(
-        folder.join("debian/prerm"),
-        include_str!("../../host/packaging/debian/prerm"),
-    )?;
-    let mut deb = Command::new(cargo_deb);
-    deb.args([
-        "--no-build",
-        "--no-strip",
-        "--target",
-        &target(architecture),
-        "--output",
-    ])
-    .arg(output);
-    sh::run(
-        &format!("Writing the .deb for {architecture}"),
-        LIMIT,
-        deb.current_dir(folder),
-    )
+fn gcc(architecture: &str) -> String {
+    format!("{architecture}-linux-gnu-gcc")
 }
 
-fn libc_version(versions: &str) -> Option<String> {
+/// The minor version of the C library that a binary needs. It is read from the file, because dpkg can't name the
+/// dependencies of a binary for another architecture.
+fn glibc_of(binary: &Path) -> anyhow::Result<u32> {
+    let versions = sh::read(LIMIT, Command::new("readelf").arg("--version-info").arg(binary))?;
+    newest_glibc(&versions).context("the binary names no version of the C library")
+}
+
+fn newest_glibc(versions: &str) -> Option<u32> {
     let minors = versions
         .split_whitespace()
-        .filter_map(|word| word.strip_prefix("GLIBC_2.")?.parse::<u32>().ok());
-    minors.max().map(|minor| format!("2.{minor}"))
+        .filter_map(|word| word.strip_prefix("GLIBC_2.")?.parse().ok());
+    minors.max()
 }
 
 #[cfg(test)]
@@ -231,6 +221,6 @@ mod tests {
     #[test]
     fn a_package_needs_the_newest_c_library_that_its_binary_names() {
         let versions = "Name: GLIBC_2.2.5 Name: GLIBC_2.34 Name: GLIBC_2.9 Name: GCC_4.2.0";
-        assert_eq!(libc_version(versions).as_deref(), Some("2.34"));
+        assert_eq!(newest_glibc(versions), Some(34));
     }
 }

@@ -10,8 +10,28 @@ use crate::sh;
 
 /// Reading a manifest needs no network, so a longer run is a hang.
 const METADATA_LIMIT: Duration = Duration::from_secs(60);
-/// A release build from scratch takes some twenty minutes on two cores, as all crates are optimized together.
+/// A `dist` build from scratch takes about half an hour on two cores, because all crates are optimized together.
 pub(crate) const RELEASE_LIMIT: Duration = Duration::from_secs(90 * 60);
+/// Adding a target downloads its standard library.
+const RUSTUP_LIMIT: Duration = Duration::from_secs(20 * 60);
+
+/// The optimized profiles of Cargo.toml.
+#[derive(Clone, Copy, clap::ValueEnum)]
+pub(crate) enum Profile {
+    /// The profile of `cargo install`
+    Release,
+    /// The profile of packages and published figures: a little faster, but much slower to build
+    Dist,
+}
+
+impl Profile {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Release => "release",
+            Self::Dist => "dist",
+        }
+    }
+}
 
 pub(crate) struct Project {
     root: PathBuf,
@@ -81,14 +101,25 @@ impl Project {
     }
 
     /// Builds programs of the host's workspace for production, and returns their folder.
-    pub(crate) fn release(&self, programs: &[&str]) -> anyhow::Result<PathBuf> {
+    pub(crate) fn release(&self, profile: Profile, programs: &[&str]) -> anyhow::Result<PathBuf> {
         let mut cargo = self.cargo();
-        // All commands select the same packages, so that they share a build: linking `weft` takes ten minutes.
-        cargo.args(["build", "--release", "--workspace"]);
+        // All commands select the same packages, so that they share a build.
+        cargo.args(["build", "--profile", profile.name(), "--workspace"]);
         cargo.args(programs.iter().flat_map(|program| ["--bin", *program]));
-        let step = format!("Building {} (release)", programs.join(", "));
+        let step = format!("Building {} ({})", programs.join(", "), profile.name());
         sh::run(&step, RELEASE_LIMIT, &mut cargo)?;
-        Ok(self.target_dir()?.join("release"))
+        Ok(self.target_dir()?.join(profile.name()))
+    }
+
+    /// Installs the standard library of another target.
+    pub(crate) fn add_target(&self, target: &str) -> anyhow::Result<()> {
+        let mut rustup = Command::new("rustup");
+        rustup.args(["target", "add", target]).current_dir(&self.root);
+        sh::run(
+            &format!("Adding the Rust target {target}"),
+            RUSTUP_LIMIT,
+            &mut rustup,
+        )
     }
 
     /// The target folder of the host's workspace, whether cargo's default or a configured one.

@@ -7,9 +7,8 @@ pub(crate) mod console;
 mod debian;
 pub(crate) mod js;
 pub(crate) mod nats;
-pub(crate) mod provider;
-pub(crate) mod python;
 mod servers;
+pub(crate) mod venv;
 pub(crate) mod wasm;
 mod wheel;
 
@@ -115,7 +114,7 @@ fn js(project: &Project, cache: &Cache) -> anyhow::Result<()> {
 }
 
 fn python(project: &Project, cache: &Cache) -> anyhow::Result<()> {
-    python::ensure(project, cache)?;
+    venv::ensure(cache, &venv::COMPONENTIZE, project)?;
     eprintln!("ready: componentize-py");
     Ok(())
 }
@@ -139,7 +138,7 @@ fn nats(cache: &Cache) -> anyhow::Result<()> {
 }
 
 fn provider(project: &Project, cache: &Cache) -> anyhow::Result<()> {
-    let python = provider::ensure(project, cache)?;
+    let python = venv::ensure(cache, &venv::PROVIDER, project)?;
     eprintln!("ready: {}", python.display());
     Ok(())
 }

@@ -24,7 +24,7 @@ use anyhow::Context as _;
 use clap::ValueEnum as _;
 use serde_json::{Value, json};
 
-use crate::project::Project;
+use crate::project::{Profile, Project};
 use crate::{actors, sh, test};
 
 /// How much longer than its given duration a load generator may take.
@@ -190,7 +190,7 @@ fn prepare(project: &Project, args: &Args) -> anyhow::Result<Subjects> {
             ];
             guests.extend(actors::SHOP);
             actors::run(project, &guests)?;
-            project.release(&["weft", "weft-load"])?
+            project.release(Profile::Release, &["weft", "weft-load"])?
         }
     };
     let scratch = project.root().join("target/soak");

@@ -1,13 +1,9 @@
 //! The static checks and the tests that a change has to pass.
 
-mod selection;
-mod sources;
-
 use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use self::selection::Selection;
 use crate::actors;
 use crate::cache::Cache;
 use crate::project::Project;
@@ -16,22 +12,20 @@ use crate::sh;
 
 /// Includes the time to compile. The test runner itself ends a hanging test much sooner.
 const LIMIT: Duration = Duration::from_secs(2 * 60 * 60);
+/// If this variable is set, clippy compiles the workspace's crates for `check` and `test`. Both then share one build, which
+/// saves a run without cached crates the separate pass over all dependencies. `.ci/run` sets it.
+const LINT_BUILD: &str = "WEFT_LINT_BUILD";
+const MACOS: &str = "aarch64-apple-darwin";
 
-/// Builds the guests and runs all tests. Returns the exit code of the test runner. With `args`, which select among the
-/// project's tests, the guests' own tests are skipped; with a part of a test's name, only what the matching tests use is
-/// set up.
+/// Builds the guests and runs the tests. Returns the exit code of the test runner. With `args`, which select among the
+/// project's tests, the guests' own tests are skipped.
 pub(crate) fn run(project: &Project, args: &[String]) -> anyhow::Result<ExitCode> {
-    let selection = match args {
-        [part] if !part.starts_with('-') => Selection::of(project, part)?,
-        _ => Selection::all(),
-    };
     // This releases the lock on the cache before the tests start, as they may run xtask.
-    if !selection.setup.is_empty() {
-        setup::run(project, &selection.setup)?;
-    }
-    if selection.setup.contains(&What::Guests) {
-        actors::run(project, &[] as &[&str])?;
-    }
+    setup::run(
+        project,
+        &[What::Guests, What::Nats, What::Provider, What::Servers],
+    )?;
+    actors::run(project, &[] as &[&str])?;
     let guests = match args {
         [] => Some(sh::foreground(LIMIT, &mut guest_tests(project))?),
         _ => None,
@@ -41,13 +35,24 @@ pub(crate) fn run(project: &Project, args: &[String]) -> anyhow::Result<ExitCode
         Some(_) => cargo.args(["nextest", "run"]),
         None => cargo.arg("test"),
     };
-    match selection.packages.as_slice() {
-        [] => cargo.arg("--workspace"),
-        packages => cargo.args(packages.iter().flat_map(|name| ["--package", name])),
-    };
+    // A smaller selection of packages would have other features, and compile the dependencies again.
+    cargo.arg("--workspace");
+    if is_lint_build() {
+        compile_with_clippy(&mut cargo);
+    }
     let tests = sh::foreground(LIMIT, cargo.args(args))?;
     let failed = guests.filter(|guests| tests.success() && !guests.success());
     Ok(sh::exit_code(failed.unwrap_or(tests)))
+}
+
+fn is_lint_build() -> bool {
+    std::env::var_os(LINT_BUILD).is_some_and(|value| !value.is_empty())
+}
+
+/// Has clippy compile the workspace's crates and refuse warnings, as `cargo clippy -- -D warnings` does for a check.
+fn compile_with_clippy(cargo: &mut Command) {
+    cargo.args(["--config", "build.rustc-workspace-wrapper='clippy-driver'"]);
+    cargo.env("CLIPPY_ARGS", "-Dwarnings");
 }
 
 /// Runs the lattice's tests and the controllers' simulations, with `seeds` seeds for each simulation, in their long form.
@@ -102,11 +107,7 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
     let mut checks = vec![
         check_of(project, &["fmt", "--all", "--check"], &[]),
         check_of(project, &["fmt", "--all", "--check"], &guests),
-        check_of(
-            project,
-            &["clippy", "--workspace", "--all-targets"],
-            &["--", "-D", "warnings"],
-        ),
+        host_clippy(project),
         // Checks the guests for this machine instead of Wasm: clippy can't read a standard library from another
         // compiler, which the guests' may be (setup/wasm.rs), and their bindings compile here too.
         guest_clippy(project),
@@ -154,6 +155,30 @@ fn check_of(project: &Project, first: &[&str], last: &[&str]) -> Command {
     cargo
 }
 
+fn host_clippy(project: &Project) -> Command {
+    let all = ["--workspace", "--all-targets"];
+    let mut cargo = project.cargo();
+    if is_lint_build() {
+        compile_with_clippy(cargo.arg("build").args(all));
+    } else {
+        cargo.arg("clippy").args(all).args(["--", "-D", "warnings"]);
+    }
+    cargo
+}
+
+/// Checks that `weft` compiles for macOS. Zig compiles the C code of the dependencies, because it brings the headers.
+pub(crate) fn check_macos(project: &Project) -> anyhow::Result<ExitCode> {
+    project.add_target(MACOS)?;
+    let python = setup::venv::ensure(&Cache::open()?, &setup::venv::ZIG, project)?;
+    let mut cargo = Command::new(python.with_file_name("cargo-zigbuild"));
+    actors::clear_cargo_env(&mut cargo);
+    cargo
+        .current_dir(project.root())
+        .env("CARGO_ZIGBUILD_PYTHON_PATH", &python);
+    cargo.args(["check", "--locked", "--package", "weft", "--target", MACOS]);
+    Ok(sh::exit_code(sh::foreground(LIMIT, &mut cargo)?))
+}
+
 fn console_check(project: &Project) -> anyhow::Result<Command> {
     let mut npm = Command::new("npm");
     npm.args(["run", "--silent", "check"])
@@ -163,7 +188,7 @@ fn console_check(project: &Project) -> anyhow::Result<Command> {
 
 fn guest_clippy(project: &Project) -> Command {
     let mut cargo = guest_cargo(project);
-    cargo.env("CARGO_TARGET_DIR", project.guest_build());
+    cargo.env("CARGO_TARGET_DIR", project.guest_tests());
     cargo.args(["clippy", "--workspace", "--locked", "--", "-D", "warnings"]);
     cargo
 }

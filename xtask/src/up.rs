@@ -23,8 +23,8 @@ const HOSTS_MAX: u32 = 20;
 /// The default address of `weft up`.
 const ADDRESS: &str = "127.0.0.1:8080";
 
-/// Replaces this process by the host, and returns only if that fails. With `release` the build is for production, which
-/// takes several times as long.
+/// Replaces this process by the host, and returns only if that fails. With `release` the build is
+/// optimized.
 pub(crate) fn run(project: &Project, release: bool, args: &[String]) -> anyhow::Result<ExitCode> {
     let hosts = hosts_of(args)?;
     let serves_shop = !args.iter().any(|arg| is_file_to_serve(arg));
@@ -36,8 +36,10 @@ pub(crate) fn run(project: &Project, release: bool, args: &[String]) -> anyhow::
     if release {
         cargo.arg("--release");
     } else {
+        // xtask/examples/features.rs explains this.
+        cargo.args(["--example", "features"]);
         eprintln!(
-            "Building weft for development, some fifteen minutes the first time. `cargo xtask up --release` builds it for \
+            "Building weft for development, which takes about ten minutes on two cores the first time. `cargo xtask up --release` builds it for \
              production: slower to build, several times as fast"
         );
     }

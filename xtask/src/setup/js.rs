@@ -61,7 +61,7 @@ pub(super) fn install(what: &str, folder: &Path, args: &[&str]) -> anyhow::Resul
     sh::run(&format!("Installing {what} from npm"), INSTALL_LIMIT, &mut npm)
 }
 
-pub(super) fn check_node() -> anyhow::Result<()> {
+pub(crate) fn check_node() -> anyhow::Result<()> {
     for program in ["node", "npm"] {
         ensure!(sh::which(program).is_some(), "{program} is not installed. {NODE}");
     }

@@ -1,0 +1,68 @@
+//! Writes the Debian package.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::{LIMIT, VERSION, new_file, target};
+use crate::cache::Cache;
+use crate::sh;
+
+const CARGO_DEB: &str = "3.8.0";
+
+pub(super) fn cargo_deb() -> anyhow::Result<PathBuf> {
+    let root = Cache::open()?.entry(&format!("tools/cargo-deb-{CARGO_DEB}"), |root| {
+        let mut cargo = Command::new("cargo");
+        crate::actors::clear_cargo_env(&mut cargo);
+        cargo
+            .args([
+                "install",
+                "cargo-deb",
+                "--locked",
+                "--debug",
+                "--version",
+                CARGO_DEB,
+                "--root",
+            ])
+            .arg(root);
+        sh::run("Compiling cargo-deb, once", LIMIT, &mut cargo)
+    })?;
+    Ok(root.join("bin/cargo-deb"))
+}
+
+/// Packs the files in `folder`. The package needs version 2.`glibc` of the C library.
+pub(super) fn write(
+    cargo_deb: &Path,
+    architecture: &str,
+    glibc: u32,
+    folder: &Path,
+    output: &Path,
+) -> anyhow::Result<()> {
+    let manifest = include_str!("../../../host/packaging/debian/deb.toml")
+        .replace("{{version}}", VERSION)
+        .replace("{{libc}}", &format!("2.{glibc}"));
+    fs::write(folder.join("Cargo.toml"), manifest)?;
+    fs::write(new_file(folder, "src/lib.rs")?, "")?;
+    fs::write(
+        new_file(folder, "debian/postinst")?,
+        include_str!("../../../host/packaging/debian/postinst"),
+    )?;
+    fs::write(
+        folder.join("debian/prerm"),
+        include_str!("../../../host/packaging/debian/prerm"),
+    )?;
+    let mut deb = Command::new(cargo_deb);
+    deb.args([
+        "--no-build",
+        "--no-strip",
+        "--target",
+        &target(architecture),
+        "--output",
+    ])
+    .arg(output);
+    sh::run(
+        &format!("Writing the .deb for {architecture}"),
+        LIMIT,
+        deb.current_dir(folder),
+    )
+}
