@@ -71,7 +71,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
     ),
 ];
 
-/// The layout of the help of `weft`, whose commands are those of `cli`.
+/// The layout of the help, with the commands of `cli` under their headings.
 pub(crate) fn template(cli: &Command) -> StyledStr {
     let header = cli.get_styles().get_header();
     let mut text = StyledStr::from("{about-with-newline}\n{usage-heading} {usage}\n\n");

@@ -1,4 +1,4 @@
-//! What all invocations of an actor share: its name, limits, metrics and rate limits.
+//! The state that all invocations of an actor share: its name, limits, metrics and rate limits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};

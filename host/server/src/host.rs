@@ -1,7 +1,7 @@
 //! Assembles a host from all parts, and stops them in order.
 //!
 //! This is the only module that knows all others. [`Host::start`] lists the stages of a start, which have their own files,
-//! and [`Host::drain`] those of a stop.
+//! and [`Host::drain`] lists the stages of a stop.
 
 mod control;
 mod error;
@@ -57,7 +57,7 @@ pub struct Host {
     data: DataDir,
 }
 
-/// What every stage of a start needs.
+/// The settings and handles that every stage of a start needs.
 struct Setup<'a> {
     config: &'a Config,
     data: &'a DataDir,

@@ -145,7 +145,7 @@ struct ClientTraffic {
     continuations: Continuations,
 }
 
-/// What was wrong at the last check. Times are in seconds since 1970.
+/// The faults that the last check found. Times are in seconds since 1970.
 #[derive(Default)]
 struct Faults {
     /// Why this host has not joined.

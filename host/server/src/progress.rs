@@ -1,4 +1,4 @@
-//! What the reconciler reports to the other parts of a host: how far it has come, and what it could not apply.
+//! The reconciler's report to the other parts of a host: how far it has come, and what it could not apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,6 +1,6 @@
 //! Checks whether the functions that one component imports are those that another exports.
 //!
-//! Owns the comparison of types, and the description of a difference, which shows both sides.
+//! A difference is reported with the types of both sides.
 
 use weft_compose::InterfacePattern;
 

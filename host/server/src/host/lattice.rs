@@ -20,7 +20,7 @@ use crate::status::HostStatus;
 /// How long a starting host waits for changes that it missed while it was stopped, if the controller does not answer.
 pub(super) const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 
-/// What a starting host needs to take part in its lattice.
+/// The parts that a starting host needs to take part in its lattice.
 pub(super) struct Joining<'a> {
     pub(super) setup: &'a Setup<'a>,
     pub(super) mesh: &'a Arc<Mesh>,

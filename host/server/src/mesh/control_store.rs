@@ -90,7 +90,7 @@ pub enum TakeOverError {
     Commit(#[from] CommitError),
 }
 
-/// What a host knows about its records.
+/// A host's records, and how current they are.
 #[derive(Default)]
 pub(super) struct RecordsState {
     /// The control store, or the copy of it.

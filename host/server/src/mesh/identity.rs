@@ -40,7 +40,7 @@ pub struct DuplicateHost {
     address: String,
 }
 
-/// What a host knows about processes with its name.
+/// The age of this process, and an earlier process with the same host name.
 pub(super) struct IdentityState {
     /// When this process started.
     started: Instant,
