@@ -10,7 +10,7 @@ use crate::sh;
 
 /// Reading a manifest needs no network, so a longer run is a hang.
 const METADATA_LIMIT: Duration = Duration::from_secs(60);
-/// A `dist` build from scratch takes about half an hour on two cores, because all crates are optimized together.
+/// An optimized build from scratch takes about half an hour on two cores, because all crates are optimized together.
 pub(crate) const RELEASE_LIMIT: Duration = Duration::from_secs(90 * 60);
 /// Adding a target downloads its standard library.
 const RUSTUP_LIMIT: Duration = Duration::from_secs(20 * 60);
@@ -20,7 +20,7 @@ const RUSTUP_LIMIT: Duration = Duration::from_secs(20 * 60);
 pub(crate) enum Profile {
     /// The profile of `cargo install`
     Release,
-    /// The profile of packages and published figures: a little faster, but much slower to build
+    /// The profile of packages and published figures, with fat link-time optimization
     Dist,
 }
 
