@@ -175,7 +175,20 @@ pub(crate) fn check_macos(project: &Project) -> anyhow::Result<ExitCode> {
     cargo
         .current_dir(project.root())
         .env("CARGO_ZIGBUILD_PYTHON_PATH", &python);
-    cargo.args(["check", "--locked", "--package", "weft", "--target", MACOS]);
+    // Zig lacks the headers of CommonCrypto, which mimalloc includes from macOS 10.15 on.
+    cargo.env(
+        "CFLAGS_aarch64_apple_darwin",
+        "-DMAC_OS_X_VERSION_MIN_REQUIRED=101400",
+    );
+    cargo.args([
+        "check",
+        "--keep-going",
+        "--locked",
+        "--package",
+        "weft",
+        "--target",
+        MACOS,
+    ]);
     Ok(sh::exit_code(sh::foreground(LIMIT, &mut cargo)?))
 }
 

@@ -80,7 +80,7 @@ enum Command {
     Rollout(rollout::RolloutArgs),
     /// List who changed what and when, and what the lattice did by itself.
     Events(events::EventsArgs),
-    /// Run a schedule besides its ticks.
+    /// Run a scheduled call now, in addition to its regular times.
     #[command(subcommand)]
     Schedule(schedule::Command),
     /// List what is deployed: apps, actors, providers, links, hosts, conditions and more.
@@ -91,7 +91,7 @@ enum Command {
     Actor(actor::Actor),
     /// Make a host safe to stop: what only it runs or stores gets another host.
     Drain(drain::Drain),
-    /// Give a host no more actors that have a placement. It keeps those that it has.
+    /// Stop placing new actors on a host. The actors that run there stay.
     Cordon(cordon::OfHost),
     /// Let a host that was cordoned or drained get actors again.
     Uncordon(cordon::OfHost),
@@ -104,7 +104,7 @@ enum Command {
     Link(link::Link),
     /// Store, list and delete secrets, and manage the keys that decrypt them.
     Secret(secret::SecretArgs),
-    /// Cancel the migration of a provider's data.
+    /// Back up, restore or move the data of a provider, or cancel its migration.
     Provider(provider::Provider),
     /// Set or delete the quota of a namespace.
     Quota(quota::QuotaArgs),

@@ -39,7 +39,7 @@ pub(crate) enum Command {
     Wit(wit::Command),
     /// Build the actors whose sources have changed, and check their links.
     Build(build::Build),
-    /// Build and serve the project, again at each change.
+    /// Build and serve the project, and rebuild it whenever a file changes.
     Dev(dev::Dev),
     /// Run the project's tests against a host with empty stores.
     Test(test::Test),
