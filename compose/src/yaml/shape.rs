@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// A map with a fixed set of keys.
 pub(crate) struct Object {
-    /// What faults call it, for example "an actor".
+    /// The name of the map in error messages, for example "an actor".
     pub(crate) place: &'static str,
     pub(crate) keys: &'static [Key],
 }

@@ -13,7 +13,7 @@
 //! - [`loader`], [`artifact`]: components that can be instantiated, and their files.
 //! - [`instance`], [`service`]: the instance for a call, which `restore` makes like a new one afterwards.
 //! - [`actor`], [`state`]: the actors of a host, and the snapshot of all of them.
-//! - [`call`]: runs a call, also from one actor to another. [`reclaim`]: releases what is no longer used.
+//! - [`call`]: runs a call, also from one actor to another. [`reclaim`]: releases idle instances and memory.
 
 pub mod actor;
 pub mod actor_info;

@@ -6,7 +6,7 @@ use wasmtime::component::{ComponentExportIndex, Instance};
 
 use crate::store::InstanceState;
 
-/// What a call does with an instance of the callee.
+/// The action that a call performs on an instance of the callee.
 pub trait Step: Send {
     /// The result of the call.
     type Output: Send;

@@ -4,7 +4,8 @@
 //!
 //! - [`host`]: the stages of a start and a stop; the only module that knows all others.
 //! - [`ingress`]: HTTP requests, messages and key changes from outside.
-//! - [`deploy`], [`desired`], [`reconcile`]: the desired state is written, read and applied. [`progress`]: how far.
+//! - [`deploy`], [`desired`], [`reconcile`]: the desired state is written, read and applied.
+//!   [`progress`]: how far the reconciler has applied it.
 //! - [`leader`]: what is done once per lattice. [`events`]: what has happened. [`capacity`]: how many hosts are needed.
 //! - [`secret`]: root keys and the values that they open. [`command`]: processes of external providers.
 //! - [`migration`]: copies the data of providers to other backends. [`backup`]: backs up and restores their files.

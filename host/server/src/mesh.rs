@@ -188,7 +188,7 @@ impl Mesh {
         Peers { mesh: self }
     }
 
-    /// This host's control store or copy of it, and how it relates to those of other hosts.
+    /// Compares this host's records with the records of other hosts, and restores or resets them.
     pub fn records(&self) -> Records<'_> {
         Records { mesh: self }
     }

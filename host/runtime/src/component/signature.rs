@@ -1,4 +1,4 @@
-//! The types of a function, as a digest to compare them by and as text for messages.
+//! The parameter and result types of a function. A digest compares them, and a string shows them in messages.
 
 use std::fmt;
 

@@ -111,7 +111,7 @@ impl Joining<'_> {
             // Other hosts serve the actors that do not run here yet.
             mesh.wait_for_hosts().await;
             caught_up.await;
-            // This fails if the start no longer waits.
+            // Sending fails if the wait below has timed out, which is harmless.
             let _ = report.send(());
         });
         let _ = timeout(CATCH_UP_MAX, serves).await;

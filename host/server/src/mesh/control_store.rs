@@ -101,7 +101,7 @@ pub(super) struct RecordsState {
     pub(super) has_caught_up: AtomicBool,
 }
 
-/// This host's control store or copy of it, and how it relates to those of other hosts.
+/// Compares this host's records with the records of other hosts, and restores or resets them.
 #[derive(Clone, Copy)]
 pub struct Records<'a> {
     pub(super) mesh: &'a Mesh,
