@@ -1,4 +1,4 @@
-//! Times as whole seconds, as conditions, records and the admin API have them; and processor time.
+//! Unix timestamps in whole seconds, for conditions, records and the admin API, and clocks for processor time.
 
 use std::time::{Duration, SystemTime};
 
@@ -18,13 +18,14 @@ pub fn thread_cpu_time() -> Duration {
     read(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
-// Not by rustix, which looks for the vDSO where valgrind has unmapped it.
+// This uses libc because rustix looks for the vDSO at an address that valgrind has unmapped.
 fn read(clock: libc::clockid_t) -> Duration {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
-    // SAFETY: it writes only to `time`.
+    // SAFETY: `clock_gettime` requires a pointer that is valid for writing one `timespec`, and `time` is such a local.
+    // If the call fails, `time` keeps its initial zeros.
     unsafe { libc::clock_gettime(clock, &raw mut time) };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }

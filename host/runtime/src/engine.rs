@@ -1,9 +1,9 @@
 //! The wasmtime engine: its profile, its pool of instance slots and its epoch ticker.
 //!
-//! Components of WASI 0.3 get a second engine, since its event loop makes each invocation about 1.3 times as expensive.
+//! WASI 0.3 components get a second engine, because its event loop makes each invocation about 1.3 times as expensive.
 //!
-//! Owns every setting of [`wasmtime::Config`]. It must not know actors, HTTP or where artifacts are stored: see
-//! [`crate::component`] for loading and [`crate::store`] for what an instance holds.
+//! Every setting of [`wasmtime::Config`] is made here. This module must not know actors, HTTP or where artifacts are
+//! stored. See [`crate::component`] for loading, and [`crate::store`] for the data of an instance.
 
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
@@ -24,27 +24,27 @@ pub const EPOCH_TICK: Duration = Duration::from_millis(1);
 
 /// Mappings that the rest of the process may need: code images (4 each), threads, files, the allocator's arenas.
 const MAPS_RESERVED: u64 = 5_500;
-/// Mappings of a stack, from when the pool is made (measured).
+/// Mappings for each stack, which exist as soon as the pool is created (measured).
 const MAPS_PER_STACK: u64 = 2;
 /// Mappings of a live instance (measured).
 const MAPS_PER_INSTANCE: u64 = 4;
 const MAPS_PER_SLOT: u64 = MAPS_PER_STACK + MAPS_PER_INSTANCE;
 /// The second pool has at most the profile's slots divided by this, so that both fit into the address space.
 const ASYNC_SLOTS_DIVISOR: u32 = 4;
-/// Its stacks beyond one for each slot: an instance needs another one while a task blocks and a second one runs.
+/// The most spare stacks in the second pool. An instance needs an extra stack while one task blocks and another runs.
 const SPARE_STACKS_MAX: u32 = 512;
 /// Bytes of memory that a small actor's live instance takes (measured: docs/performance.md).
 const BYTES_PER_INSTANCE: u64 = 40 << 10;
-/// Open files of a host that serves as many connections as it takes by default, with its components and stores.
+/// The number of open files that a host needs for its default connection limit, its components and its stores.
 const OPEN_FILES_WANTED: u64 = 12_000;
 /// Slots if the kernel's limit is unknown.
 const SLOTS_FALLBACK: u32 = 1_000;
-/// The smallest useful pool; below it instances are allocated one by one.
+/// The smallest useful pool. Below this size, instances are allocated on demand.
 const SLOTS_MIN: u32 = 16;
 /// Core instances of one component: main module, shims, fix-ups, adapters and the one that resets them. Only a counter in
 /// the pool.
 const CORE_INSTANCES_PER_SLOT: u32 = 7;
-/// The most that one component may have.
+/// The most core instances in one component.
 pub(crate) const CORE_INSTANCES_MAX: u32 = 30;
 /// The version of [`crate::component::rewrite`], which is part of the name under which machine code is cached.
 pub(crate) const REWRITE_VERSION: u32 = 1;
@@ -52,21 +52,21 @@ pub(crate) const REWRITE_VERSION: u32 = 1;
 const TABLES_PER_SLOT: u32 = 2;
 /// Elements of one table: enough for a JavaScript engine, and 312 KiB of address space.
 pub(crate) const TABLE_ELEMENTS_MAX: usize = 40_000;
-/// Slots that stay warm when unused. wasmtime 48 can't release them, so this bounds memory at rest: each may hold up to
-/// [`KEEP_RESIDENT_MEMORY`], and a plain actor dirties some 70 KiB.
+/// The number of unused slots that stay warm. wasmtime 48 cannot release them, so this bounds the memory of an idle
+/// host. Each slot holds up to [`KEEP_RESIDENT_MEMORY`], and a typical actor dirties about 70 KiB.
 pub(crate) const WARM_SLOTS_MAX: u32 = 512;
-/// Bytes of a memory that are reset by writing instead of unmapping: above what a plain request dirties.
+/// Bytes of a memory that are reset by overwriting instead of unmapping. A simple request dirties fewer bytes.
 const KEEP_RESIDENT_MEMORY: usize = 128 << 10;
-/// The same for each table.
+/// Bytes of a table that are reset by overwriting instead of unmapping.
 const KEEP_RESIDENT_TABLE: usize = 16 << 10;
-/// The same for stacks, of which a plain request uses ten to fourteen KiB. Keeping none of stacks and tables doubles
-/// the processor time of a plain request.
+/// Bytes of a stack that are reset by overwriting instead of unmapping. A simple request uses 10 to 14 KiB. Keeping no
+/// part of stacks and tables resident doubles the processor time of a simple request.
 ///
-/// What they keep is never released, for as many slots as were ever in use at once: all of this for the stack, and of a
-/// table as much as it has elements. With the two tables of a plain actor, a page each, that is 24 KiB for a slot.
+/// This memory is never released, in any slot that was ever used. A stack keeps the full amount, and a table keeps
+/// enough for its elements. A typical actor has two tables of one page each, so a slot keeps 24 KiB.
 const KEEP_RESIDENT_STACK: usize = 16 << 10;
 
-/// To be called at the start of each thread that runs guests: otherwise its first call into one would take longer.
+/// Call this at the start of each thread that runs guests, so that the thread's first invocation is not slower.
 pub fn on_thread_start() {
     wasmtime::Engine::tls_eager_initialize();
 }
@@ -127,7 +127,7 @@ pub struct PoolReport {
     pub slots: Option<u32>,
     /// Whether dirty pages are found by a pagemap scan.
     pub pagemap_scan: bool,
-    /// How to get more, in one sentence each.
+    /// Advice on raising the limits, one sentence for each item.
     pub advice: Vec<String>,
 }
 
@@ -146,16 +146,16 @@ pub struct Engine {
     for_async: OnceLock<Arc<Engine>>,
 }
 
-/// What the pools hold.
+/// The current usage of the pools.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PoolUsage {
-    /// Live instances, without the following ones.
+    /// Live instances, excluding idle restored instances.
     pub live: u64,
-    /// Restored instances that wait for an invocation, and give way to new ones.
+    /// Idle restored instances, which are evicted when new instances need their slots.
     pub restored: u64,
     /// Memories that stay resident for the next instance.
     pub warm_memories: u64,
-    /// Their bytes.
+    /// The resident bytes of the warm memories.
     pub warm_bytes: u64,
 }
 
@@ -185,7 +185,7 @@ impl Engine {
             .slots
             .map(|slots| slots.min(profile.slots_max() / ASYNC_SLOTS_DIVISOR));
         let mut facts = SystemFacts::read();
-        // Only this engine is watched for swap that is turned on.
+        // Only the first engine is checked for swap being turned on, so the second must not scan unless the first does.
         facts.pagemap_scan &= self.report.pagemap_scan;
         let engine = Self::with_abi(Abi::Async, profile, slots, &facts)?;
         Ok(self.for_async.get_or_init(|| engine))
@@ -269,7 +269,7 @@ impl Engine {
         &self.report
     }
 
-    /// Identifies all that machine code depends on: wasmtime's version, the settings, the rewriting, the processor's features.
+    /// Identifies all inputs of the machine code: wasmtime's version, the settings, the rewrite and the CPU's features.
     pub fn fingerprint(&self) -> &str {
         &self.fingerprint
     }
@@ -291,7 +291,7 @@ impl Engine {
         std::iter::once(&self.wasmtime).chain(self.for_async.get().map(|engine| &engine.wasmtime))
     }
 
-    /// What its pools hold.
+    /// Returns the combined usage of both pools.
     pub fn usage(&self) -> PoolUsage {
         let pools = self.all().filter_map(wasmtime::Engine::pooling_allocator_metrics);
         let all = pools.fold(PoolUsage::default(), |sum, pool| PoolUsage {
@@ -338,7 +338,8 @@ fn base_config(profile: Profile, abi: Abi) -> Config {
         // A pooled memory can't move. Set here too, so that both processes agree.
         .memory_may_move(false)
         .memory_init_cow(true)
-        // Above the first memory of a Python or JavaScript component, which would otherwise be copied at each start.
+        // Larger than the initial memory of a Python or JavaScript component, which would otherwise be copied at each
+        // start.
         .memory_guaranteed_dense_image_size(64 << 20)
         // Registering unwind tables is quadratic in the number of loaded components (wasmtime #10084).
         .native_unwind_info(false)
@@ -347,8 +348,8 @@ fn base_config(profile: Profile, abi: Abi) -> Config {
         // The rest of the stack is for host functions, which run on the guest's fiber and stay shallow.
         .max_wasm_stack(512 << 10)
         .async_stack_size(1 << 20)
-        // The pool takes the stack that was used longest ago. Without zeroing, a guest that recurses would dirty one
-        // stack after the other, and each would stay as large as it ever was.
+        // The pool hands out the least recently used stack. Without zeroing, a recursing guest would dirty every stack
+        // in turn, and each stack would stay resident at its peak size.
         .async_stack_zeroing(true);
     config
 }
@@ -360,7 +361,7 @@ fn stacks(abi: Abi, slots: u32) -> u32 {
     }
 }
 
-/// The live instances that `maps` suffice for, beside the stacks of pools with these slots.
+/// The number of live instances that fit into `maps` mappings, after subtracting the stacks of both pools.
 fn shared_slots(maps: u64, sync_slots: u32, async_slots: u32) -> u32 {
     let stacks = u64::from(sync_slots + stacks(Abi::Async, async_slots));
     let live = maps.saturating_sub(MAPS_RESERVED + stacks * MAPS_PER_STACK) / MAPS_PER_INSTANCE;
@@ -416,7 +417,7 @@ fn slots_granted(profile: Profile, facts: &SystemFacts, advice: &mut Vec<String>
     slots
 }
 
-/// Other limits on live instances, where they allow fewer than the pool has slots.
+/// Returns advice about memory and open files, if these limits allow fewer live instances than the pool.
 fn resource_advice(slots: u32, facts: &SystemFacts) -> Vec<String> {
     let mut advice = Vec::new();
     if let Some(memory) = facts
@@ -450,7 +451,7 @@ fn pagemap_advice(facts: &SystemFacts) -> String {
     }
 }
 
-/// Starts the ticker on a thread of its own: a tokio task would be delayed by the very guests that it must interrupt.
+/// Starts the ticker on a dedicated thread, because the guests that it must interrupt would delay a tokio task.
 ///
 /// The thread ends when the engine is dropped.
 fn spawn_epoch_ticker(engine: &wasmtime::Engine, abi: Abi) -> Result<(), EngineError> {

@@ -1,12 +1,12 @@
-//! Provides the instance that serves an invocation: a new one, a [restored](crate::restore) one or, if the actor allows
-//! reuse, one as its last invocation left it.
+//! Provides the instance that serves an invocation. The instance is new, [restored](crate::restore) or, if the actor
+//! allows reuse, unchanged since its last invocation.
 //!
-//! Owns the step from an invocation to an instance, and what happens to the instance afterwards; [`idle`] holds it in
-//! between. It must not know what is called.
+//! This module also decides what happens to the instance afterwards. [`idle`] stores instances between invocations.
+//! Neither module may know which function is called.
 //!
-//! An instance is reused only if its invocation ended without error and it has released everything of that invocation;
-//! see [`InstanceState::end`]. The next invocation sees what the guest left in its memory: docs/serving.md tells
-//! authors.
+//! An instance is reused only if its invocation succeeded and it has released all resources of that invocation (see
+//! [`InstanceState::end`]). The next invocation sees the data that the guest left in its memory, as `docs/serving.md`
+//! explains to authors.
 
 pub mod idle;
 
@@ -29,9 +29,10 @@ pub use crate::restore::faults::{RanOn, watch_threads};
 use crate::store::{InstanceState, new_store};
 use idle::{Holds, Policy, ReusableSlot, ReusableSlots};
 
-/// An instance that uses more memory than this is not reused: many idle ones would hold memory that others need.
+/// An instance that uses more memory than this is not reused, because idle instances would hold too much memory.
 const IDLE_MEMORY_MAX: u64 = 64 << 20;
-/// How often restored instances are dropped to make room for a new one. Calls that end meanwhile add others.
+/// How often restored instances are evicted to make room for one new instance. One eviction may not be enough, because
+/// invocations that end in the meantime add more restored instances.
 const EVICTIONS_MAX: usize = 3;
 
 /// An instance and its store, during one invocation.
@@ -43,27 +44,27 @@ pub struct LiveInstance {
     instance: Option<Instance>,
     http: Option<Proxy>,
     restorer: Option<Restorer>,
-    /// The invocations that it served before the current one, if it is reused.
+    /// The number of earlier invocations that the instance served, if it is reused.
     pub(crate) served: u32,
     // Taken when a reused instance becomes idle for the first time.
     slot: Option<ReusableSlot>,
-    /// Empty until this is dropped. It must be declared after `store`.
+    /// Empty until `drop` fills it. It must be declared after `store`, so that it is dropped after the store.
     share: Share,
 }
 
 impl Drop for LiveInstance {
-    /// Keeps the memory counted until the kernel has it back. wasmtime drops a store's data first, and other guests would
-    /// grow into memory that is still in use.
+    /// Keeps the memory counted until it is returned to the kernel. wasmtime drops a store's data before its memories,
+    /// so other guests could otherwise grow into memory that is still in use.
     fn drop(&mut self) {
         self.share = self.store.data_mut().memory.take_share();
     }
 }
 
 impl LiveInstance {
-    /// For the target of `call`, which runs `component`: an idle instance, or a store without an instance yet.
+    /// Takes an idle instance of the invoked actor, or else creates a store that has no instance yet.
     pub fn of(call: &Arc<Call>, component: &LoadedComponent) -> Self {
         let idle = call.target().actor.idle.take(call);
-        // An instance of a component that was loaded again is dropped here: the indices of its exports differ.
+        // If the component was reloaded, drop the idle instance, because the export indices have changed.
         let Some(mut live) = idle.filter(|live| live.component == component.id) else {
             return Self::new(call, component);
         };
@@ -76,7 +77,7 @@ impl LiveInstance {
         live
     }
 
-    /// A store without an instance yet.
+    /// Creates a store that has no instance yet.
     pub(crate) fn new(call: &Arc<Call>, component: &LoadedComponent) -> Self {
         Self {
             store: new_store(component.pre.engine(), component.reserve(), call.clone()),
@@ -90,7 +91,7 @@ impl LiveInstance {
         }
     }
 
-    /// Where the instance is from, as its span says. To be asked before it is instantiated.
+    /// Returns `new`, `restored` or `reused`, for the invocation's span. Call this before instantiating.
     pub fn origin(&self) -> &'static str {
         match (self.instance, &self.restorer) {
             (None, _) => "new",
@@ -99,14 +100,14 @@ impl LiveInstance {
         }
     }
 
-    /// The instance, which is created unless there was an idle one.
+    /// Returns the instance, and creates it first if no idle instance was available.
     ///
     /// # Errors
     /// If the pool is exhausted, or the component fails to start.
     pub async fn instantiate(&mut self, component: &LoadedComponent) -> wasmtime::Result<Instance> {
         match self.instance {
             Some(instance) => Ok(instance),
-            // Boxed, so that the future of a call is no larger for it.
+            // Boxing keeps the invocation's future small.
             None => Box::pin(self.create(component)).await,
         }
     }
@@ -116,7 +117,7 @@ impl LiveInstance {
         let instance = loop {
             match component.pre.instantiate_async(&mut self.store).await {
                 Err(error) if error.is::<PoolConcurrencyLimitError>() && evictions < EVICTIONS_MAX => {
-                    // Another thread may have dropped them since the pool refused.
+                    // Retry at least once, because another thread may have evicted them since the pool was full.
                     if !drop_restored() && evictions > 0 {
                         return Err(error);
                     }
@@ -160,8 +161,8 @@ impl LiveInstance {
         Ok((http, store))
     }
 
-    /// Makes the instance idle if it may serve another invocation; otherwise drops it. Returns the peak memory of `call`,
-    /// which it served. To be called only if that ended without error.
+    /// Keeps the instance for another invocation if possible, and otherwise drops it. Returns the peak memory of
+    /// `call`. Call this only after the invocation has succeeded.
     pub fn keep(mut self, call: &Call, ran_on: RanOn) -> u64 {
         let idle = &call.target().actor.idle;
         let holds = match &idle.policy {
@@ -205,7 +206,7 @@ impl LiveInstance {
             && state.end()
     }
 
-    /// Whether the guest still works on something after it has returned.
+    /// Whether the guest still has running tasks after it has returned.
     fn has_tasks(&mut self) -> bool {
         if self
             .store

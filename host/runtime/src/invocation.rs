@@ -1,8 +1,8 @@
-//! One invocation: a call of one exported function.
+//! An invocation: one call of an exported function.
 //!
-//! Owns its identity, its processor-time account and its log budget. It must not know
-//! HTTP: a host turns requests into calls, and failures into responses. See [`crate::record`] for what is recorded of a call,
-//! [`crate::call`] for calls from one actor to another.
+//! This module holds an invocation's identity, processor-time account and log budget. It must not know HTTP: the host
+//! turns requests into invocations, and failures into responses. See [`crate::record`] for the measurements of an
+//! invocation, and [`crate::call`] for calls between actors.
 
 mod guest_spans;
 mod log;
@@ -30,8 +30,8 @@ use crate::error::{CallError, ErrorKind};
 use crate::link::{Import, Links, SelectedLinks};
 use crate::state::{ActorState, State};
 
-/// The longest chain of calls from one actor to the next. Real ones have three or four calls; in a longer one an actor
-/// calls itself in a loop, each time with an instance of its own.
+/// The longest allowed chain of calls between actors. Real chains have three or four calls. A much longer chain means
+/// that actors call each other in a loop, and each call occupies an instance.
 pub const HOPS_MAX: u8 = 32;
 
 /// The caller of an invocation.
@@ -59,20 +59,19 @@ pub struct RemoteCall {
     pub caller: String,
     /// Number of calls that led to it.
     pub hops: u8,
-    /// When its answer is due, unless the callee's own limit is earlier.
+    /// The caller's deadline. The callee's own timeout applies if it ends earlier.
     pub deadline: Instant,
     /// Its span, which started when it arrived here.
     pub span: Span,
 }
 
-/// What all parts of a running invocation share.
+/// The state that all parts of a running invocation share.
 pub struct Call {
     /// Its ID.
     pub id: InvocationId,
     /// The called actor.
     pub actor: Arc<ActorInfo>,
-    /// The snapshot of actors, links and routes when the call arrived, or the root call that led to it. It sees no
-    /// other.
+    /// The snapshot that was current when the invocation, or its root call, arrived. The invocation uses no other.
     pub state: Arc<State>,
     at: ActorIndex,
     /// Its caller; `None` for a root call.
@@ -89,11 +88,11 @@ pub struct Call {
     pub cpu: CpuAccount,
     /// The links that it selected by name.
     pub selected: SelectedLinks,
-    /// Bytes that its guest has written to bodies and nobody has read yet.
+    /// The number of bytes that the guest has written to bodies and that have not been read yet.
     pub unread_bytes: AtomicUsize,
     /// The spans that its guest records itself.
     pub(crate) guest_spans: OnceLock<Box<GuestSpans>>,
-    /// If it shares its instance with other requests: the call that runs the instance.
+    /// The invocation that runs the instance, if this request shares its instance with other requests.
     instance: OnceLock<Arc<Call>>,
     new_calls: NewCalls,
     expired: AtomicBool,
@@ -117,7 +116,7 @@ impl Call {
         })
     }
 
-    /// The call that runs an instance which this request shares with others, until `deadline`. It is not recorded.
+    /// Creates the internal invocation that runs a shared instance until `deadline`. It is not recorded.
     pub(crate) fn for_instance(&self, deadline: Instant) -> Arc<Self> {
         let span = Tracer::default().start(
             None.into(),
@@ -132,8 +131,8 @@ impl Call {
         })
     }
 
-    /// Starts this request in a shared instance that runs `others`. From here on, the instance may compute as long as all of
-    /// them together, and log as much as one.
+    /// Starts this request in a shared instance that is already running `others` requests. From now on, the instance
+    /// gets the processor time of all these requests together, and the log budget of one request.
     pub(crate) fn enter(&self, instance: &Arc<Self>, others: u32) {
         let cpu = &self.instance.get_or_init(|| instance.clone()).cpu;
         cpu.credit_ns.store(
@@ -144,12 +143,12 @@ impl Call {
         instance.log_was_truncated.store(false, Ordering::Relaxed);
     }
 
-    /// The call whose [`Metered`] future runs its guest: usually itself.
+    /// The invocation whose [`Metered`] future runs the guest. This is `self` unless the instance is shared.
     pub(crate) fn runner(&self) -> &Self {
         self.instance.get().map_or(self, |instance| instance)
     }
 
-    /// Starts the span of something that its guest requests, within the guest's own span if it has one.
+    /// Starts a span for an operation that the guest requests. Its parent is the guest's innermost span, if any.
     pub(crate) fn child_span(&self, kind: Kind, name: &Name) -> Span {
         let span = self.span.child(kind, &self.actor.caller, name, Instant::now());
         if let Some(parent) = self.guest_spans.get().and_then(|spans| spans.innermost()) {
@@ -158,7 +157,7 @@ impl Call {
         span
     }
 
-    /// The hop count of a call that this one makes.
+    /// The hop count for a nested call of this invocation.
     ///
     /// # Errors
     /// [`ErrorKind::Denied`] when the chain is [`HOPS_MAX`] long.
@@ -171,12 +170,12 @@ impl Call {
         Ok(self.hops + 1)
     }
 
-    /// The deadline of a call that this one makes now to an actor with `limits`.
+    /// The deadline for a nested call, starting now, to an actor with `limits`.
     pub(crate) fn child_deadline(&self, limits: &Limits) -> Instant {
         self.deadline.min(Instant::now() + limits.timeout)
     }
 
-    /// A nested call of the actor at `at`. It ends no later than this one.
+    /// Creates a nested call to the actor at `at`. Its deadline is no later than this invocation's deadline.
     ///
     /// # Errors
     /// [`ErrorKind::Denied`] when the chain is [`HOPS_MAX`] long.
@@ -226,12 +225,12 @@ impl Call {
         self.state.actor(self.at)
     }
 
-    /// The links that its calls of `import` use now.
+    /// The links that the guest's calls of `import` currently use.
     pub fn links(&self, import: Import) -> &Links {
         self.target().links.by(self.selected.of(import))
     }
 
-    /// Marks the call as about to be dropped because of its deadline, and not because its caller left.
+    /// Records that the invocation is about to be dropped because of its deadline, not because its caller left.
     pub fn expire(&self) {
         self.expired.store(true, Ordering::Relaxed);
         self.fail();
@@ -252,8 +251,10 @@ impl Call {
         self.expired.load(Ordering::Relaxed)
     }
 
-    /// Logs a guest's line, within the invocation's budget and the actor's rate. The first line over the budget is
-    /// replaced by one that says so, as is one line per second over the rate; the others are counted and dropped.
+    /// Logs a line from the guest, within the invocation's log budget and the actor's log rate.
+    ///
+    /// Excess lines are counted and dropped. A warning replaces the first line over the budget, and one line per second
+    /// over the rate.
     pub fn log(&self, line: LogLine<'_>) {
         let cost = line.message.len() as u64 + line.context.map_or(0, str::len) as u64 + LOG_LINE_OVERHEAD;
         let used = self.log_bytes.fetch_add(cost, Ordering::Relaxed) + cost;
@@ -288,21 +289,21 @@ impl Call {
     }
 }
 
-/// What an empty line costs, so that empty lines are bounded too.
+/// The bytes charged for each line in addition to its text, so that empty lines are limited too.
 const LOG_LINE_OVERHEAD: u64 = 32;
-/// What the host writes around a line (time, actor, ids) counts against the actor's rate: otherwise a
-/// flood of empty lines would be nine times as large as the rate allows.
+/// The size of the fields that the host adds to a line (time, actor, IDs), which count against the actor's rate.
+/// Otherwise a flood of empty lines would produce nine times as much output as the rate allows.
 const LOG_LINE_FIELDS: u64 = 272;
 
 thread_local! {
-    /// Set when the guest that is polled on this thread yields because it computes for long.
+    /// Set when the guest that this thread is polling yields because it has computed for a long time.
     pub static COMPUTED_LONG: Cell<bool> = const { Cell::new(false) };
 }
 
 /// What a guest must do at an epoch tick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CpuCheck {
-    /// Continue: it has only started, and a tick fell into its few microseconds, or its thread had no processor.
+    /// Continue, because the guest has not been computing for a whole tick yet.
     Go,
     /// Yield the thread to others, then continue.
     Yield,
@@ -316,14 +317,14 @@ pub enum CpuCheck {
 /// Read and written on the thread that polls; the atomics only make it shareable.
 pub struct CpuAccount {
     budget: Duration,
-    /// What a shared instance may use beyond the budget.
+    /// The processor time that a shared instance may use in addition to the budget.
     credit_ns: AtomicU64,
     used_ns: AtomicU64,
     poll_started_ns: AtomicU64,
     /// The time of this poll's last tick, and the thread's processor time at that tick.
     ticked_ns: AtomicU64,
     ticked_cpu_ns: AtomicU64,
-    /// The part of the polls' time in which the thread had no processor, as measured at ticks.
+    /// The time during polls in which the thread was waiting for a processor, as measured at ticks.
     waited_ns: AtomicU64,
     exhausted: AtomicBool,
 }
@@ -378,8 +379,8 @@ impl CpuAccount {
         }
     }
 
-    /// Records how long the thread has had no processor since the previous tick, because others used them all. `false`
-    /// at the first tick of a poll, which has no previous one.
+    /// Records how long the thread has waited for a processor since the previous tick. Returns `false` at the first
+    /// tick of a poll, because there is no previous tick to compare with.
     fn note_wait(&self, now: Instant) -> bool {
         let now = since_start_ns(now);
         let cpu = u64::try_from(crate::clock::thread_cpu_time().as_nanos()).unwrap_or_default();
@@ -418,7 +419,7 @@ impl CpuAccount {
 
 /// No poll is running.
 const NOT_POLLED: u64 = u64::MAX;
-/// This poll has had no tick.
+/// No epoch tick has occurred during this poll.
 const NOT_TICKED: u64 = u64::MAX;
 
 fn now_ns() -> u64 {
@@ -430,7 +431,7 @@ fn since_start_ns(now: Instant) -> u64 {
     u64::try_from(now.saturating_duration_since(*START).as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// A future whose polls are charged to a call's processor-time account, and log with its ids.
+/// A future that charges its polls to an invocation's processor-time account, and runs them in the invocation's span.
 pub struct Metered<F> {
     call: Arc<Call>,
     future: F,
@@ -452,8 +453,9 @@ impl<F: Future> Future for Metered<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        // SAFETY: `future` is pinned whenever `self` is: it is never moved out, and not handed out by
-        // mutable reference otherwise.
+        // SAFETY: this is a pin projection, which requires that `future` never moves once `self` is pinned. The field
+        // is private, and this is the only code that accesses it after construction. `Metered` has no `Drop` or `Unpin`
+        // implementation of its own, and is not `repr(packed)`. The other fields are never treated as pinned.
         let (call, future, nested) = unsafe {
             let this = self.get_unchecked_mut();
             (&this.call, Pin::new_unchecked(&mut this.future), &mut this.nested)

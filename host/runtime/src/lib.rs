@@ -1,19 +1,19 @@
 //! Runs actors on one machine.
 //!
-//! Owns everything between a call and a guest. It must not know how calls come in or what an operator configured: a
-//! host passes in a snapshot of what is served. The modules form layers, which `xtask/src/borders/modules.rs` checks.
-//! From the lowest to the highest:
+//! This crate contains everything between an incoming call and the guest. It must not know how calls arrive or what an
+//! operator configured: the host passes in a snapshot of the actors to serve. The modules form layers, which
+//! `xtask/src/borders/modules.rs` checks. From the lowest to the highest:
 //!
 //! - [`platform`], [`system`], [`memory`], [`engine`]: the operating system, the memory of guests, and wasmtime.
 //! - [`component`]: reads, checks, describes and compiles components.
 //! - [`provider`], [`quota`]: open backends of capabilities, and how much of them each namespace may use.
-//! - [`link`], [`routes`], [`rollout`], [`group`]: what imports and requests resolve to, and where actors are.
-//! - [`admission`], [`invocation`]: the slots of the pool, and one call from start to end.
-//! - [`store`], [`bindings`]: what an instance holds, and the interfaces that it sees.
+//! - [`link`], [`routes`], [`rollout`], [`group`]: the targets of imports and requests, and where actors run.
+//! - [`admission`], [`invocation`]: the slots of the pool, and one invocation from start to end.
+//! - [`store`], [`bindings`]: the host's data for an instance, and the interfaces that the instance imports.
 //! - [`loader`], [`artifact`]: components that can be instantiated, and their files.
-//! - [`instance`], [`service`]: the instance for a call, which `restore` makes like a new one afterwards.
-//! - [`actor`], [`state`]: the actors of a host, and the snapshot of all of them.
-//! - [`call`]: runs a call, also from one actor to another. [`reclaim`]: releases idle instances and memory.
+//! - [`instance`], [`service`]: the instance for an invocation, which `restore` resets afterwards.
+//! - [`actor`], [`state`]: the actors of a host, and the snapshot that contains them.
+//! - [`call`]: runs an invocation, including calls between actors. [`reclaim`]: releases idle instances and memory.
 
 pub mod actor;
 pub mod actor_info;

@@ -1,7 +1,7 @@
-//! The allocator of the process, and the accounts of what guests may use.
+//! The process's allocator, and the accounting of guest memory.
 //!
-//! [`guests`] limits the memory of all guests together. [`restored`] counts the restored instances that wait, which are
-//! dropped before anything is refused.
+//! [`guests`] limits the total memory of all guests. [`restored`] counts idle restored instances. They act as a cache:
+//! the host drops them before it denies an invocation a slot or memory.
 
 mod allocator;
 pub mod guests;

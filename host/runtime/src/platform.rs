@@ -1,8 +1,8 @@
-//! The system calls that only Linux has, with fallbacks for other Unix systems such as macOS.
+//! Linux-specific system calls, with fallbacks for other Unix systems such as macOS.
 //!
-//! Both variants have the same functions, which `linux` documents. Without Linux, instances are created anew instead of
-//! being restored, and busy guests keep their normal priority. Code that only reads `/proc` and can do without it, such
-//! as [`crate::system`], needs no fallback.
+//! Both variants define the same functions, which are documented in `linux`. On other systems, every invocation gets a
+//! new instance instead of a restored instance, and busy guests keep their normal priority. Code that only reads
+//! `/proc` and tolerates its absence, such as [`crate::system`], needs no fallback.
 
 #[cfg(target_os = "linux")]
 mod linux;

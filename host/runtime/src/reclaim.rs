@@ -1,12 +1,13 @@
-//! Returns memory to the kernel after a peak, and drops what was idle for too long.
+//! Returns memory to the kernel after a load peak, and drops instances and connections that were idle for too long.
 //!
-//! Owns when memory is returned, and the periodic checks of what may change in the kernel: the memory limits
-//! ([`guests`]), and swap, which requires another engine. Each thread returns the free pages of its allocator; the
-//! pool's are returned by unloading components whose unused slots hold more than is worth keeping. It must not know
-//! what runs. [`sweep_idle`] drops idle instances and connections.
+//! Freed memory is not returned automatically. mimalloc returns a thread's freed memory only when that thread allocates
+//! again, and wasmtime 48 keeps the pages of a used slot until the last component that used the slot is dropped.
+//! [`MemoryReclaimer`] therefore wakes every thread once per round, so that the thread returns its free pages in
+//! [`on_thread_park`]. It also unloads components if unused slots hold too much memory.
 //!
-//! Neither happens by itself: mimalloc returns what a thread has freed only when that thread allocates again, and
-//! wasmtime 48 keeps the pages of every slot that was ever used until the component that used it last is dropped.
+//! The same loop watches two kernel settings that can change at run time: the memory limits (see [`guests`]), and swap,
+//! which requires a different engine. [`sweep_idle`] drops idle instances and connections. This module must not know
+//! which actors run.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -35,19 +36,20 @@ const SAMPLE: Duration = Duration::from_secs(1);
 /// Samples in a round: free memory is returned every five seconds. A round costs a thread some microseconds, and each
 /// returned page of 4 KiB that is needed again costs a page fault.
 const ROUND: usize = 5;
-/// Bytes that the memories of unused slots may hold at rest; beyond that, components are unloaded. The slots that are
-/// to stay warm hold this much if each served a plain actor, which dirties some 70 KiB.
+/// The most bytes that the memories of unused slots may hold before components are unloaded. The warm slots hold this
+/// much if each served a typical actor, which dirties about 70 KiB.
 const UNUSED_BYTES_MAX: u64 = WARM_SLOTS_MAX as u64 * (70 << 10);
 
 /// Number of the current round.
 static CURRENT_ROUND: AtomicU32 = AtomicU32::new(0);
 
-/// Returns what this thread has freed, once a round. To be called by a runtime's threads before they park.
+/// Returns this thread's freed memory to the kernel, at most once per round. Runtime threads call this before parking.
 pub fn on_thread_park() {
     thread_local!(static LAST_ROUND: Cell<u32> = const { Cell::new(0) });
     let now = CURRENT_ROUND.load(Ordering::Relaxed);
     if LAST_ROUND.replace(now) != now {
-        // SAFETY: `mi_collect` may be called at any time, from any thread, and only touches free memory.
+        // SAFETY: `mi_collect` takes no pointers and may be called from any thread. It releases only memory that is
+        // already free, so live allocations stay valid. A park hook never runs inside the allocator.
         unsafe { libmimalloc_sys::mi_collect(true) };
     }
 }
@@ -56,7 +58,7 @@ pub fn on_thread_park() {
 pub struct MemoryReclaimer {
     /// The components whose unused slots are released.
     pub components: Arc<Components>,
-    /// Runtimes whose threads allocate, besides the one that this runs on.
+    /// The runtimes whose threads must be woken, in addition to the reclaimer's own runtime.
     pub runtimes: Vec<Handle>,
     /// Limits the memory of guests.
     pub guests: guests::GuestMemoryMonitor,
@@ -71,8 +73,8 @@ impl MemoryReclaimer {
         let mut released = Vec::new();
         let mut was_replaced = false;
         while stop.run_until_cancelled(every.tick()).await.is_some() {
-            // A second later most of their instances have ended. Dropping the last reference to a component unmaps its
-            // unused slots one by one, a microsecond or two each, which no serving thread should wait for.
+            // Components are dropped one sample after their release, when most of their instances have ended. Dropping
+            // the last reference unmaps each unused slot in 1 to 2 microseconds, which must not delay a serving thread.
             if !released.is_empty() {
                 let released: Vec<Arc<LoadedComponent>> = std::mem::take(&mut released);
                 tasks.spawn_blocking(move || drop(released));
@@ -104,8 +106,9 @@ impl MemoryReclaimer {
         }
     }
 
-    /// If swap was turned on, resetting an instance's memory would skip pages that were swapped out, see
-    /// [`SystemFacts::may_scan_pagemap`]. This replaces the engine for good by one that does not scan. Whether it did.
+    /// Permanently switches to an engine that does not scan the pagemap if swap was turned on. Returns whether it did.
+    ///
+    /// With swap, wasmtime's reset would skip pages that are swapped out (see [`SystemFacts::may_scan_pagemap`]).
     async fn replace_engine_if_swapped(&self) -> bool {
         let engine = self.components.engine();
         if !engine.report().pagemap_scan || system::may_swap() == Some(false) {
@@ -139,7 +142,7 @@ impl MemoryReclaimer {
         }
     }
 
-    /// Wakes all threads, so that each does a round.
+    /// Starts a new round and wakes the worker threads, so that each returns its free memory when it parks again.
     fn wake(&self, tasks: &TaskTracker) {
         CURRENT_ROUND.fetch_add(1, Ordering::Relaxed);
         for runtime in self.runtimes.iter().chain([&Handle::current()]) {
@@ -175,8 +178,8 @@ impl Recent {
         self.samples == 0
     }
 
-    /// Whether more slots are unused than a sudden burst would take: as many instances as were live recently, plus
-    /// those that are kept warm in any case.
+    /// Whether the unused slots hold too much memory and outnumber the slots that a burst would need. A burst is
+    /// assumed to need the recent peak of live instances, plus the slots that always stay warm.
     fn are_too_many(&self, unused: Unused) -> bool {
         let recent = self.live.iter().max().copied().unwrap_or(0);
         unused.bytes > UNUSED_BYTES_MAX && unused.slots > recent + u64::from(WARM_SLOTS_MAX)

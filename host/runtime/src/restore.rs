@@ -1,11 +1,46 @@
-//! Restores a used instance in place, so that the next invocation can't tell it from a new one.
+//! Restores a used instance in place, so that the next invocation cannot distinguish it from a new instance.
 //!
-//! Owns the call of the function that [`crate::component::rewrite`] adds, which resets the globals, and what the host
-//! resets meanwhile: the memory ([`image`]) and the tables of handles. Tables and segments never change in a component
-//! that has this function. It must not know where instances wait, nor what they serve.
+//! Restoring is much cheaper than instantiating (`docs/adr/0004-restore.md`). It is also a security boundary: any state
+//! that survives a restore leaks from one invocation to the next. This module must not know where idle instances are
+//! kept, or which invocations they serve.
 //!
-//! wasmtime has no public way to the memory and the handles of a component's instance. It shows them to the code that
-//! lowers an argument, which is an interface for its own macros: it may change with any version.
+//! # How it works
+//!
+//! Before a component is compiled, [`crate::component::rewrite`] adds an exported function that resets its globals.
+//! wasmtime has no public API for the memory or the handle tables of a component instance, but it exposes both to the
+//! code that lowers an argument (converts the argument to core WebAssembly values). The added function therefore takes
+//! an [`Argument`], whose [`Lower`] implementation does the host's share of the work.
+//!
+//! The first instance of a component calls the function before its first invocation, to record an [`Image`] of the
+//! initial memory. After each successful invocation, [`Restorer::restore`] takes these steps:
+//!
+//! 1. It rejects an instance whose memory has grown beyond the reserve, or whose event loop still contains a task, a
+//!    stream or a future.
+//! 2. It calls the added function. While the argument is lowered, the host overwrites the dirty pages from the image
+//!    (see [`image`]) and replaces every handle table with a new table.
+//! 3. The added function runs, and resets the globals and the memory size that the guest sees.
+//!
+//! The caller then drops the host's resources with [`InstanceState::clear`]. WebAssembly tables and segments need no
+//! reset, because a component that can modify them is not rewritten. If a step fails, the instance is dropped and the
+//! [`DiscardReason`] is counted in a metric.
+//!
+//! # Upgrading wasmtime
+//!
+//! This module uses `wasmtime::component::__internal`, which exists for wasmtime's own macros and can change in any
+//! release. wasmtime's version is pinned for that reason. An upgrade that compiles can still break isolation, so
+//! recheck the two `unsafe impl`s below, and these assumptions:
+//!
+//! - The steps above cover all state of an instance that a guest can change. Look for new fields in wasmtime's
+//!   per-instance and per-store state, and for newly enabled instructions and canonical built-ins.
+//! - `instance_states` reaches every handle table, and a default table numbers its handles like the table of a new
+//!   instance.
+//! - The store keeps counting the handles of a table that was replaced, which [`count_handles`] relies on.
+//! - Every task, stream, future and pending host call has an entry in the store's `concurrent_resource_table`.
+//! - A linear memory is a private mapping that never moves, and only the thread that polls an invocation writes to it
+//!   (see [`image`] and [`faults`]).
+//!
+//! The tests in `host/cli/tests/it/restore.rs` try to pass state from one invocation to the next. Add a case for each
+//! new kind of state.
 
 pub(crate) mod faults;
 pub(crate) mod image;
@@ -27,27 +62,27 @@ use faults::RanOn;
 use image::{DirtyPages, Image};
 use parking_lot::{Mutex, MutexGuard};
 
-/// Bytes that are written back to one instance in its life. A page that one invocation changed is written after each
-/// later one, so an instance is replaced from time to time.
+/// The most bytes that are written back to one instance over its lifetime. A page that one invocation has dirtied is
+/// rewritten after every later invocation, so instances are replaced from time to time.
 const WRITTEN_LEN_MAX: usize = 256 << 20;
-/// Handles that an invocation may leave open. Standard libraries keep two for each standard stream.
+/// The most handles that an invocation may leave open. Standard libraries keep two for each standard stream.
 const OPEN_HANDLES_MAX: usize = 16;
-/// Polls of the call. It waits for nothing, but an event loop may yield.
+/// How often the reset call is polled before it counts as failed. It never waits, but an event loop may yield.
 const POLLS_MAX: usize = 4;
-/// Ticks that the call may take, which is for ever: it has no loop, and must not yield.
+/// Effectively no epoch deadline. The reset call contains no loop, and it must not yield at an epoch tick.
 const NO_DEADLINE: u64 = u32::MAX as u64;
 
-/// What the instances of a rewritten component share.
+/// The data that all instances of a rewritten component share.
 pub(crate) struct Restorable {
     export: ComponentExportIndex,
-    /// Bytes that were added to its memory.
+    /// The size of the reserve that the rewrite added to the memory, in bytes.
     pub(crate) reserve: u64,
-    /// Taken from the first instance.
+    /// The initial memory, recorded from the first instance.
     image: OnceLock<Result<Image, DiscardReason>>,
 }
 
 impl Restorable {
-    /// `None` if the component was not rewritten.
+    /// Finds the export that the rewrite added. Returns `None` if the component was not rewritten.
     pub(crate) fn of(component: &Component) -> Option<Arc<Self>> {
         let ty = component.component_type();
         let mut names = ty.exports(component.engine()).map(|(name, _)| name);
@@ -67,12 +102,12 @@ pub(crate) struct Restorer {
     shared: Arc<Shared>,
 }
 
-/// What the restorer shares with the argument of its call.
+/// The state that a [`Restorer`] shares with the [`Argument`] of its reset call.
 struct Shared {
     component: Arc<Restorable>,
-    /// Pages of the reserve that are beyond the actor's limit.
+    /// The number of reserve pages that the guest must not use, because they exceed the actor's memory limit.
     withheld: u32,
-    /// Handles that the call itself holds: in an event loop, that of its thread.
+    /// The number of handles that the reset call itself holds: 1 for its thread in an event loop, otherwise 0.
     own_handles: usize,
     progress: Mutex<Progress>,
 }
@@ -80,13 +115,14 @@ struct Shared {
 struct Progress {
     dirty: DirtyPages,
     written_len: usize,
-    /// Handles that were removed with their tables, which the store goes on counting.
+    /// The number of handles that were dropped with their tables. The store still counts them against its limit.
     removed_handles: usize,
     result: Result<(), DiscardReason>,
 }
 
 impl Restorer {
-    /// For an instance that has not run yet. `None` unless `is_wanted`.
+    /// Prepares an instance that has not run yet: records the image if this is the component's first instance, and
+    /// tells the guest how many reserve pages are withheld. Returns `None` unless `is_wanted`.
     ///
     /// # Errors
     /// If the pool has no stack for the call.
@@ -121,10 +157,10 @@ impl Restorer {
         Ok(is_wanted.then_some(this))
     }
 
-    /// Restores the instance after an invocation that returned. The data of the store is left to the caller.
+    /// Restores the instance after a successful invocation. The caller must reset the store's data.
     ///
     /// # Errors
-    /// The instance must then be dropped.
+    /// Returns why the instance cannot be restored. The instance may be half restored, and must be dropped.
     pub(crate) fn restore(
         &self,
         store: &mut Store<InstanceState>,
@@ -133,8 +169,8 @@ impl Restorer {
         if store.data().memory.has_grown() {
             return Err(DiscardReason::Grown);
         }
-        // Each task, stream and pending call of the host has an entry. That holds as long as calls can't be cancelled
-        // asynchronously, a feature that is off.
+        // Every task, stream and pending host call has an entry in this table. That is true only while asynchronous
+        // cancellation of calls is disabled.
         if store
             .concurrent_resource_table()
             .is_some_and(|table| !table.is_empty())
@@ -148,7 +184,7 @@ impl Restorer {
         self.shared.progress().result
     }
 
-    /// Returns the pages of the reserve that were used.
+    /// Calls the added function. Returns the number of reserve pages that the last invocation used.
     fn call(&self, store: &mut Store<InstanceState>, ran_on: Option<RanOn>) -> wasmtime::Result<u32> {
         store.set_epoch_deadline(NO_DEADLINE);
         let shared = self.shared.clone();
@@ -187,7 +223,8 @@ impl Shared {
         progress.removed_handles = counted - self.own_handles;
         cx.store
             .set_max_component_handles(HANDLES_MAX + progress.removed_handles);
-        // New tables, since the order of an empty one's free slots decides the numbers of the next handles.
+        // Emptying the tables is not enough, because the order of a table's free list determines the next handle
+        // numbers. A guest could pass data to the next invocation in that order.
         for (_, instance) in cx.instance_mut().instance_states().0.iter_mut() {
             std::mem::take(instance.handle_table());
         }
@@ -195,9 +232,10 @@ impl Shared {
     }
 }
 
-/// Adds a handle, and returns how many the store counts then: more than `least`.
+/// Adds a handle and returns the number of handles that the store then counts, which is greater than `least`.
 ///
-/// The count can't be read, so this finds the lowest limit under which a handle can be added.
+/// wasmtime does not expose the count, so this function searches for the lowest limit that lets it add a handle. It
+/// fails if the invocation left more than [`OPEN_HANDLES_MAX`] handles open.
 fn count_handles<T>(
     cx: &mut LowerContext<'_, T>,
     resource: TypeResourceTableIndex,
@@ -210,14 +248,25 @@ fn count_handles<T>(
     counted.ok_or(DiscardReason::Handles)
 }
 
-/// The argument of the added function. The host does its part while that is lowered.
+/// The argument of the added function. Lowering it restores the memory and the handle tables as a side effect.
+///
+/// Its declared type is an owned handle, which gives [`count_handles`] a resource type to work with. The value that the
+/// guest receives is not a handle, but the number of withheld pages.
 struct Argument {
     shared: Arc<Shared>,
-    /// `None` if the instance has not run yet.
+    /// The thread of the last invocation, or `None` if the instance has not run yet.
     ran_on: Option<RanOn>,
 }
 
-// SAFETY: a handle is represented as a `u32` is.
+// SAFETY: `ComponentType` requires that `Lower` is laid out as a sequence of `ValRaw`s, and that `Lower` and `ABI`
+// match the canonical ABI of every type that `typecheck` accepts. `typecheck` accepts only `own` handles. The canonical
+// ABI represents a handle exactly like a `u32` (one flat `i32`, or 4 bytes with an alignment of 4), and both items are
+// copied from wasmtime's implementation for `u32`. `MAY_REQUIRE_REALLOC` can be `false` because lowering never calls
+// the guest's `realloc`.
+//
+// wasmtime says that its list of requirements is not exhaustive. On an upgrade, reread the trait's `# Safety` section
+// in `runtime/component/func/typed.rs`, check the defaults of new trait items, and check that a handle is still
+// represented as a `u32`.
 unsafe impl ComponentType for Argument {
     type Lower = <u32 as ComponentType>::Lower;
     const ABI: CanonicalAbiInfo = u32::ABI;
@@ -229,7 +278,17 @@ unsafe impl ComponentType for Argument {
     }
 }
 
-// SAFETY: `u32` writes the value.
+// SAFETY: `Lower` requires that `linear_lower_to_flat` has initialized `destination` when it returns `Ok`, because the
+// trampoline into the guest reads that value. The only path that returns `Ok` ends in the implementation for `u32`,
+// which writes the single `ValRaw`. `linear_lower_to_memory` always fails and writes nothing.
+//
+// The value is not a valid handle. That is harmless because its only receiver is the generated reset function, which
+// treats it as a page count. (A component that brings its own export of that name is rejected.) The side effects use
+// only safe methods of `LowerContext`, and no guest code is running while they change the memory and the handle tables.
+//
+// On an upgrade, check that wasmtime still lowers the argument exactly once and before it enters the guest, with and
+// without an event loop. Also check that it does not validate or track the lowered handle, that `as_slice_mut` returns
+// the whole memory, and that the call needs no entry of the replaced handle tables afterwards.
 unsafe impl Lower for Argument {
     fn linear_lower_to_flat<T>(
         &self,

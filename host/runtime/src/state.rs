@@ -1,8 +1,8 @@
-//! The snapshot of what a host serves: actors, their links and the routes to them.
+//! The snapshot of everything that a host serves: actors, their links and the routes to them.
 //!
-//! Owns the snapshot. A host builds it from what is deployed, and replaces it as a whole. An invocation, and all the
-//! calls that it makes, use the snapshot that was current when it arrived. So no call ever sees half of a change, and
-//! what a change replaced is closed when its last user has gone.
+//! A host builds a snapshot from the deployed records, and replaces it as a whole. An invocation and all its nested
+//! calls use the snapshot that was current when the invocation arrived. No invocation therefore sees half of a change,
+//! and a replaced actor or provider is closed when its last invocation ends.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;
@@ -47,9 +47,9 @@ pub struct State {
     names: HashMap<ActorName, ActorIndex>,
     remotes: Vec<Arc<RemoteActor>>,
     remote_names: HashMap<ActorName, RemoteIndex>,
-    /// Of all apps, in a lattice or after a rollout, by `NAMESPACE/APP/`.
+    /// The revisions of each app, keyed by `NAMESPACE/APP/`. Filled in a lattice or after a rollout.
     revisions: HashMap<String, Revisions>,
-    /// Of apps with a rollout in progress, by the same.
+    /// The traffic split of each app with a rollout in progress, keyed by `NAMESPACE/APP/`.
     splits: HashMap<String, Split>,
     /// Which actor answers which request.
     pub routes: Routes,
@@ -82,12 +82,12 @@ impl State {
         names.cloned().zip(free).collect()
     }
 
-    /// Adds the actors of a revision that is not the current one.
+    /// Adds the actors of a revision other than the current revision.
     pub fn add_actors(&mut self, actors: Vec<ActorState>) {
         self.actors.extend(actors);
     }
 
-    /// The same for an actor on other hosts.
+    /// Adds an actor that runs on other hosts, for a revision other than the current revision.
     pub fn add_remote(&mut self, remote: Arc<RemoteActor>) -> RemoteIndex {
         let index = RemoteIndex(u32::try_from(self.remotes.len()).unwrap_or(u32::MAX));
         self.remotes.push(remote);
@@ -113,8 +113,8 @@ impl State {
         self.splits.get(actor.app_prefix())
     }
 
-    /// The index of an actor in the revision of its app that another host has chosen. The current revision stands in for
-    /// older ones that have ended.
+    /// Finds an actor in the revision of its app that another host has chosen. If that revision is older and no longer
+    /// runs here, the current revision is used instead.
     pub fn find_revision(&self, name: &str, revision: Option<u64>) -> Option<ActorIndex> {
         let known =
             revision.and_then(|wanted| Some((wanted, self.revisions.get(&name[..=name.rfind('/')?])?)));
@@ -136,7 +136,7 @@ impl State {
         }
     }
 
-    /// Distinguishes it from all other snapshots of this process.
+    /// An ID that is unique among the snapshots of this process.
     pub fn id(&self) -> u64 {
         self.id
     }
@@ -151,8 +151,8 @@ impl State {
         &self.remotes[index.0 as usize]
     }
 
-    /// The actor with this name. One that has moved still runs here, for hosts that don't know yet, but is called
-    /// elsewhere.
+    /// Finds the target for calls to the actor `name`. An actor that has moved is called on its new hosts, although it
+    /// still runs here for hosts that have not learned of the move.
     pub fn callee(&self, name: &ActorName) -> Option<Callee> {
         let there = self.remote_names.get(name).copied().map(Callee::Remote);
         there.or_else(|| self.find(name).map(Callee::Local))
@@ -163,7 +163,7 @@ impl State {
         self.remote_names.get(name).map(|index| self.remote(*index))
     }
 
-    /// The index of the actor with this name. Any text may be looked up.
+    /// The index of the actor with this name. The string does not have to be a valid name.
     pub fn find(&self, name: &(impl Borrow<str> + ?Sized)) -> Option<ActorIndex> {
         self.names.get(name.borrow()).copied()
     }
@@ -179,14 +179,14 @@ impl State {
     }
 }
 
-/// The indices that actors in this order get.
+/// Maps the names of local actors to their indices, which follow the order of `names`.
 pub fn indices<'a>(names: impl Iterator<Item = &'a ActorName>) -> HashMap<ActorName, ActorIndex> {
     std::iter::zip(names, 0..)
         .map(|(name, index)| (name.clone(), ActorIndex(index)))
         .collect()
 }
 
-/// The same for actors on other hosts.
+/// Maps the names of remote actors to their indices, which follow the order of `names`.
 pub fn remote_indices<'a>(names: impl Iterator<Item = &'a ActorName>) -> HashMap<ActorName, RemoteIndex> {
     std::iter::zip(names, 0..)
         .map(|(name, index)| (name.clone(), RemoteIndex(index)))

@@ -1,7 +1,8 @@
-//! The data of a wasmtime store: what one instance holds.
+//! The data in a wasmtime store, which the host keeps for one instance.
 //!
-//! Owns the WASI context, the resource table, the memory account, and the limits that are set on a store. All but the
-//! account is made anew for each invocation unless the instance is reused, so everything here is either cheap or created on first use.
+//! It consists of the WASI context, the resource table and the memory account. This module also sets a store's limits.
+//! Unless the instance is reused, everything except the account is recreated for each invocation, so each part must be
+//! cheap or created on first use.
 
 use std::sync::Arc;
 
@@ -24,22 +25,22 @@ use crate::invocation::{Call, CpuCheck};
 use crate::memory::guests::Share;
 use crate::profiler;
 
-/// Bytes of host memory that one host call may take for the guest's arguments: half of the guest's own memory limit,
-/// within this range. A value of key-value has up to 8 MiB, a batch 16; a list of bytes that is passed to another actor
-/// by reflection counts 40 for each.
+/// The host memory that the arguments of one host call may use: half of the guest's memory limit, clamped to this
+/// range. A key-value value can be 8 MiB and a batch 16 MiB. A byte list that is passed to another actor by reflection
+/// counts 40 bytes for each element.
 const HOST_CALL_BYTES: std::ops::RangeInclusive<u64> = (32 << 20)..=(128 << 20);
-/// Handles of one instance, and resources on the host's side of them. A request uses some ten. Each may hold as much
-/// host memory as [`FIELDS_LEN_MAX`] or a write to a body, which nothing else counts.
+/// The most handles in one instance, and the most host resources behind them. A request uses about ten. Each resource
+/// can hold [`FIELDS_LEN_MAX`] bytes or one write to a body, and no other limit counts that memory.
 pub(crate) const HANDLES_MAX: usize = 1_024;
 /// Handles that an idle instance may hold: the standard streams, buckets. More are a leak.
 const KEPT_HANDLES_MAX: usize = 64;
 /// Bodies of objects that one instance may read and write at once: each may hold a megabyte of host memory.
 const BLOB_BODIES_MAX: usize = 16;
-/// Bytes of one set of headers or trailers: as many as the host accepts in a request's head.
+/// The size limit of one set of headers or trailers, which equals the host's limit on a request's head.
 const FIELDS_LEN_MAX: usize = 64 << 10;
 /// Entries that an event loop has for tasks, streams and futures: a few for each handle.
 const EVENT_LOOP_ENTRIES_MAX: usize = 4 * HANDLES_MAX;
-/// Bytes of a reserve that are taken for untouched, like most of a small guest's memory.
+/// Bytes of the reserve that are assumed to be untouched, like most of a small guest's memory.
 const UNCHARGED_RESERVE: u64 = 1 << 20;
 
 /// The data of a store.
@@ -53,13 +54,13 @@ pub struct InstanceState {
     blob_bodies: Option<BlobBody>,
     /// Memory and tables of all instances in the store.
     pub memory: MemoryAccount,
-    /// What the host holds for asynchronous operations and messages.
+    /// The host memory that asynchronous operations and messages occupy.
     pub(crate) host_bytes: HostBytes,
     /// The requests that share the instance, by their tasks.
     pub(crate) requests: Vec<(GuestTaskId, Arc<Call>)>,
     /// The totals of the guest's own metrics at their last export.
     pub(crate) exported: Option<Box<Exported>>,
-    /// Whether it must serve no other invocation.
+    /// Whether the instance must not serve another invocation.
     pub(crate) is_spent: bool,
 }
 
@@ -74,7 +75,7 @@ impl BlobBody {
 }
 
 impl InstanceState {
-    /// Without an invocation yet.
+    /// Creates the data of an instance that has no invocation yet.
     fn new(memory: MemoryAccount) -> Self {
         let mut table = ResourceTable::new();
         table.set_max_capacity(HANDLES_MAX);
@@ -94,7 +95,7 @@ impl InstanceState {
         }
     }
 
-    /// Drops all that the host holds for a restored instance, as dropping its store would.
+    /// Drops all host resources of a restored instance, with the same effect as dropping its store.
     pub(crate) fn clear(&mut self) {
         *self = Self::new(std::mem::take(&mut self.memory));
     }
@@ -119,7 +120,7 @@ impl InstanceState {
         let mut handles = 0;
         let is_reusable = self.table.iter_mut().all(|handle| {
             handles += 1;
-            // If one of these belongs to a body, the body is in the table too, and prevents reuse.
+            // If a stream or pollable belongs to a body, the body is also in the table and prevents reuse.
             handle.is::<DynOutputStream>()
                 || handle.is::<DynInputStream>()
                 || handle.is::<DynPollable>()
@@ -155,7 +156,7 @@ impl InstanceState {
         })
     }
 
-    /// Counts another body of an object; `None` if the instance has as many as it may.
+    /// Counts another blob body. Returns `None` if the instance has reached [`BLOB_BODIES_MAX`].
     pub(crate) fn blob_body(&mut self) -> Option<BlobBody> {
         let bodies = self.blob_bodies.get_or_insert_with(BlobBody::default);
         (bodies.others() < BLOB_BODIES_MAX).then(|| bodies.clone())
@@ -184,7 +185,8 @@ pub(crate) fn current_call(context: &mut StoreContextMut<'_, InstanceState>) -> 
     context.data().call().clone()
 }
 
-/// A store for one invocation, with all limits set. `reserve` is what was added to the memory to restore it.
+/// Creates a store for one invocation, with all limits set. `reserve` is the bytes that the rewrite added to the
+/// memory.
 pub(crate) fn new_store(engine: &wasmtime::Engine, reserve: u64, call: Arc<Call>) -> Store<InstanceState> {
     let host_call_bytes =
         (call.actor.limits.memory_bytes / 2).clamp(*HOST_CALL_BYTES.start(), *HOST_CALL_BYTES.end());
@@ -235,17 +237,17 @@ impl WasiHttpView for InstanceState {
 #[derive(Debug, Default)]
 pub struct MemoryAccount {
     used: u64,
-    /// Bytes that were [added](crate::component::rewrite) to the memory. They count once it grows beyond them.
+    /// Bytes that the [rewrite](crate::component::rewrite) added. They count once the memory grows beyond them.
     reserve: u64,
     has_grown: bool,
-    /// Its part of what all guests together may use.
+    /// This store's share of the memory budget of all guests.
     share: Share,
     peak: u64,
     max: u64,
     table_elements: usize,
     /// Whether growth was refused. If the guest then fails, mostly by a trap, this is the cause.
     pub refused: bool,
-    /// Whether it was refused because of what all guests use, and not because of its own limit.
+    /// Whether growth was denied because of the budget of all guests, and not because of the actor's own limit.
     pub is_shed: bool,
 }
 
@@ -258,12 +260,12 @@ impl MemoryAccount {
         }
     }
 
-    /// Starts to account for the next invocation. What is in use stays counted.
+    /// Starts accounting for the next invocation. Memory that is in use stays counted.
     fn begin(&mut self) {
         (self.peak, self.refused, self.is_shed) = (self.used, false, false);
     }
 
-    /// Takes its part of what all guests may use, to release it later than the account.
+    /// Takes the store's share of the guests' budget, so that the share can outlive the account.
     pub(crate) fn take_share(&mut self) -> Share {
         std::mem::take(&mut self.share)
     }
@@ -305,7 +307,7 @@ impl ResourceLimiter for MemoryAccount {
             (reserve, 0) => (desired as u64).saturating_sub(reserve),
             _ => desired as u64,
         };
-        // Nobody is asked when the guest uses its reserve, so all guests together are charged for it in advance.
+        // The host is not notified when the guest uses its reserve, so the budget of all guests is charged in advance.
         let charged = used.max((desired as u64).saturating_sub(UNCHARGED_RESERVE));
         self.is_shed = used <= self.max && !self.share.grow_to(charged);
         if used > self.max || self.is_shed {

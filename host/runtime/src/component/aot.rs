@@ -1,13 +1,14 @@
-//! The cache of machine code.
+//! The on-disk cache of compiled machine code.
 //!
-//! Owns the files under `aot/` of the data folder: `<engine fingerprint>/<sha256 of the component>.cwasm`, and next to
-//! each a `.mac` with its authentication code. To load machine code is to run it, so only what this host compiled is
-//! loaded: a file whose code does not match the host's key is treated as damaged, deleted and compiled again.
+//! The cache is the folder `aot/` in the data folder. Each entry is
+//! `<engine fingerprint>/<sha256 of the component>.cwasm`, with an HMAC in a `.mac` file next to it. Loaded machine
+//! code runs without validation, so the host loads only files whose HMAC matches its own key. Any other file is treated
+//! as damaged: it is deleted, and the component is compiled again.
 //!
-//! The cache is bounded: the least recently used files are evicted first, including those of older builds.
+//! The cache has a size limit. The least recently used files are evicted first, including files of older builds.
 //!
-//! A file is opened once: the bytes that are checked and those that are mapped come from the same descriptor. wasmtime
-//! holds one open for as long as the component is loaded, since it maps the first memory of instances from the file.
+//! A file is opened by name only once, so the bytes that are verified are the bytes that are mapped. wasmtime keeps a
+//! descriptor open while the component is loaded, because it maps the initial memory of instances from the file.
 
 use std::fs::{self, File};
 use std::io;
@@ -27,8 +28,8 @@ use crate::digest::{Digest, hex};
 use crate::engine::Engine;
 use crate::platform;
 
-/// Bytes of machine code in the cache. A plain component has 0.2 to 0.5 MB of it, so this is several thousand. What is
-/// mapped stays usable after its file was removed.
+/// The default size limit of the cache, in bytes. A typical component compiles to 0.2 to 0.5 MB, so several thousand
+/// fit. Code that is already mapped stays usable after its file is evicted.
 pub(super) const CACHE_BYTES_MAX: u64 = 2 << 30;
 
 /// Machine code of all components that this host has compiled.
@@ -50,7 +51,7 @@ pub enum AotError {
     /// The cache can't be written or read.
     #[error("failed to {act} {}", path.display())]
     Io {
-        /// The failed act.
+        /// The operation that failed, as a verb.
         act: &'static str,
         /// The file.
         path: PathBuf,
@@ -67,14 +68,14 @@ pub enum AotError {
 enum Found {
     Hit(Component),
     Miss,
-    /// There is a file, but it must not be run.
+    /// The file exists, but must not be run.
     Bad(CacheResult, &'static str),
 }
 
 impl AotCache {
-    /// A cache in `folder`, to which only this user may have write access.
+    /// Opens the cache in `folder`, which must be writable only by this user.
     ///
-    /// Removes what a host that was killed during a compilation has left there.
+    /// Removes temporary files that a host left behind because it was killed during a compilation.
     pub fn new(folder: PathBuf, key: [u8; 32], compiler: Compiler, metrics: HostMetrics) -> Self {
         for unfinished in files(&folder)
             .into_iter()
@@ -92,17 +93,17 @@ impl AotCache {
         }
     }
 
-    /// Makes the cache take from `shared` what it lacks, and store there what it compiles.
+    /// Makes the cache look for missing entries in `shared`, and copy newly compiled code there.
     pub fn sharing(self, shared: Option<SharedCode>) -> Self {
         Self { shared, ..self }
     }
 
-    /// Sets another bound on the bytes of machine code.
+    /// Overrides the size limit of the cache, in bytes.
     pub fn bounded(self, bytes_max: u64) -> Self {
         Self { bytes_max, ..self }
     }
 
-    /// Loads the component from the cache if it is there and intact, and otherwise compiles it in a child process.
+    /// Loads the component from an intact cache entry, or else compiles it in a child process.
     ///
     /// # Errors
     /// [`AotError`]; no half-written file is left in the cache.
@@ -126,7 +127,7 @@ impl AotCache {
             Some(shared) => shared.entry(engine.fingerprint(), component.digest).await,
             None => Err(io::ErrorKind::NotFound.into()),
         };
-        // A fault in the shared folder must not prevent a component from being served.
+        // An error in the shared folder must not prevent a component from being served.
         let entry = entry.ok();
         if entry
             .as_ref()
@@ -177,7 +178,7 @@ impl AotCache {
         None
     }
 
-    /// Whether the cache has a file with its machine code.
+    /// Whether the cache contains a file for the component. Does not verify the file.
     pub fn has(&self, engine: &Engine, digest: Digest) -> bool {
         self.path(engine, digest).exists()
     }
@@ -220,13 +221,20 @@ impl AotCache {
         // For `trim`. If this fails, the file only looks older than it is.
         let _ = file.set_modified(SystemTime::now());
         let same_file = platform::path_of_open_file(&file);
-        // SAFETY: the bytes were written by this host's own compile process, as only the holder of the host key can
-        // create the authentication code that was just checked, and only this user can write to the folder.
+        // SAFETY: `deserialize_file` requires a file that wasmtime's compiler produced, and that does not change while
+        // the component is loaded.
+        // - The HMAC that was just verified requires the host's key. `seal` creates it only for the output of the
+        //   compile process, or for a copy from the shared cache, which has its own authentication.
+        // - `same_file` refers to the verified descriptor, so renaming another file into place has no effect.
+        // - Only this user can write to the folder, and the host replaces entries by renaming, never in place.
+        //
+        // On a wasmtime upgrade, recheck the function's contract, and that it still rejects code of other versions and
+        // settings with an error.
         Ok(unsafe { Component::deserialize_file(engine.wasmtime(), same_file) })
     }
 
-    /// Writes a file's authentication code, then moves the file into place: after a crash in between, it is compiled
-    /// again.
+    /// Writes a file's authentication code, then moves the file into place. After a crash between the two steps, the
+    /// component is compiled again.
     fn seal(&self, beside: &Path, path: &Path) -> io::Result<()> {
         let mut file = File::open(beside)?;
         let mac = hex(&self.authenticate(path, &mut file)?);
@@ -240,7 +248,7 @@ impl AotCache {
     }
 }
 
-/// An authentication code, which only the holder of `key` can create, of bytes and of the name of their file.
+/// Computes the HMAC-SHA256 of a file's name and contents. Only a holder of `key` can create it.
 ///
 /// # Errors
 /// If the bytes can't be read.

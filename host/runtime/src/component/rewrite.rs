@@ -1,10 +1,23 @@
 //! Rewrites a component before it is compiled, so that its instances can be [restored](crate::restore).
 //!
-//! Owns the decision whether they can, and what is added: an exported function that resets all globals and through
-//! which the host reaches the memory, and a reserve of pages. Memory can't shrink, so growth takes pages of the reserve,
-//! which every instance has from its start. [`module`] changes the core modules. It must not know instances or actors.
+//! [`rewrite`] validates the component and checks that all of its mutable state can be reset. If not, it returns a
+//! [`NotRestorable`], and the original component runs with a new instance for each invocation. Otherwise it makes two
+//! additions:
 //!
-//! A change of the output requires a new [`REWRITE_VERSION`](crate::engine::REWRITE_VERSION).
+//! - **A reset function.** Each core module with mutable globals gets a function that reinitializes them, and a new
+//!   export of the component calls all of these functions. The export is lifted with the guest's memory as a canonical
+//!   option, which is how the host reaches that memory.
+//! - **A reserve of pages.** WebAssembly memory cannot shrink, so an instance whose memory has grown cannot be
+//!   restored. Every instance therefore starts with extra pages, which the rewritten `memory.size` hides and the
+//!   rewritten `memory.grow` hands out. A global counts the unused pages, so resetting it undoes the growth. There is a
+//!   reserve only if exactly one core instance uses these instructions, because the global is private to it.
+//!
+//! The export's name ends with the size of the reserve, as in `weft-restore-pages16`, so the host can read the size
+//! from the compiled component. All additions are appended, and existing indices stay valid. [`module`] edits the core
+//! modules. This module must not know about instances or actors.
+//!
+//! Increase [`REWRITE_VERSION`](crate::engine::REWRITE_VERSION) whenever the output changes, because compiled code is
+//! cached under that version.
 
 mod module;
 
@@ -20,34 +33,35 @@ use super::inspect::FEATURES;
 use crate::engine::CORE_INSTANCES_MAX;
 use module::{Changes, Module};
 
-/// The name of the added export, which the pages of the reserve follow.
+/// The start of the added export's name. The rest of the name is the number of pages in the reserve.
 pub(crate) const EXPORT_PREFIX: &str = "weft-restore-pages";
-/// Bytes of a page of WebAssembly.
+/// The size of a WebAssembly page, in bytes.
 pub(crate) const PAGE_LEN: u64 = 64 << 10;
-/// Pages of the reserve: a quarter of the initial memory, within this range. A guest can touch them beyond its limit.
+/// The reserve is a quarter of the initial memory, clamped to this range of pages. It is kept small because a guest can
+/// access these pages without growing its memory, even beyond its memory limit.
 const RESERVE_PAGES: std::ops::RangeInclusive<u64> = 16..=64;
-/// Pages that a memory may have in every engine profile. The reserve stays below.
+/// The largest memory that every engine profile supports, in pages. The reserve never extends a memory beyond it.
 const MEMORY_PAGES_MAX: u64 = (512 << 20) / PAGE_LEN;
 
 /// Why each invocation of a component needs a new instance.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotRestorable {
-    /// It is not valid.
+    /// The component is not valid.
     #[error("it is not valid")]
     Invalid,
-    /// An inner component has code, or core modules are imported or exported.
+    /// An inner component contains code, or core modules are imported or exported.
     #[error("it is composed of several components")]
     Composed,
-    /// What a start function leaves may differ between instances.
+    /// A core module has a start function, whose effects can differ between instances.
     #[error("it has a start function")]
     Start,
-    /// An instruction or built-in changes what can't be reset.
+    /// An instruction or a built-in changes state that cannot be reset.
     #[error("it uses `{0}`")]
     Uses(&'static str),
-    /// It has no memory, several, or an unusual one.
+    /// The component has no memory, several memories, or a memory that is 64-bit, shared or has a custom page size.
     #[error("it does not have exactly one 32-bit memory")]
     Memories,
-    /// There is no room for the module that resets the others.
+    /// The limit on core instances leaves no room for the added instance that calls the reset functions.
     #[error("it has {CORE_INSTANCES_MAX} core instances or more")]
     CoreInstances,
 }
@@ -58,7 +72,7 @@ impl From<BinaryReaderError> for NotRestorable {
     }
 }
 
-/// The export of a component whose name the host would take for the added one.
+/// Finds an export whose name the host would mistake for the export that [`rewrite`] adds.
 pub(super) fn reserved_export(component: &[u8]) -> Option<&str> {
     exports(component).find(|name| name.starts_with(EXPORT_PREFIX))
 }
@@ -72,12 +86,12 @@ fn exports(component: &[u8]) -> impl Iterator<Item = &str> {
     sections.flatten().flatten().map(|export| export.name.name)
 }
 
-/// The component with the additions.
+/// Returns the component with the reset function and the reserve added.
 ///
 /// # Errors
-/// If its instances can't be restored for certain.
+/// If a restore cannot be guaranteed to reset all state of the component's instances.
 pub fn rewrite(component: &[u8]) -> Result<Vec<u8>, NotRestorable> {
-    // First, so that no index or name of the original can refer to an addition.
+    // Validate before adding anything, so that no index or name in the original can refer to an addition.
     let types = Validator::new_with_features(FEATURES).validate_all(component)?;
     let outline = Outline::read(component, types.as_ref())?;
     let (owner, reserve) = outline.memory()?;
@@ -167,7 +181,7 @@ impl<'a> Outline<'a> {
                 _ => {}
             }
         }
-        // Otherwise an index of a module is not its position here.
+        // If modules are also imported, aliased or exported, module indices do not match positions in `modules`.
         if modules.len() != types.module_count() as usize {
             return Err(NotRestorable::Composed);
         }
@@ -183,7 +197,7 @@ impl<'a> Outline<'a> {
         })
     }
 
-    /// The instance whose module has a property, if there is exactly one.
+    /// Returns the instance whose module satisfies `has`, if there is exactly one such instance.
     fn only(&self, has: impl Fn(&Module<'_>) -> bool) -> Option<CoreInstance> {
         let mut found = self
             .instances
@@ -192,7 +206,7 @@ impl<'a> Outline<'a> {
         found.next().copied().filter(|_| found.next().is_none())
     }
 
-    /// The instance that defines the memory, and the pages that its reserve may have.
+    /// Returns the instance that defines the memory, and the number of pages for its reserve.
     fn memory(&self) -> Result<(CoreInstance, u64), NotRestorable> {
         let owner = self.only(|module| !module.memories.is_empty());
         let owner = owner.ok_or(NotRestorable::Memories)?;
@@ -207,7 +221,8 @@ impl<'a> Outline<'a> {
     }
 }
 
-/// Exports a function that calls the reset of each core instance in `resets`, with the memory of `owner` as its own.
+/// Exports a function that calls the reset function of each core instance in `resets`. The function is lifted with the
+/// memory of the instance `owner`.
 fn add_export(
     output: &mut wasm_encoder::Component,
     types: TypesRef<'_>,
@@ -237,7 +252,8 @@ fn add_export(
     for alias in aliases {
         output.section(ComponentAliasSection::new().alias(alias));
     }
-    // The parameter is a handle only by its type, which gives the host a resource to count the guest's handles with.
+    // The parameter is declared as a handle, although its value is a page count. That gives the host a resource type,
+    // which it needs to count the guest's handles.
     let [resource, exported, handle, function] = [0, 1, 2, 3].map(|at| types.component_type_count() + at);
     let mut signature = ComponentTypeSection::new();
     signature.defined_type().own(exported);
@@ -285,7 +301,7 @@ mod tests {
         ))
     }
 
-    /// The pages of the reserve, after the output was validated.
+    /// Rewrites the component, validates the output, and returns the number of pages in the reserve.
     fn reserve(component: &[u8]) -> Result<u64, NotRestorable> {
         let output = rewrite(component)?;
         Validator::new_with_features(FEATURES)

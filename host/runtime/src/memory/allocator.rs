@@ -1,4 +1,4 @@
-//! The allocator of a host: mimalloc, which gives each thread a heap of its own.
+//! The host's global allocator: mimalloc, which gives each thread its own heap.
 
 use std::alloc::{GlobalAlloc, Layout};
 
@@ -6,23 +6,27 @@ use libmimalloc_sys::{
     mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
 };
 
-/// The alignment of C's `malloc`, for blocks of at least that size.
+/// The alignment that C's `malloc` guarantees for blocks of at least this size.
 const MALLOC_ALIGN: usize = 16;
 
-/// Unlike that of the crate `mimalloc`, it asks for an alignment only where it has to: that is the slower path, on which
-/// a block may be made larger.
+/// A global allocator that uses mimalloc. Unlike the `mimalloc` crate, it calls the aligned functions only when
+/// necessary, because they are slower and may allocate a larger block.
 pub struct Allocator;
 
 fn is_aligned_anyway(size: usize, align: usize) -> bool {
     align <= MALLOC_ALIGN.min(size)
 }
 
-// SAFETY: mimalloc returns null or a block of the size and the alignment, and takes back any of its blocks on any thread.
+// SAFETY: `GlobalAlloc` requires that the methods never unwind, and return either null or an unshared block that fits
+// the layout. mimalloc is C code that reports failure with null, and it can free or resize a block on any thread. Its
+// `_aligned` functions honor any alignment. Its plain functions align a block to `MALLOC_ALIGN`, or a smaller block to
+// the largest power of two within its size, and they are used only if `is_aligned_anyway` finds that sufficient. The
+// test `blocks_of_every_size_are_aligned` checks this for the linked version of mimalloc.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let (size, align) = (layout.size(), layout.align());
-        // SAFETY: an alignment is a power of two.
+        // SAFETY: mimalloc accepts any size and requires a power-of-two alignment, which `Layout` guarantees.
         unsafe {
             match is_aligned_anyway(size, align) {
                 true => mi_malloc(size).cast(),
@@ -34,7 +38,8 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         let (size, align) = (layout.size(), layout.align());
-        // SAFETY: as above.
+        // SAFETY: mimalloc accepts any size and requires a power-of-two alignment, which `Layout` guarantees. Both
+        // functions zero the block, as `alloc_zeroed` must.
         unsafe {
             match is_aligned_anyway(size, align) {
                 true => mi_zalloc(size).cast(),
@@ -45,7 +50,9 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: as above, and the caller has the block from this allocator.
+        // SAFETY: mimalloc requires one of its own live blocks and a power-of-two alignment. The caller guarantees that
+        // `block` is a live block of this allocator, and `Layout` guarantees the alignment. On failure, mimalloc leaves
+        // the old block intact, as `realloc` must.
         unsafe {
             match is_aligned_anyway(size, layout.align()) {
                 true => mi_realloc(block.cast(), size).cast(),
@@ -56,7 +63,8 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
-        // SAFETY: the caller has the block from this allocator.
+        // SAFETY: `mi_free` accepts any live mimalloc block, whatever its alignment. The caller guarantees that `block`
+        // came from this allocator and is not used again.
         unsafe { mi_free(block.cast()) }
     }
 }
@@ -70,9 +78,10 @@ mod tests {
         for (size, shift) in (1..=2_100).flat_map(|size| (0..8).map(move |shift| (size, shift))) {
             let [small, large] =
                 [size, size + 8].map(|size| Layout::from_size_align(size, 1 << shift).unwrap());
-            // SAFETY: no size is zero, and each block is freed once, with its layout.
+            // SAFETY: `GlobalAlloc` requires non-zero sizes, and that each block is resized or freed once, with its
+            // current layout. Sizes start at 1, and `blocks` pairs each block with its layout.
             unsafe {
-                // Several at once, as the first block of a page is aligned in any case.
+                // Allocate several blocks at once, because the first block of a page is always aligned.
                 let blocks = [
                     (Allocator.alloc(small), small),
                     (Allocator.alloc(small), small),

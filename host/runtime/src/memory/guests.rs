@@ -1,10 +1,13 @@
-//! Limits the memory of all guests together, if a cgroup limits this process: beyond its limit the kernel would kill
-//! the host, with everything that it runs.
+//! Limits the total memory of all guests when the process runs under a cgroup memory limit. At that limit, the kernel
+//! would kill the host and every actor on it.
 //!
-//! Owns the count of what guests use, and its limit. How much of its memory a guest has touched is unknown, so that it
-//! is estimated; [`GuestMemoryMonitor`] compares with what the kernel counts. If nothing limits the process, nothing is
-//! counted. Restored instances that wait are dropped before anything is refused.
-//! It must not know who requests memory, nor what happens to a refused call.
+//! Each instance holds a [`Share`] of a global counter, and enlarges the share before its memory grows. Growth fails if
+//! the counter would exceed the budget, and new invocations are rejected from 90 % of the budget. In both cases, idle
+//! restored instances are dropped first. Without a cgroup limit, nothing is counted.
+//!
+//! The counter is an estimate, because the host does not know how much of its memory a guest has touched.
+//! [`GuestMemoryMonitor`] therefore also reads the cgroup's real usage, and lowers the budget while the cgroup is
+//! nearly full. This module must not know who requests memory, or what happens to a rejected invocation.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,15 +15,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::restored::drop_restored;
 use crate::cgroup::{Cgroups, MemoryBound};
 
-/// A plain guest touches less than a quarter of its memory's first bytes: its stack, its data and some of its heap.
+/// A typical guest touches less than a quarter of its first [`SHARED_BYTES`]: its stack, its data and some heap.
 const TOUCHED_SHARE: u64 = 4;
-/// The first bytes, of which that share is counted. All bytes beyond them are counted as touched.
+/// The size of the first part of a memory, which is counted only partly. All later bytes count as touched.
 const SHARED_BYTES: u64 = 2 << 20;
-/// Bytes that the host may need beyond what it uses at its start: connections, messages, compiled code.
+/// The minimum headroom for the host's own growth after startup (connections, messages, compiled code), in bytes.
 const RESERVE_MIN: u64 = 64 << 20;
-/// The reserve is at least the limit divided by this.
+/// The host's headroom is at least the cgroup's limit divided by this number.
 const RESERVE_SHARE: u64 = 8;
-/// Per cent of a limit above which guests get no more memory, and below which they do again.
+/// Percentages of a cgroup's limit. Guests get no more memory above the first, until usage falls below the second.
 const TIGHT_PERCENT: [u64; 2] = [92, 88];
 
 static GUESTS: Guests = Guests {
@@ -34,12 +37,13 @@ struct Guests {
     max: AtomicU64,
 }
 
-/// Whether new calls must be refused. Running ones may still grow a little.
+/// Whether new invocations must be rejected. Running invocations can still grow a little.
 pub(crate) fn are_full() -> bool {
     GUESTS.are_full() && (!drop_restored() || GUESTS.are_full())
 }
 
-/// Whether guests use less than half of what they may: beyond that, an instance would be dropped before its next call.
+/// Whether guests use less than half of their budget. Above that, restoring an instance is not worthwhile, because it
+/// would probably be dropped before its next invocation.
 pub(crate) fn have_room() -> bool {
     GUESTS.used.load(Relaxed) < GUESTS.max.load(Relaxed) / 2
 }
@@ -49,7 +53,7 @@ pub(crate) fn have_room() -> bool {
 pub struct Share(u64);
 
 impl Share {
-    /// Whether the instance may use `bytes` in total.
+    /// Grows the share to cover a memory of `bytes` in total. Returns `false` if the budget does not allow that.
     pub(crate) fn grow_to(&mut self, bytes: u64) -> bool {
         self.grow(&GUESTS, bytes) || drop_restored() && self.grow(&GUESTS, bytes)
     }
@@ -88,7 +92,7 @@ fn touched(bytes: u64) -> u64 {
     bytes.min(SHARED_BYTES) / TOUCHED_SHARE + bytes.saturating_sub(SHARED_BYTES)
 }
 
-/// Sets the limit from those of the cgroups, which may change while the host runs.
+/// Derives the guests' budget from the cgroup limits, which can change while the host runs.
 pub struct GuestMemoryMonitor {
     /// Bytes that the host used before it ran any guest.
     own: u64,
@@ -98,7 +102,7 @@ pub struct GuestMemoryMonitor {
 }
 
 impl GuestMemoryMonitor {
-    /// To be called before guests run.
+    /// Creates the monitor and sets the first budget. Call this before any guest runs.
     pub fn start() -> Self {
         let mut monitor = Self {
             own: own_memory(),
@@ -117,7 +121,7 @@ impl GuestMemoryMonitor {
         self.is_tight = is_tight(&bounds, was_tight);
         let room = room(&bounds, self.own);
         let max = match self.is_tight {
-            // A few calls must always run: other processes in the cgroup may have used the rest.
+            // Always leave room for a few invocations, because other processes may be filling the cgroup.
             true => room.min(used.max(room / 8)),
             false => room,
         };
@@ -144,7 +148,7 @@ impl GuestMemoryMonitor {
 
 /// Bytes that all guests together may use.
 fn room(bounds: &[MemoryBound], own: u64) -> u64 {
-    // Cgroups of version 1 express "no limit" by a number that no machine has.
+    // cgroup v1 represents "no limit" as a huge number.
     let limits = bounds
         .iter()
         .map(|bound| bound.limit)
@@ -215,7 +219,7 @@ mod tests {
         assert!(large.grow(&guests, 60 * MIB) && !guests.are_full());
         assert!(!large.grow(&guests, 80 * MIB));
         assert!(large.grow(&guests, 70 * MIB) && guests.are_full());
-        // Dropping them would change the global count.
+        // Dropping the shares would change the global counter.
         small.into_iter().chain([large]).for_each(std::mem::forget);
     }
 }

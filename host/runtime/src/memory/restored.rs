@@ -1,12 +1,17 @@
-//! Counts the restored instances that wait for their next invocation.
+//! Counts and limits the restored instances that are waiting for their next invocation.
+//!
+//! The count is sharded by thread to avoid contention. Each idle instance holds a [`RestoredSlot`] in the shard of the
+//! thread that restored it. The instances themselves are stored in a higher layer, [`crate::instance::idle`], which
+//! registers [`DROP_ALL`] so that lower layers can evict them when slots or memory run out.
 
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{LazyLock, OnceLock};
 
-/// Restored instances that may wait for one thread, of all actors. More calls than that seldom end at once.
+/// The most idle restored instances in one shard, across all actors. More invocations rarely end at once.
 const RESTORED_PER_SHARD_MAX: u32 = 128;
 
-/// The restored instances that wait in each shard: one for the serving thread of each core, and one for a shared one.
+/// The number of idle restored instances in each shard. Each core has two shards: one for its serving thread, and one
+/// for a thread of the shared runtime.
 static RESTORED: LazyLock<Box<[RestoredCount]>> = LazyLock::new(|| {
     let shards = 2 * std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     (0..shards).map(|_| RestoredCount::default()).collect()
@@ -16,7 +21,7 @@ static RESTORED: LazyLock<Box<[RestoredCount]>> = LazyLock::new(|| {
 #[repr(align(128))]
 struct RestoredCount(AtomicU32);
 
-/// Counts a restored instance while it waits.
+/// Counts one idle restored instance, until it is dropped.
 pub(crate) struct RestoredSlot(&'static RestoredCount);
 
 impl RestoredSlot {
@@ -33,7 +38,7 @@ impl Drop for RestoredSlot {
     }
 }
 
-/// The number of restored instances that wait.
+/// The number of idle restored instances in all shards.
 pub(crate) fn count() -> u64 {
     let counts = RESTORED.iter().map(|count| count.0.load(Ordering::Relaxed));
     counts.map(u64::from).sum()
@@ -53,10 +58,10 @@ pub(crate) fn shards() -> usize {
     RESTORED.len()
 }
 
-/// The function that drops all waiting instances. Their owner sets it before the first one waits.
+/// The function that drops all idle restored instances. Their owner sets it before it stores the first instance.
 pub(crate) static DROP_ALL: OnceLock<fn()> = OnceLock::new();
 
-/// Drops all restored instances, for a call that needs their slots or their memory. Returns whether there were any.
+/// Drops all idle restored instances to free their slots and memory. Returns whether there were any.
 pub(crate) fn drop_restored() -> bool {
     let are_any = count() > 0;
     if are_any && let Some(drop_all) = DROP_ALL.get() {

@@ -14,16 +14,17 @@ use super::Region;
 
 /// The longest path that fits into the address of a Unix socket, in bytes.
 pub const SOCKET_LEN_MAX: usize = 107;
-/// The highest limit on open files that the system accepts, if the hard limit does not say so.
+/// The highest open-file limit that the system accepts, if that can be lower than the reported hard limit.
 pub(crate) const OPEN_FILES_MAX: Option<u64> = None;
 /// Whether the kernel enforces a limit on the address space of a process.
 pub(crate) const LIMITS_ADDRESS_SPACE: bool = true;
 
 static PAGEMAP: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/pagemap").ok());
 
-/// Turns huge pages off, which must happen when the process starts. With them, each thread that allocates takes 2 MiB, a
-/// guest that changes one byte has as much restored, and each restore needs a scan. If mimalloc's own variable allows
-/// them, the system decides.
+/// Disables transparent huge pages, unless `MIMALLOC_ALLOW_THP=1` is set. Call this when the process starts.
+///
+/// With huge pages, each allocating thread takes 2 MiB, a guest that changes one byte needs 2 MiB restored, and every
+/// restore needs a scan.
 pub fn disable_huge_pages() {
     if !matches!(std::env::var("MIMALLOC_ALLOW_THP").as_deref(), Ok("1")) {
         // If the kernel refuses, the host only takes more memory and time.
@@ -31,9 +32,10 @@ pub fn disable_huge_pages() {
     }
 }
 
-/// Whether this process is sure to get no huge pages.
+/// Whether transparent huge pages are certainly disabled for this process.
 pub(crate) fn are_huge_pages_off() -> bool {
-    // SAFETY: this operation takes no pointer.
+    // SAFETY: `prctl` is variadic, and the operation determines how it reads its arguments. `PR_GET_THP_DISABLE` only
+    // reads a flag and takes no pointer. It requires four zero arguments, which are passed at full width.
     unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, 0_u64, 0_u64, 0_u64, 0_u64) == 1 }
 }
 
@@ -58,12 +60,12 @@ pub fn stop_with_parent() -> io::Result<()> {
     ))?)
 }
 
-/// A path that opens `file` again, even if its name has been given to another file.
+/// Returns a path that reopens `file`, even if another file has replaced it under its name.
 pub(crate) fn path_of_open_file(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
-/// A short path of `name` in an open `folder`. It is valid while the folder is open.
+/// Returns a short path to `name` in the open `folder`. The path is valid while the folder stays open.
 ///
 /// # Errors
 /// If the system has no such paths.
@@ -74,21 +76,27 @@ pub fn short_path(folder: &File, name: &Path) -> io::Result<PathBuf> {
 /// The number of page faults that this thread has had.
 pub(crate) fn thread_page_faults() -> Option<libc::c_long> {
     let mut usage = MaybeUninit::uninit();
-    // SAFETY: the kernel fills `usage` if it returns 0.
+    // SAFETY: `getrusage` requires a pointer that is valid for writing one `rusage`, which `usage` provides.
+    // `assume_init` runs only if the call returned 0, and the kernel has then filled the whole struct.
     let usage = unsafe {
         (libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr()) == 0).then(|| usage.assume_init())
     }?;
     Some(usage.ru_minflt.wrapping_add(usage.ru_majflt))
 }
 
-/// Opens the file that is scanned, while the process is sure to have a descriptor for it.
+/// Opens `/proc/self/pagemap` early, before the process can run out of file descriptors.
 pub(crate) fn prepare_page_scan() {
     LazyLock::force(&PAGEMAP);
 }
 
-/// Drops the private copy of a page.
+/// Discards the private copy of a page, so that the page shows the contents of its mapping again. `page` must cover
+/// whole pages of a private mapping.
 pub(crate) fn revert_to_mapping(page: &mut [u8]) -> io::Result<()> {
-    // SAFETY: on a private mapping this is a write to the page, which is borrowed exclusively and stays mapped.
+    // SAFETY: `MADV_DONTNEED` changes the contents of the range, so nothing else may reference those bytes. The range
+    // stays mapped, and every bit pattern is a valid `u8`, so the call is equivalent to a write through the exclusive
+    // borrow. The kernel rounds the length up to whole pages, which stays within the borrow because the only caller,
+    // `Image::write_to`, passes exactly one page. On a wasmtime upgrade, recheck that a linear memory is still a
+    // private mapping of its initial contents.
     match unsafe { libc::madvise(page.as_mut_ptr().cast(), page.len(), libc::MADV_DONTNEED) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
@@ -119,7 +127,8 @@ const PAGE_IS_PRESENT: u64 = 1 << 3;
 const PAGE_IS_SWAPPED: u64 = 1 << 4;
 const PAGE_IS_PFNZERO: u64 = 1 << 5;
 
-/// The first ranges of `addresses` that have private copies, in memory or in swap. Removes what it has looked at.
+/// Finds the first ranges in `addresses` that have private copies, in RAM or in swap. Advances `addresses` past the
+/// scanned part, so the caller repeats the call until `addresses` is empty.
 pub(crate) fn scan_private_pages<'a>(
     addresses: &mut Range<usize>,
     found: &'a mut [Region],
@@ -136,7 +145,9 @@ pub(crate) fn scan_private_pages<'a>(
         category_anyof_mask: PAGE_IS_PRESENT | PAGE_IS_SWAPPED,
         ..ScanArguments::default()
     };
-    // SAFETY: the kernel writes only to `arguments` and to `found`, which have the layouts and the length that it is told.
+    // SAFETY: `PAGEMAP_SCAN` requires a pointer to a `pm_scan_arg` whose `vec` points to `vec_len` writable
+    // `page_region`s. `ScanArguments` and `Region` have those C layouts, and both `arguments` and `found` are borrowed
+    // exclusively during the call. With `flags` at 0, the kernel only reads the page tables of the scanned range.
     let count = unsafe { libc::ioctl(pagemap.as_raw_fd(), PAGEMAP_SCAN, &raw mut arguments) };
     let count = usize::try_from(count).map_err(|_| io::Error::last_os_error())?;
     if arguments.walk_end <= arguments.start {

@@ -30,7 +30,7 @@ pub fn lower_thread_priority(_niceness: i32) {}
 
 pub(crate) fn yield_to_others_when_out_of_memory() {}
 
-/// Starts a thread that lives as long as the process. An orphan gets another parent, which the thread notices.
+/// Starts a thread that polls the parent's process ID, which changes when the parent exits.
 pub fn stop_with_parent() -> io::Result<()> {
     let parent = getppid();
     let watch = move || {

@@ -1,9 +1,16 @@
-//! Tells that the memory of an instance has no new dirty page, which is cheaper than to scan it.
+//! Detects that an instance's memory has no new dirty pages, so that a restore can skip the more expensive scan.
 //!
-//! A page gets its private copy in a page fault of the thread that writes to it, also if a system call does. The kernel
-//! counts those for each thread. So if an invocation ran on one thread, and that had no fault since it last scanned the
-//! memory, the dirty pages are the same. Only `khugepaged` makes pages writable without a fault, so this requires that
-//! the process has no huge pages. What a debugger writes is not noticed.
+//! A page gets its private copy during a page fault of the thread that writes to it, even if a system call does the
+//! writing. The kernel counts page faults for each thread. The set of dirty pages is therefore unchanged if:
+//!
+//! - the whole invocation ran on one thread, which [`watch_threads`] observes,
+//! - that thread also made the previous scan of this memory, and
+//! - the thread's fault count has not changed since that scan.
+//!
+//! Comparing two [`Faults`] values checks the last two conditions. An unrelated page fault only causes a needless scan.
+//!
+//! `khugepaged` can make pages writable without a fault, so the shortcut is used only if transparent huge pages are
+//! disabled for the process. Writes by a debugger are not detected.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -12,8 +19,8 @@ use std::thread::ThreadId;
 
 use crate::platform;
 
-/// Never inlined: a caller's fiber may resume on another thread, while the compiler takes the address of a thread-local
-/// for constant within a function.
+/// Returns the ID of the current thread. It must not be inlined: the compiler assumes that the address of a
+/// thread-local is constant within a function, but the caller's fiber may resume on another thread.
 #[inline(never)]
 fn this_thread() -> ThreadId {
     thread_local!(static ID: ThreadId = std::thread::current().id());
@@ -21,15 +28,15 @@ fn this_thread() -> ThreadId {
 }
 
 static ARE_CONCLUSIVE: LazyLock<bool> = LazyLock::new(|| {
-    // A thread has had faults by the time it runs. A sandbox that imitates Linux may report none.
+    // Every running thread has had page faults. A count of 0 means that a sandbox emulates Linux without counting.
     platform::are_huge_pages_off() && platform::thread_page_faults().is_some_and(|count| count > 0)
 });
 
-/// The thread on which an invocation ran, if it was only one.
+/// The thread on which an invocation ran, or `None` if it ran on several threads.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RanOn(Option<ThreadId>);
 
-/// Runs all that an invocation does with its instance, and tells where it ran.
+/// Runs `work` and reports which thread polled it. `work` must include all that the invocation does with its instance.
 pub async fn watch_threads<F: Future>(mut work: Pin<&mut F>) -> (F::Output, RanOn) {
     let mut only = Some(this_thread());
     let output = poll_fn(|cx| {
@@ -40,7 +47,7 @@ pub async fn watch_threads<F: Future>(mut work: Pin<&mut F>) -> (F::Output, RanO
     (output, RanOn(only))
 }
 
-/// How many page faults a thread has had.
+/// A thread and its page fault count at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Faults {
     thread: ThreadId,
@@ -48,7 +55,7 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    /// Those of this thread, if they include all that an invocation has caused.
+    /// Reads the current thread's count. Returns `None` if the count could miss a write by the invocation.
     pub(super) fn after(ran_on: RanOn) -> Option<Self> {
         let is_here = |thread: &ThreadId| *ARE_CONCLUSIVE && *thread == this_thread();
         Some(Self {
@@ -68,7 +75,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// Of an invocation that ran on this thread.
+    /// Returns the `RanOn` of an invocation that ran on this thread.
     pub(in crate::restore) fn here() -> RanOn {
         rustix::thread::disable_transparent_huge_pages(true).unwrap();
         watch_threads(pin!(async {})).now_or_never().unwrap().1

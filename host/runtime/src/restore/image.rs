@@ -1,8 +1,16 @@
-//! The memory of a component's new instances, and writing it back over the pages that an invocation changed.
+//! Records a component's initial memory, and writes it back over the pages that an invocation changed.
 //!
-//! The memory of an instance is a private mapping of zeros and of the component's data. The kernel tells which of its
-//! pages have a copy of their own; only those can differ from the mapping. The image holds just the pages that were
-//! ever among them.
+//! An instance's memory is a private copy-on-write mapping of zeros and of the component's data. Only a page that has a
+//! private copy (a *dirty* page) can differ from the mapping, and the kernel lists those pages with `PAGEMAP_SCAN`. A
+//! restore overwrites each dirty page in place. The page stays dirty, so the next invocation writes to it without a
+//! page fault, and [`super::faults`] can often prove that no new scan is needed.
+//!
+//! All instances of a component share one [`Image`], which is filled lazily:
+//!
+//! - Pages that instantiation wrote are copied from the first instance before it runs, because the mapping does not
+//!   contain their initial contents.
+//! - Any other page is added when a restore first finds it dirty. The restore discards the private copy, which reveals
+//!   the mapping again, and copies the page from there. The image therefore never contains data of an invocation.
 
 use std::ops::Range;
 use std::sync::{LazyLock, OnceLock};
@@ -12,12 +20,13 @@ use weft_observability::metrics::DiscardReason;
 use super::faults::{Faults, RanOn};
 use crate::platform::{Region, revert_to_mapping, scan_private_pages};
 
-/// Bytes that may be written back at once, and that an idle instance holds at most. With 128 for each thread, that is 1 GiB.
+/// The most dirty bytes that an instance can have and still be restored. This also bounds the memory of an idle
+/// instance, so the 128 idle instances of a thread hold at most 1 GiB.
 const DIRTY_LEN_MAX: usize = 8 << 20;
-/// Ranges that one system call returns.
+/// The most address ranges that one system call returns.
 const RANGES_PER_SCAN: usize = 32;
 
-// SAFETY: `sysconf` has no preconditions.
+// SAFETY: `sysconf` takes no pointers, is thread-safe and has no preconditions. POSIX requires `_SC_PAGESIZE`.
 static PAGE_LEN: LazyLock<usize> = LazyLock::new(|| unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize);
 
 /// The contents of a new instance's memory.
@@ -25,7 +34,7 @@ pub(super) struct Image {
     pages: Box<[OnceLock<Page>]>,
 }
 
-/// `None` for zeros.
+/// The contents of a page, or `None` if the page contains only zeros.
 type Page = Option<Box<[u8]>>;
 
 fn page_of(bytes: &[u8]) -> Page {
@@ -33,7 +42,8 @@ fn page_of(bytes: &[u8]) -> Page {
 }
 
 impl Image {
-    /// Of the memory of an instance that has not run. What instantiation wrote is not in the mapping, so it is copied.
+    /// Creates the image from the memory of an instance that has not run yet. Copies the pages that instantiation
+    /// wrote, because the mapping does not contain them.
     pub(super) fn of(memory: &[u8]) -> Result<Self, DiscardReason> {
         let page_len = *PAGE_LEN;
         let pages: Box<[_]> = (0..memory.len() / page_len).map(|_| OnceLock::new()).collect();
@@ -45,10 +55,10 @@ impl Image {
         Ok(Self { pages })
     }
 
-    /// Makes the memory of an instance equal to the image, after an invocation. Returns the number of bytes that it wrote.
+    /// Makes an instance's memory equal to the image after an invocation. Returns the number of bytes written.
     ///
     /// # Errors
-    /// The memory is then in no defined state.
+    /// If the memory has grown, has too many dirty pages, or a system call fails. Its contents are then unspecified.
     pub(super) fn write_to(
         &self,
         memory: &mut [u8],
@@ -83,9 +93,9 @@ impl Image {
 #[derive(Default)]
 pub(super) struct DirtyPages {
     numbers: Vec<Range<usize>>,
-    /// Their length in bytes.
+    /// The total size of the pages, in bytes.
     len: usize,
-    /// Those of the thread that scanned, before it did.
+    /// The fault count of the scanning thread, read just before the scan.
     faults: Option<Faults>,
 }
 
@@ -125,7 +135,7 @@ mod tests {
 
     const PAGES: usize = 64;
 
-    /// A memory of zeros that was restored after writes to its first page, until that needed no scan.
+    /// A zeroed memory whose first page was written and restored repeatedly, until a restore skipped the scan.
     struct Restored {
         memory: &'static mut [u8],
         image: Image,
@@ -139,7 +149,9 @@ mod tests {
                 libc::PROT_READ | libc::PROT_WRITE,
                 libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
             );
-            // SAFETY: the mapping is new, and is never unmapped.
+            // SAFETY: `from_raw_parts_mut` requires `len` initialized bytes that nothing else references for `'static`.
+            // The kernel chooses an unused address and zeroes the pages, the assertion rules out failure, and the
+            // mapping is never unmapped.
             let memory = unsafe {
                 let start = libc::mmap(std::ptr::null_mut(), len, access, flags, -1, 0);
                 assert_ne!(start, libc::MAP_FAILED);
@@ -151,7 +163,7 @@ mod tests {
                 dirty: DirtyPages::default(),
             };
             let is_settled = (0..100).any(|_| {
-                // A scan would remove it.
+                // This empty range is a marker that a scan would remove.
                 this.dirty.numbers.push(0..0);
                 this.memory[0] = 1;
                 this.assert_restored(ran_on);

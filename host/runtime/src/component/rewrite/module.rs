@@ -1,4 +1,16 @@
-//! Reads and changes one core module of a valid component. Additions go to the ends of their sections, so no index changes.
+//! Reads and rewrites one core module of a valid component.
+//!
+//! [`Module::read`] collects the mutable globals and the positions of `memory.size` and `memory.grow`. It rejects a
+//! module that has a start function or can modify a table or a segment. [`Module::rewrite`] then changes the module
+//! according to its roles:
+//!
+//! - The module that defines the memory exports it as [`MEMORY`], and its initial size increases by the reserve.
+//! - The module that grows the memory gets the globals `spare` and `withheld` (see [`Reserve`]). `memory.size` becomes
+//!   `memory.size - spare`. `memory.grow` becomes a call of a function that takes pages from `spare`, and grows the
+//!   real memory only if the reserve is too small.
+//! - A module that has mutable globals, including those two, exports [`RESET`].
+//!
+//! New entries are appended to their sections, so existing indices do not change.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -12,13 +24,13 @@ use wasmparser::{BinaryReader, FunctionBody, MemoryType, Operator, Parser, Paylo
 
 use super::{NotRestorable, sections};
 
-/// The added function that sets all globals to their initial values. It takes the pages of the reserve that the next
-/// invocation must not use, and returns those that the last one used.
+/// The name of the added function that sets all globals to their initial values. The function takes the number of
+/// reserve pages that the next invocation must not use, and returns the number that the last invocation used.
 pub(super) const RESET: &str = "weft:reset";
-/// The added export of the memory.
+/// The name under which the memory is exported.
 pub(super) const MEMORY: &str = "weft:memory";
 
-/// The order of sections, which is not that of their ids.
+/// The order of sections in a module, which differs from the order of their IDs.
 const ORDER: [SectionId; 13] = {
     use SectionId::{
         Code, Data, DataCount, Element, Export, Global, Import, Memory, Start, Table, Tag, Type,
@@ -40,19 +52,19 @@ const ORDER: [SectionId; 13] = {
     ]
 };
 
-/// What matters of a module.
+/// The parts of a core module that the rewrite needs.
 #[derive(Default)]
 pub(super) struct Module<'a> {
     bytes: &'a [u8],
-    /// The memories that it defines.
+    /// The memories that the module defines.
     pub(super) memories: Vec<MemoryType>,
-    /// Whether it has `memory.size` or `memory.grow`.
+    /// Whether the module uses `memory.size` or `memory.grow`.
     pub(super) uses_size: bool,
     // The sizes of its index spaces.
     types: u32,
     functions: u32,
     globals: u32,
-    /// The mutable globals that it defines, with the instructions of their initial values.
+    /// The index of each mutable global that the module defines, with the instructions of its initializer.
     mutable: Vec<(u32, &'a [u8])>,
     bodies: Vec<Body>,
 }
@@ -68,16 +80,16 @@ enum SizeUse {
     Grow,
 }
 
-/// The part of a module in its component.
+/// The changes that a module needs because of its role in the component.
 #[derive(Clone, Copy)]
 pub(super) struct Changes {
-    /// If it defines the memory: the pages of the reserve.
+    /// The pages in the reserve, if this module defines the memory.
     pub(super) added_pages: Option<u64>,
-    /// If it grows the memory: the same.
+    /// The pages in the reserve, if this module grows the memory.
     pub(super) reserve: Option<u64>,
 }
 
-/// An entry for the end of a section.
+/// An entry to append to a section.
 struct Added {
     section: SectionId,
     bytes: Vec<u8>,
@@ -180,7 +192,7 @@ impl<'a> Module<'a> {
         Ok(split_number(&bytes)?.1.to_vec())
     }
 
-    /// The code section, in which the memory has the size that it would have without a reserve.
+    /// Encodes the code section, with `memory.size` and `memory.grow` replaced so that they hide the reserve.
     fn code(&self, reserve: Reserve) -> Vec<u8> {
         let (mut section, mut code) = (Vec::new(), Vec::new());
         self.bodies.len().encode(&mut section);
@@ -306,15 +318,15 @@ impl Body {
     }
 }
 
-/// The reserve, and the indices of what is added to the module that grows the memory.
+/// The size of the reserve, and the indices of the items that are added to the module that grows the memory.
 #[derive(Clone, Copy)]
 struct Reserve {
     pages: i32,
-    /// The global with the pages that are not used yet.
+    /// The global that counts the unused pages of the reserve.
     spare: u32,
-    /// The global with those of them that are beyond the actor's limit.
+    /// The global that counts the reserve pages that exceed the actor's memory limit.
     withheld: u32,
-    /// The function in the place of `memory.grow`.
+    /// The function that replaces `memory.grow`.
     grow: u32,
 }
 
@@ -337,7 +349,8 @@ impl Reserve {
             .global_set(spare);
         code.local_get(size).return_().end();
 
-        // If only withheld pages are missing, one page is requested, so that the host refuses it and knows why.
+        // Grow the real memory by the pages that the reserve lacks. If the request fails only because pages are
+        // withheld, ask for one page, so that the host denies it and records that the memory limit was reached.
         code.local_get(wanted).global_get(spare).i32_sub().i32_const(1);
         code.local_get(wanted).global_get(spare).i32_gt_u().select();
         code.memory_grow(0).i32_const(-1).i32_eq().if_(BlockType::Empty);
@@ -349,7 +362,7 @@ impl Reserve {
 }
 
 impl Added {
-    /// Creates the section if there is none.
+    /// Appends the entry to its section, and creates the section if necessary.
     fn append_to(self, sections: &mut Vec<(u8, Cow<'_, [u8]>)>) -> Result<(), NotRestorable> {
         let id = self.section as u8;
         let rank = |id| ORDER.iter().position(|other| *other as u8 == id);
@@ -368,7 +381,7 @@ impl Added {
     }
 }
 
-/// The number that `bytes` begin with, and the rest.
+/// Splits `bytes` into a leading LEB128 number and the rest.
 fn split_number(bytes: &[u8]) -> Result<(u32, &[u8]), NotRestorable> {
     let mut reader = BinaryReader::new(bytes, 0);
     Ok((
@@ -377,7 +390,8 @@ fn split_number(bytes: &[u8]) -> Result<(u32, &[u8]), NotRestorable> {
     ))
 }
 
-/// A module whose reset calls those of `count` others, which it imports by their numbers.
+/// Builds a module whose reset function calls the reset functions of `count` other instances and sums their results. It
+/// imports them from modules named `0`, `1` and so on.
 pub(super) fn calling_all(count: usize) -> wasm_encoder::Module {
     let (mut types, mut imports, mut function) =
         (TypeSection::new(), ImportSection::new(), Function::new([]));
