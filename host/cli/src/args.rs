@@ -51,9 +51,9 @@ pub(super) fn show_bytes(bytes: u64) -> String {
 /// [`Profile`] as the value of a flag.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum ProfileArg {
-    /// 4 GiB of address space for each memory, so that no bounds checks are needed; up to 20,000 instances.
+    /// Reserve 4 GiB of address space for each Wasm memory, which avoids bounds checks. Allows up to 20,000 instances.
     Fast,
-    /// 512 MiB of address space for each memory, and explicit bounds checks; up to 100,000 instances.
+    /// Reserve 512 MiB of address space for each Wasm memory, and use bounds checks. Allows up to 100,000 instances.
     Dense,
 }
 

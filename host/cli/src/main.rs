@@ -44,7 +44,12 @@ use crate::commands::deploy::apply;
     arg_required_else_help = true
 )]
 #[command(
-    after_help = "Examples:\n  weft new shop --lang rust          create a project\n  weft dev                           build and serve it, again at each save\n  weft up hello.wasm                 serve a component at http://127.0.0.1:8080/\n  weft inspect hello.wasm            show its imports and exports\n  weft deploy app.yaml               deploy an app to the running host\n  weft plan app.yaml                 show what a deploy would change\n  weft rollback shop                 deploy the revision before the current one again\n  weft get links                     list the targets of imports\n  weft link put shop/catalog wasi:keyvalue --to scratch\n  weft call pricing shop:api/pricing.rule-name\n  weft secret put shop/db-password < password.txt\n  weft top                           show what is slow and what fails\n  weft logs -f                       follow the log of the running host\n  weft host --nats nats://10.0.0.1 --name eu-1 --label region=eu    join a lattice\n  weft actor place catalog --host eu-1\n  weft drain eu-1                    make a host safe to stop\n  weft doctor                        check which system settings limit a host\n\nExit codes: 0 success, 1 failure, 2 invalid command line or configuration, 3 refused file, name or\nlink, 4 port, folder or other local resource not available, 5 no host answers."
+    after_help = "Examples:\n  weft new shop --lang rust          create a project\n  weft dev                           build and serve it, and rebuild it on each save\n  weft up hello.wasm                 serve a component at http://127.0.0.1:8080/\n  weft inspect hello.wasm            show a component's imports and exports\n  weft deploy app.yaml               deploy an app to the running host\n  weft plan app.yaml                 show what a deploy would change\n  weft rollback shop                 go back to the previous revision\n  weft get links                     list what each actor's imports are linked to\n  weft link put shop/catalog wasi:keyvalue --to scratch\n  weft call pricing shop:api/pricing.rule-name\n  weft secret put shop/db-password < password.txt\n  weft top                           show which actors are slow or failing\n  weft logs -f                       follow the log of the running host\n  weft host --nats nats://10.0.0.1 --name eu-1 --label region=eu    join a lattice\n  weft actor place catalog --host eu-1\n  weft drain eu-1                    make a host safe to stop\n  weft doctor                        check which system settings limit a host\n\n\
+        An actor is a WebAssembly component that is deployed under a name. An app is a set of actors that\n\
+        one YAML manifest declares. A host is a `weft` process that runs actors, and a lattice is a group\n\
+        of hosts that are connected through NATS.\n\n\
+        Exit codes: 0 success; 1 failure; 2 invalid command line or configuration; 3 a file, name or link\n\
+        was rejected; 4 a port, folder or other local resource is unavailable; 5 no host responds."
 )]
 struct Cli {
     /// Format of results and errors.
@@ -58,86 +63,118 @@ struct Cli {
 enum Command {
     #[command(flatten)]
     Project(project::Command),
-    /// Convert a manifest of Spin or of wasmCloud 1.x.
+    /// Convert a Spin or wasmCloud 1.x manifest to a Weft manifest.
     Import(import::Import),
-    /// Start a host and serve apps and components.
+    /// Start a standalone host and serve apps or components.
+    ///
+    /// A host is the process that runs actors (deployed WebAssembly components). A standalone host needs no other
+    /// server. To connect several hosts, use `weft host`.
     Up(Box<up::Up>),
-    /// Run a command component to its end.
+    /// Run a command-line component until it exits.
     Run(run::Run),
-    /// Start a host that joins a lattice.
+    /// Start a host that joins a lattice (a cluster of hosts).
+    ///
+    /// A host is the process that runs actors (deployed WebAssembly components). A lattice is the group of hosts that
+    /// share a NATS account and a lattice name.
     Host(Box<host::HostCommand>),
-    /// Show the imports and exports of a component, without compiling or running it.
+    /// Show the imports and exports of a WebAssembly component.
+    ///
+    /// The component is neither compiled nor run.
     Inspect(inspect::Inspect),
-    /// Deploy an app or a component to the running host.
+    /// Deploy an app or a component to a running host or lattice.
+    ///
+    /// An app is a set of actors, stores and routes that one YAML file, the manifest, declares. Each deploy that
+    /// changes the app creates a new revision (a numbered version of the app).
     Deploy(apply::Deploy),
     /// Show what a deploy would change, without deploying it.
     Plan(plan::Plan),
-    /// List the revisions of an app: who deployed what and when.
+    /// List the revisions of an app, with who deployed them and when.
+    ///
+    /// A revision is a numbered version of an app. Each deploy that changes the app creates a revision.
     History(revision::History),
-    /// Deploy an earlier revision of an app again.
+    /// Roll an app back to an earlier revision.
     Rollback(revision::Rollback),
     /// Follow, pause, resume, promote or abort the rollout of an app.
+    ///
+    /// A rollout moves calls to a new revision of an app in steps, and rolls back automatically if too many calls fail.
     Rollout(rollout::RolloutArgs),
-    /// List who changed what and when, and what the lattice did by itself.
+    /// List changes made by users and automatic actions of Weft.
     Events(events::EventsArgs),
     /// Run a scheduled call now, in addition to its regular times.
     #[command(subcommand)]
     Schedule(schedule::Command),
-    /// List what is deployed: apps, actors, providers, links, hosts, conditions and more.
+    /// List apps, actors, providers, links, hosts and other objects.
     Get(get::Get),
     /// Call an exported function of an actor.
     Call(call::CallArgs),
-    /// Place actors on hosts.
+    /// Choose manually which hosts run an actor.
     Actor(actor::Actor),
-    /// Make a host safe to stop: what only it runs or stores gets another host.
+    /// Move actors and data off a host so that it is safe to stop.
     Drain(drain::Drain),
-    /// Stop placing new actors on a host. The actors that run there stay.
+    /// Stop placing new actors on a host.
+    ///
+    /// Actors that already run on the host stay there. Actors without a placement run on every host, including a
+    /// cordoned host. To move actors off the host, use `weft drain`.
     Cordon(cordon::OfHost),
-    /// Let a host that was cordoned or drained get actors again.
+    /// Allow actors to be placed on a cordoned or drained host again.
     Uncordon(cordon::OfHost),
-    /// Create, list and revoke tokens of the admin API.
+    /// Create, list and revoke access tokens for the admin API.
     #[command(subcommand)]
     Token(token::Command),
-    /// Change the controllers of a lattice, and export, import or restore everything that is deployed.
+    /// Manage controllers; back up and restore what is deployed.
+    ///
+    /// The control store records everything that is deployed in a lattice (a cluster of hosts). Controllers are the
+    /// hosts that replicate the control store and accept changes to it. Every other host keeps a copy.
     Controller(controller::Controller),
-    /// Change the target of an actor's import at run time.
+    /// Change what an actor's import is linked to, at run time.
+    ///
+    /// A link connects an interface that an actor imports to a provider (a store or message broker), to another actor,
+    /// or to a list of allowed network destinations.
     Link(link::Link),
-    /// Store, list and delete secrets, and manage the keys that decrypt them.
+    /// Manage secrets and the root keys that decrypt them.
     Secret(secret::SecretArgs),
-    /// Back up, restore or move the data of a provider, or cancel its migration.
+    /// Back up, restore or move the data of a provider (a store).
+    ///
+    /// A provider is a named store or message broker in an app. Its backend, such as `sqlite` or `redis`, determines
+    /// where the data is.
     Provider(provider::Provider),
     /// Set or delete the quota of a namespace.
+    ///
+    /// A namespace is a group of apps. Its quota limits the resources that these apps can use on each host.
     Quota(quota::QuotaArgs),
-    /// Delete an app from the running host, or forget a host that is gone.
+    /// Delete an app, or remove an offline host from the host list.
     Delete(delete::Delete),
-    /// Send a component to the running host or to a registry.
+    /// Upload a component to a running host or to an OCI registry.
     Push(push::Push),
-    /// List the components that the running host stores, or delete unused ones.
+    /// List the components that a host stores, or delete unused ones.
     Artifacts(artifacts::ArtifactsArgs),
     /// Check manifests and their components, without a host.
     Validate(validate::Validate),
     /// Print the JSON Schema of manifests, for editors.
     Schema,
-    /// Print the log of the running host or of a lattice.
+    /// Print the log of one host or of all hosts in a lattice.
     Logs(logs::Logs),
-    /// Show rates, errors and durations of all hosts as they change.
+    /// Show live call rates, errors and latencies across all hosts.
     Top(top::Top),
-    /// Open a page that shows what is wrong, and who calls whom.
+    /// Open the web console, which shows problems and call graphs.
     Console(console::ConsoleArgs),
-    /// Draw what a request did on all hosts.
+    /// Show the trace of one request across all hosts.
     Trace(trace::TraceArgs),
-    /// Print the invocations of an actor with their arguments and results.
+    /// Print the calls of an actor with their arguments and results.
     Spy(spy::SpyArgs),
-    /// Write a flame graph of where an actor spends processor time.
+    /// Write a flame graph of an actor's CPU time.
     Profile(profile::ProfileArgs),
     #[command(flatten)]
     Stores(stores::Command),
-    /// Deliver dead messages again.
+    /// Redeliver dead messages, whose handler failed too often.
     #[command(subcommand)]
     Messages(messages::Command),
-    /// Check which settings of this machine limit a host, and what is about to break in a lattice.
+    /// Check this machine's settings and the health of a lattice.
+    ///
+    /// Reports system settings that would limit a host on this machine, and problems that are likely to cause failures
+    /// in a running lattice.
     Doctor(doctor::Doctor),
-    /// Print a completion script for a shell.
+    /// Print a shell completion script.
     Completions(completions::Completions),
     /// Write the manual pages into a folder, for packages.
     #[command(hide = true)]

@@ -12,9 +12,9 @@ use crate::failure::{Exit, Failure};
 /// The format of results, errors and log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// Text for people.
+    /// Human-readable text.
     Text,
-    /// JSON for programs.
+    /// Machine-readable JSON.
     Json,
 }
 

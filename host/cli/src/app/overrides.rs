@@ -10,12 +10,12 @@ use crate::failure::{Exit, Failure};
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Overrides {
-    /// File that overrides parts of the manifest, for example for staging. Maps are merged key by key, anything else is
-    /// replaced, and null removes a key. Paths of components are relative to the manifest. May be repeated.
+    /// YAML file that overrides parts of the manifest, for example for staging. Maps are merged key by key, other
+    /// values are replaced, and null removes a key. Component paths are relative to the manifest. May be repeated.
     #[arg(long = "overlay", value_name = "FILE")]
     overlays: Vec<PathBuf>,
-    /// Override one value, after all files: `--set actors.front.limits.timeout=5s`. Put quotes around a key that has a dot.
-    /// May be repeated.
+    /// Override one value of the manifest, after all overlays: `--set actors.front.limits.timeout=5s`. Put double
+    /// quotes around a key that contains a dot. May be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
 }

@@ -13,13 +13,15 @@ use crate::failure::{Exit, Failure};
 /// The flags for OCI registries: the user, and registries without TLS.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct RegistryArgs {
-    /// User of the OCI registry; WEFT_REGISTRY_PASSWORD sets the password. By default that of `docker login` or `podman login`.
+    /// User name for the OCI registry. Set the password in WEFT_REGISTRY_PASSWORD. By default, the credentials from
+    /// `docker login` or `podman login` are used.
     #[arg(long, value_name = "NAME", env = USER)]
     registry_user: Option<String>,
-    /// OCI registry to use without TLS; may be repeated. Registries on this machine are, unless they have a CA.
+    /// OCI registry to access without TLS; may be repeated. Registries on this machine are accessed without TLS unless
+    /// a certificate authority is configured for them.
     #[arg(long = "plain-http", value_name = "HOST:PORT", env = PLAIN, value_delimiter = ',')]
     plain: Vec<String>,
-    /// PEM file with the certificate authority of a private OCI registry.
+    /// PEM file with the CA certificate of a private OCI registry.
     #[arg(long, value_name = "FILE", env = CA)]
     registry_ca: Option<std::path::PathBuf>,
 }

@@ -59,16 +59,16 @@ pub(crate) struct HostArgs(HostFlags);
 /// name a lattice: a flag overrides any variable.
 #[derive(Debug, clap::Args)]
 struct HostFlags {
-    /// Data folder of the host.
+    /// Data folder of a host on this machine. The command connects to the Unix socket in this folder.
     #[arg(long, value_name = "DIR", default_value = ".weft", env = "WEFT_DATA")]
     data: PathBuf,
-    /// Address of a host's admin API over TCP, which its --admin sets. WEFT_TOKEN has the token.
+    /// Connect over TCP to a host that was started with --admin at this address. Set the access token in WEFT_TOKEN.
     #[arg(long, value_name = "HOST:PORT", env = "WEFT_SERVER")]
     server: Option<String>,
     #[command(flatten)]
     lattice: LatticeArgs,
-    /// With --nats: namespace that the command is limited to. It only needs the right to publish to
-    /// weft.LATTICE.api.read.NAME, and for changes to weft.LATTICE.api.write.NAME.
+    /// With --nats: restrict the command to this namespace. The NATS user then needs permission to publish only to
+    /// weft.LATTICE.api.read.NAME and, for changes, to weft.LATTICE.api.write.NAME.
     #[arg(long, value_name = "NAME", env = "WEFT_NAMESPACE")]
     namespace: Option<String>,
 }

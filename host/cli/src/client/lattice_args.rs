@@ -23,11 +23,11 @@ pub(crate) struct LatticeArgs(LatticeFlags);
 /// the variable of another one. [`LatticeArgs`] drops that variable instead.
 #[derive(Debug, Clone, clap::Args)]
 struct LatticeFlags {
-    /// URL of a NATS server of the lattice, for example nats://10.0.0.1:4222; may be repeated. WEFT_NATS_TOKEN sets a
-    /// token.
+    /// URL of a NATS server that connects the lattice (the cluster of hosts), such as nats://10.0.0.1:4222; may be
+    /// repeated. For token authentication, set WEFT_NATS_TOKEN.
     #[arg(long, value_name = "URL", env = "WEFT_NATS", value_delimiter = ',')]
     nats: Vec<String>,
-    /// Name of the lattice.
+    /// Name of the lattice. Lattices with different names can share NATS servers.
     #[arg(long, value_name = "NAME", default_value = "default", env = "WEFT_LATTICE")]
     lattice: String,
     /// NATS credentials file.
@@ -36,10 +36,10 @@ struct LatticeFlags {
     /// File with the seed of a NATS nkey.
     #[arg(long, value_name = "FILE", env = "WEFT_NATS_NKEY")]
     nats_nkey: Option<PathBuf>,
-    /// CA certificates for the NATS server, a PEM file. Also makes TLS mandatory.
+    /// PEM file with the CA certificates that verify the NATS server. Setting it makes TLS mandatory.
     #[arg(long, value_name = "FILE", env = "WEFT_NATS_CA")]
     nats_ca: Option<PathBuf>,
-    /// Client certificate for the NATS server and its key, two PEM files.
+    /// Client certificate and private key for connecting to NATS, as two PEM files.
     #[arg(long, value_name = "CERT:KEY", env = "WEFT_NATS_CERT")]
     nats_cert: Option<String>,
 }

@@ -19,43 +19,51 @@ use crate::output::{Output, print, print_json, print_stderr, with_progress};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft deploy app.yaml\n  weft deploy hello.wasm                at /, or at /hello if another app has the route /\n  weft deploy app.yaml --dry-run        show what would change\n  weft deploy app.yaml --overlay staging.yaml --set actors.front.config.mode=test\n  weft deploy app.yaml --copy           also migrate data to the backends in the file\n\nComponents that the host lacks are sent first. A manifest that is already deployed changes nothing\nand keeps links that were changed at run time; a changed manifest resets them. What the host can't\napply is listed as conditions: the rest of the app is deployed nevertheless, and the host retries.\n\nThe exit code is 1 if a new revision fails its probes or the bounds of its rollout; the previous one\nhas all calls then."
+    after_help = "Examples:\n  weft deploy app.yaml\n  weft deploy hello.wasm                serve it at /, or at /hello if another app uses /\n  weft deploy app.yaml --dry-run        show what would change\n  weft deploy app.yaml --overlay staging.yaml --set actors.front.config.mode=test\n  weft deploy app.yaml --copy           also migrate data to the backends in the file\n\n\
+        The command first uploads any components that the host is missing. Deploying an unchanged manifest\n\
+        does nothing, and keeps links that were changed with `weft link`. Deploying a changed manifest\n\
+        resets those links.\n\n\
+        If the host cannot apply part of the app, it deploys the rest, reports the problem as a condition\n\
+        (see `weft get conditions`), and retries.\n\n\
+        The exit code is 1 if the new revision fails its probes (health checks) or exceeds the failure\n\
+        thresholds of its rollout. The previous revision then serves all calls."
 )]
 pub(crate) struct Deploy {
-    /// Manifest (.yaml) or component (.wasm, oci://...). A component is deployed as an app with its name.
+    /// Manifest (.yaml) or component (.wasm, oci://...). A component is deployed as an app that is named after it.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Show what would change, without deploying it. Components are still sent, to check the links.
+    /// Show what would change, without deploying it. Components are still uploaded, so that the host can check the
+    /// links.
     #[arg(long)]
     dry_run: bool,
-    /// Deploy only if the app was not changed since `weft plan` printed this index.
+    /// Deploy only if the app has not changed since `weft plan` printed this index.
     #[arg(long, value_name = "INDEX", conflicts_with = "copy")]
     expect: Option<u64>,
-    /// Replace the current revision at once, without probes and the steps of its rollout.
+    /// Replace the current revision immediately, skipping the probes and the steps of the rollout.
     #[arg(long)]
     immediate: bool,
-    /// Have the new revision probed, and give it no calls until `weft rollout resume`.
+    /// Run the probes of the new revision, but send it no calls until you run `weft rollout resume`.
     #[arg(long, conflicts_with = "immediate")]
     paused: bool,
-    /// Don't wait for the end of the rollout.
+    /// Return without waiting for the rollout to finish.
     #[arg(long)]
     detach: bool,
-    /// First migrate the data of each key-value, sql and blob-store provider whose backend or address changes.
+    /// Before deploying, copy the data of each key-value, sql or blob-store provider whose backend or address changes.
     ///
-    /// Actors can use the providers meanwhile. The host copies all data, holds writes for a moment while it copies what
-    /// was written since, and switches the provider. No acknowledged write is lost. If this command is interrupted, the
-    /// host continues: run it again to wait for the end.
+    /// Actors can use the providers during the copy. The host copies all data, briefly blocks writes while it copies
+    /// the latest changes, and then switches the provider. No acknowledged write is lost. If this command is
+    /// interrupted, the host continues; run the command again to wait for the result.
     #[arg(long, conflicts_with = "dry_run")]
     copy: bool,
-    /// With --copy: overwrite and delete keys, rows and objects of the app that the new backend already has.
+    /// With --copy: overwrite or delete any of the app's keys, rows and objects that already exist in the new backend.
     #[arg(long, requires = "copy")]
     replace: bool,
-    /// With --copy: don't wait for hosts that took part and can't be reached. Writes that they acknowledge meanwhile
-    /// are lost.
+    /// With --copy: do not wait for participating hosts that are unreachable. Writes that those hosts acknowledge
+    /// during the copy are lost.
     #[arg(long, requires = "copy")]
     force: bool,
-    /// With --copy: copy the tables of a Postgres schema even though other parts of the database stay behind, such as other
-    /// schemas and functions.
+    /// With --copy: copy the tables of a Postgres schema even if the database contains objects that are not copied,
+    /// such as functions or other schemas.
     #[arg(long, requires = "copy")]
     leave_behind: bool,
     /// What to do with schema migrations that an earlier version of Weft skipped in a database. Without this option they
@@ -72,7 +80,7 @@ pub(crate) struct Deploy {
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Skipped {
-    /// Run the files.
+    /// Run the skipped migration files.
     Run,
     /// Record the files as done without running them, because their changes were made in another way.
     Record,

@@ -12,7 +12,10 @@ use crate::table::{Column, moment, or_dash, table, text};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft artifacts\n  weft artifacts gc --dry-run         list components that no app uses\n  weft artifacts gc                   delete them\n\nComponents that an app uses, or used in its last revision with other components, are pinned: they\nare never deleted. Of the others a host keeps the most recently used, up to --artifact-bytes of\n`weft up`.",
+    after_help = "Examples:\n  weft artifacts\n  weft artifacts gc --dry-run         list components that no app uses\n  weft artifacts gc                   delete them\n\n\
+        A component is pinned if an app uses it now, or used it before the app's components last changed.\n\
+        Pinned components are never deleted. A host also keeps the most recently used unpinned components,\n\
+        up to the size that its --artifact-bytes flag sets.",
     args_conflicts_with_subcommands = true
 )]
 pub(crate) struct ArtifactsArgs {

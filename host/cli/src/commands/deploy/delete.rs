@@ -28,17 +28,22 @@ pub(crate) struct Delete {
 
 #[derive(Debug, clap::Subcommand)]
 enum What {
-    /// Delete an app with its actors, links, providers and routes. The data of its providers stays on disk.
+    /// Delete an app with its actors, links, providers and routes.
+    ///
+    /// The data of the app's providers is not deleted.
     #[command(
-        after_help = "Examples:\n  weft delete app shop\n  weft delete app default/shop\n  weft delete app app.yaml               the app that this file deployed\n\nIf the host is stopped, the app is deleted in its data folder."
+        after_help = "Examples:\n  weft delete app shop\n  weft delete app default/shop\n  weft delete app app.yaml               delete the app that this file declares\n\n\
+            If the host is not running, the command deletes the app directly from the host's data folder."
     )]
     App {
-        /// Name or file of the app; a short name if it is unique.
+        /// Name of the app, or the file that it was deployed from. The namespace can be omitted if the name is unique.
         name: String,
         #[command(flatten)]
         host: HostArgs,
     },
-    /// Forget a host that is gone. Otherwise it is listed for a day.
+    /// Remove a host that is permanently offline from the host list.
+    ///
+    /// Otherwise, `weft get hosts` lists the host for one day.
     Host(crate::commands::operate::cordon::OfHost),
 }
 

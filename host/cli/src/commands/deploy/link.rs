@@ -18,28 +18,31 @@ pub(crate) struct Link {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Link an actor's import to a provider, to another actor, or to HTTP addresses.
+    /// Link an actor's import to a provider, an actor or HTTP addresses.
     ///
-    /// New invocations use the new target, running ones finish on the old one. The link lasts until a changed manifest
-    /// of the app is deployed, and `weft get links` shows it as drift.
+    /// New calls use the new target, and running calls finish on the old target. The link lasts until a changed
+    /// manifest of the app is deployed. Until then, `weft get links` shows it as drift (a difference from the
+    /// manifest).
     #[command(
         after_help = "Examples:\n  weft link put catalog wasi:keyvalue --to scratch\n  weft link put catalog wasi:keyvalue --to goods --bucket items\n  weft link put catalog wasi:keyvalue --link-name cache --to scratch\n  weft link put orders shop:pricing/pricing --to pricing-sale\n  weft link put orders wasi:http/outgoing-handler --allow https://api.example.com --allow http://127.0.0.1:9000\n\nShort names are looked up in the actor's own app first."
     )]
     Put(Put),
-    /// Delete a link. Calls through it fail until it is put again, or a changed manifest of the app is deployed.
+    /// Delete a link.
+    ///
+    /// Calls through the import fail until you run `weft link put` or deploy a changed manifest of the app.
     #[command(after_help = "Examples:\n  weft link delete orders wasi:http/outgoing-handler")]
     Delete(Delete),
 }
 
 #[derive(Debug, clap::Args)]
 struct Put {
-    /// Actor whose import is linked; a short name if it is unique.
+    /// Actor whose import to link, as NAMESPACE/APP/ACTOR. APP/ACTOR or ACTOR is enough if it is unique.
     actor: String,
-    /// Import to link: wasi:keyvalue for all interfaces of a package, shop:pricing/pricing for one.
+    /// Import to link: a whole package, such as wasi:keyvalue, or one interface, such as shop:pricing/pricing.
     interface: LinkKey,
     #[command(flatten)]
     named: Named,
-    /// Provider or actor that serves the import.
+    /// Provider (a store or message broker) or actor that serves the import.
     #[arg(
         long,
         value_name = "NAME",
@@ -47,13 +50,13 @@ struct Put {
         conflicts_with = "allow"
     )]
     to: Option<String>,
-    /// Bucket that the actor gets, whichever name it opens.
+    /// Always give the actor this bucket, regardless of the bucket name that it opens.
     #[arg(long, requires = "to")]
     bucket: Option<String>,
     /// Share keys with other apps that use the provider.
     #[arg(long, requires = "to")]
     shared: bool,
-    /// Address that HTTP requests may go to, for example https://api.example.com; may be repeated.
+    /// Address that the actor is allowed to send HTTP requests to, such as https://api.example.com; may be repeated.
     #[arg(long, value_name = "URL", value_parser = allow)]
     allow: Vec<AllowPattern>,
     #[command(flatten)]
@@ -62,9 +65,9 @@ struct Put {
 
 #[derive(Debug, clap::Args)]
 struct Delete {
-    /// Actor whose link is deleted; a short name if it is unique.
+    /// Actor whose link to delete, as NAMESPACE/APP/ACTOR. APP/ACTOR or ACTOR is enough if it is unique.
     actor: String,
-    /// Import of the link, as `weft get links` shows it.
+    /// Import whose link to delete, as `weft get links` shows it.
     interface: LinkKey,
     #[command(flatten)]
     named: Named,
@@ -74,7 +77,7 @@ struct Delete {
 
 #[derive(Debug, clap::Args)]
 struct Named {
-    /// Name of the link, for actors that choose links by name; the same as INTERFACE#NAME.
+    /// Name of the link, for actors that select among several links by name. Equivalent to INTERFACE#NAME.
     #[arg(long, value_name = "NAME")]
     link_name: Option<String>,
 }

@@ -17,7 +17,10 @@ pub(crate) const CHANGES: u8 = 1;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft plan app.yaml\n  weft plan app.yaml --exit-code         exit code 1 if something would change\n  weft deploy app.yaml --expect 42       deploy it if nobody has changed the app since the plan\n\nThe difference is that of two manifests: of what is deployed, and of the file. Both have components\nby their digests, and *** for secrets. Components that the host lacks are sent, to check the links."
+    after_help = "Examples:\n  weft plan app.yaml\n  weft plan app.yaml --exit-code         exit code 1 if something would change\n  weft deploy app.yaml --expect 42       deploy it if nobody has changed the app since the plan\n\n\
+        The output is a diff between the deployed manifest and the file. It shows components as digests\n\
+        and secrets as ***. Components that the host is missing are uploaded, so that it can check the\n\
+        links."
 )]
 pub(crate) struct Plan {
     /// Manifest (.yaml) or component (.wasm, oci://...).

@@ -15,13 +15,17 @@ use crate::output::{Output, print, print_json, with_progress};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft push hello.wasm             prints its digest, for `component` in a manifest\n  weft push hello.wasm --to oci://ghcr.io/me/hello:1.0\n  weft push oci://ghcr.io/me/hello:1.0\n\nThe host checks and compiles the component before the command returns, so that everything it stores\ncan run. It deletes components that no app uses when they take too much space; see `weft artifacts`."
+    after_help = "Examples:\n  weft push hello.wasm             prints its digest, for `component` in a manifest\n  weft push hello.wasm --to oci://ghcr.io/me/hello:1.0\n  weft push oci://ghcr.io/me/hello:1.0\n\n\
+        The host validates and compiles the component before the command returns, so every stored\n\
+        component can run. The host deletes unused components when they take too much space; see `weft\n\
+        artifacts`."
 )]
 pub(crate) struct Push {
-    /// Component to push: a file, or oci://REGISTRY/REPOSITORY:TAG. A folder becomes an artifact for `files`.
+    /// Component to push: a file, or oci://REGISTRY/REPOSITORY:TAG. A folder is packed into an artifact that `files` in
+    /// a manifest can refer to.
     #[arg(value_name = "FILE")]
     source: String,
-    /// Reference to push to, in a registry and not on a host. Prints the reference with its digest.
+    /// Push to this OCI registry reference instead of to a host, and print the reference with its digest.
     #[arg(long, value_name = "oci://REGISTRY/REPOSITORY:TAG")]
     to: Option<String>,
     #[command(flatten)]

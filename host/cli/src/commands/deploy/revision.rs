@@ -11,10 +11,11 @@ use crate::table::{Column, or_dash, table, text};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft history shop\n  weft get app shop --manifest --revision 7\n\nThe 10 revisions before the current one are retained, with their components."
+    after_help = "Examples:\n  weft history shop\n  weft get app shop --manifest --revision 7\n\n\
+        Weft keeps the current revision and the 10 revisions before it, including their components."
 )]
 pub(crate) struct History {
-    /// Name of the app; a short name if it is unique.
+    /// Name of the app, as NAMESPACE/APP. APP alone is enough if it is unique.
     app: String,
     #[command(flatten)]
     host: HostArgs,
@@ -22,12 +23,14 @@ pub(crate) struct History {
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft rollback shop\n  weft rollback shop --to 7\n  weft rollback shop --dry-run\n\nCode, limits, configuration, links and triggers become those of that revision, as a new one. Data of\nproviders stays as it is, and so do secrets."
+    after_help = "Examples:\n  weft rollback shop\n  weft rollback shop --to 7\n  weft rollback shop --dry-run\n\n\
+        A rollback creates a new revision with the code, limits, configuration, links and triggers of the\n\
+        earlier revision. It does not change secrets or the data in stores."
 )]
 pub(crate) struct Rollback {
-    /// Name of the app; a short name if it is unique.
+    /// Name of the app, as NAMESPACE/APP. APP alone is enough if it is unique.
     app: String,
-    /// Number of the revision, as `weft history` lists it. By default the one before the current one.
+    /// Revision to roll back to, as `weft history` lists it. Defaults to the previous revision.
     #[arg(long, value_name = "NUMBER")]
     to: Option<u64>,
     /// Show what would change, without deploying it.

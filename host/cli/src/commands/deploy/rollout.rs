@@ -23,7 +23,8 @@ const WAITING_MAX: usize = 10;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft rollout status shop         follow it to its end\n  weft rollout pause shop\n  weft rollout abort shop\n  weft get rollouts\n\n`weft deploy` begins a rollout, as `rollout` in the manifest describes it."
+    after_help = "Examples:\n  weft rollout status shop         wait for the rollout to finish\n  weft rollout pause shop\n  weft rollout abort shop\n  weft get rollouts\n\n\
+        `weft deploy` starts a rollout. The `rollout` section of the manifest configures it."
 )]
 pub(crate) struct RolloutArgs {
     #[command(subcommand)]
@@ -32,21 +33,27 @@ pub(crate) struct RolloutArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Follow the rollout to its end. The exit code is 1 if it is undone.
+    /// Show the progress of a rollout until it finishes.
+    ///
+    /// The exit code is 1 if the new revision is rolled back.
     Status(App),
-    /// Stay at the current step. A revision that exceeds its bounds is still undone.
+    /// Pause a rollout at its current step.
+    ///
+    /// The new revision is still rolled back if it exceeds the rollout's failure thresholds.
     Pause(App),
     /// Continue a paused rollout, from the start of its current step.
     Resume(App),
-    /// Give all calls to the new revision, without the remaining steps. Its probes must have passed.
+    /// Send all calls to the new revision, skipping the remaining steps.
+    ///
+    /// The revision must have passed its probes (health checks).
     Promote(App),
-    /// Give all calls back to the previous revision.
+    /// Stop a rollout and send all calls to the previous revision.
     Abort(App),
 }
 
 #[derive(Debug, clap::Args)]
 struct App {
-    /// Name of the app; a short name if it is unique.
+    /// Name of the app, as NAMESPACE/APP. APP alone is enough if it is unique.
     app: String,
     #[command(flatten)]
     host: HostArgs,

@@ -27,22 +27,28 @@ pub(crate) struct SecretArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Store a secret, or the next version of one. It takes effect at once, without a restart.
+    /// Create or update a secret.
     ///
-    /// The value is read from stdin or a file, and encrypted before it is sent. A line end at the end of a text is
-    /// removed.
+    /// The value is read from stdin or a file, and is encrypted before it is sent. If the value is text, a trailing
+    /// newline is removed. The new value takes effect immediately, without a restart.
     #[command(
-        after_help = "Examples:\n  weft secret put shop/db-password < password.txt\n  weft secret put shop/tls-key --from-file key.pem\n  pass show shop/db | weft secret put db-password\n\nName a new secret with its app; for an existing one the short name is enough. A manifest refers to\nit as ${secret:db-password} in a provider's config, or as secret:db-password in an actor's secrets."
+        after_help = "Examples:\n  weft secret put shop/db-password < password.txt\n  weft secret put shop/tls-key --from-file key.pem\n  pass show shop/db | weft secret put db-password\n\n\
+            The name of a new secret must include its app. For an existing secret, the short name is enough. A\n\
+            manifest refers to the secret as ${secret:db-password} in a provider's `config`, or as\n\
+            secret:db-password in an actor's `secrets`."
     )]
     Put(Put),
-    /// List secrets: names, versions and what uses them, never values.
+    /// List the names, versions and users of secrets, without values.
     List {
         #[command(flatten)]
         host: HostArgs,
     },
-    /// Delete a secret. Actors lose it at once; an open provider keeps the value, and the host reports a condition.
+    /// Delete a secret.
+    ///
+    /// Actors lose access immediately. A provider that is already open keeps using the value, and the host reports the
+    /// missing secret in `weft get conditions`.
     Delete {
-        /// Name of the secret; a short name if it is unique.
+        /// Name of the secret, as NAMESPACE/APP/NAME. APP/NAME or NAME is enough if it is unique.
         name: String,
         #[command(flatten)]
         host: HostArgs,
@@ -52,7 +58,9 @@ enum Command {
         #[command(subcommand)]
         command: KeyCommand,
     },
-    /// Encrypt all secrets to the newest root key. Run it after `weft secret key new`, once every host has the file.
+    /// Re-encrypt all secrets with the newest root key.
+    ///
+    /// Run this after `weft secret key new`, once every host has the updated key file.
     Reseal {
         #[command(flatten)]
         host: HostArgs,
@@ -61,13 +69,13 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 struct Put {
-    /// Name of the secret: APP/NAME or NAMESPACE/APP/NAME; for an existing one also NAME, if it is unique.
+    /// Name of the secret, as APP/NAME or NAMESPACE/APP/NAME. For an existing secret, NAME is enough if it is unique.
     name: String,
     /// File to read the value from; by default stdin.
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
-    /// Public key to encrypt with, as `weft secret key show` prints it; by default the one that the host returns. For
-    /// networks where someone else could answer in the host's place.
+    /// Public key to encrypt with, as `weft secret key show` prints it. By default, the host is asked for the key. Set
+    /// this on networks where an attacker could impersonate the host.
     #[arg(long, value_name = "KEY", env = "WEFT_PUBLIC_KEY")]
     public_key: Option<Recipient>,
     #[command(flatten)]
@@ -76,12 +84,18 @@ struct Put {
 
 #[derive(Debug, clap::Subcommand)]
 enum KeyCommand {
-    /// Add a new root key to a file, which is created (0600) if it is missing. The newest key encrypts, all decrypt.
+    /// Add a new root key to a key file.
+    ///
+    /// If the file does not exist, it is created with mode 0600. The newest key encrypts new secrets, and all keys in
+    /// the file can decrypt.
     #[command(
-        after_help = "Examples:\n  weft secret key new --root-key lattice.key      create the first key, or rotate\n\nCopy the file to every host of the lattice (weft host --root-key FILE), and keep a copy apart from\nthe data: whoever has it can read every secret, and without it none can be read."
+        after_help = "Examples:\n  weft secret key new --root-key lattice.key      create the first key, or rotate\n\n\
+            Copy the file to every host of the lattice (`weft host --root-key FILE`), and back it up\n\
+            separately from the data. Anyone who has the file can read every secret. If the file is lost, no\n\
+            secret can be read."
     )]
     New(KeyFile),
-    /// Print the ids of the root keys in a file, and the public half of the newest, which encrypts secrets.
+    /// Print the ids of the root keys and the newest key's public key.
     Show(KeyFile),
 }
 

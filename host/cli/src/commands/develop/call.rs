@@ -13,15 +13,17 @@ use crate::output::{Output, print, print_json};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft call pricing shop:pricing/pricing.price '\"tea\", 3'\n  weft call catalog shop:catalog/catalog.put '{id: \"tea\", price: 250, tags: [\"hot\"], note: none}'\n  weft call default/shop/catalog shop:catalog/catalog@1.0.0.list --timeout 2s --output json\n\nArguments and results are in WAVE\n(https://github.com/bytecodealliance/wasm-tools/tree/main/crates/wasm-wave):\ntrue, -1, 0.5, 'x', \"text\", [1, 2], {field: 1}, (1, \"a\"), some(1), none, ok(1), err(\"why\"),\ncase, case(1), {flag}.\nTrailing arguments of the type option can be omitted. If a call fails, the command exits with 1 and\nreports whether the call may have run."
+    after_help = "Examples:\n  weft call pricing shop:pricing/pricing.price '\"tea\", 3'\n  weft call catalog shop:catalog/catalog.put '{id: \"tea\", price: 250, tags: [\"hot\"], note: none}'\n  weft call default/shop/catalog shop:catalog/catalog@1.0.0.list --timeout 2s --output json\n\nArguments and results are written in WAVE, a text format for WebAssembly values\n(https://github.com/bytecodealliance/wasm-tools/tree/main/crates/wasm-wave):\ntrue, -1, 0.5, 'x', \"text\", [1, 2], {field: 1}, (1, \"a\"), some(1), none, ok(1), err(\"why\"),\ncase, case(1), {flag}.\n\
+        Trailing arguments of type `option` can be omitted. If the call fails, the command exits with code\n\
+        1 and reports whether the function may have run."
 )]
 pub(crate) struct CallArgs {
-    /// Name of the actor; a short name if it is unique.
+    /// Name of the actor, as NAMESPACE/APP/ACTOR. APP/ACTOR or ACTOR is enough if it is unique.
     actor: String,
     /// Interface and function, for example shop:pricing/pricing.price. The interface's version is optional.
     #[arg(value_name = "INTERFACE.FUNCTION", value_parser = function)]
     function: (String, String),
-    /// Arguments in WAVE, separated by commas.
+    /// Arguments, separated by commas, in the WAVE format that is described below.
     #[arg(default_value = "", allow_hyphen_values = true)]
     args: String,
     /// Time limit of the call. The actor's own limit applies if it is shorter.

@@ -9,7 +9,7 @@ use crate::output::print;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  weft completions bash > ~/.local/share/bash-completion/completions/weft")]
 pub(crate) struct Completions {
-    /// Shell that the script is for.
+    /// Shell to generate the script for.
     shell: Shell,
 }
 

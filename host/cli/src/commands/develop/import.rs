@@ -12,10 +12,13 @@ use crate::table::text;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft import spin.toml > app.yaml\n  weft import wadm.yaml > app.yaml\n\nPrints the manifest; save it beside the original, as paths of components stay relative. What is\nleft to do, and what behaves differently, is listed on stderr and in comments."
+    after_help = "Examples:\n  weft import spin.toml > app.yaml\n  weft import wadm.yaml > app.yaml\n\n\
+        The command prints the Weft manifest. Save it in the same folder as the original, because\n\
+        component paths stay relative. Remaining manual steps and differences in behavior are listed on\n\
+        stderr, and as comments in the output."
 )]
 pub(crate) struct Import {
-    /// Manifest of Spin (.toml) or of wadm.
+    /// Spin manifest (.toml) or wasmCloud wadm manifest (.yaml).
     file: PathBuf,
 }
 

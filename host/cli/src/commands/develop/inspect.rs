@@ -18,12 +18,12 @@ use crate::output::{Output, print, print_json};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft inspect hello.wasm\n  weft inspect hello.wasm --output json\n  weft inspect carts.wasm --data .weft                    also list the providers for its imports\n  weft inspect carts.wasm --nats nats://10.0.0.1:4222     the same for a lattice"
+    after_help = "Examples:\n  weft inspect hello.wasm\n  weft inspect hello.wasm --output json\n  weft inspect carts.wasm --data .weft                    also list the providers for its imports\n  weft inspect carts.wasm --nats nats://10.0.0.1:4222     list the providers of a lattice instead"
 )]
 pub(crate) struct Inspect {
     /// Component to inspect (.wasm, oci://...).
     file: PathBuf,
-    /// Data folder of a running host, to list its providers for each import.
+    /// Data folder of a running host. Lists the host's providers (stores and brokers) that could serve each import.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     #[command(flatten)]

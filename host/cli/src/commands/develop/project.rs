@@ -30,16 +30,22 @@ const MANIFEST: &str = "app.yaml";
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Create a project: an app with one actor and a test.
+    /// Create a project that contains an app with one actor and a test.
+    ///
+    /// An actor is a WebAssembly component that is deployed under a name. The project's manifest, app.yaml, declares
+    /// the app: its actors, stores and routes.
     New(new::New),
     /// Add an actor to the project.
     Add(add::Add),
-    /// List the interfaces of stores and services, or add one to an actor.
+    /// List the WIT interfaces that Weft offers, or add one to an actor.
+    ///
+    /// WIT is the language that describes the imports and exports of a WebAssembly component. Actors import these
+    /// interfaces to use stores and services.
     #[command(subcommand)]
     Wit(wit::Command),
-    /// Build the actors whose sources have changed, and check their links.
+    /// Build the actors whose sources changed, and validate the app.
     Build(build::Build),
-    /// Build and serve the project, and rebuild it whenever a file changes.
+    /// Build and serve the project, and rebuild it when a file changes.
     Dev(dev::Dev),
     /// Run the project's tests against a host with empty stores.
     Test(test::Test),
@@ -59,7 +65,7 @@ pub(crate) fn run(command: &Command, output: Output) -> Result<ExitCode, Failure
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ProjectArgs {
-    /// Manifest of the project; by default app.yaml in this folder or one above it.
+    /// Manifest of the project. Defaults to app.yaml in the current folder or the nearest parent folder.
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
 }

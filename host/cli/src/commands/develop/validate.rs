@@ -15,7 +15,10 @@ use crate::output::{Output, print, print_json, print_stderr};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft validate app.yaml\n  weft validate apps/*/app.yaml\n\nChecks manifests and the components that they name, interface types included, without a host. To\ncheck them against what is deployed, use `weft deploy --dry-run`. If anything is wrong, the command\nlists all faults and exits with 3."
+    after_help = "Examples:\n  weft validate app.yaml\n  weft validate apps/*/app.yaml\n\n\
+        Checks manifests and the components that they refer to, including interface types. No host is\n\
+        needed. To check a manifest against what is deployed, use `weft deploy --dry-run`. The command\n\
+        lists all errors, and exits with code 3 if there are any."
 )]
 pub(crate) struct Validate {
     /// Manifests to check.

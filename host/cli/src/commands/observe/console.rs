@@ -33,13 +33,15 @@ use crate::output::Output;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft console\n  weft console --nats nats://10.0.0.1:4222\n  weft console --no-open --allow-host console.example.com    behind a proxy with TLS\n\nEach printed link signs in one browser, which gets the rights of this command."
+    after_help = "Examples:\n  weft console\n  weft console --nats nats://10.0.0.1:4222\n  weft console --no-open --allow-host console.example.com    behind a proxy with TLS\n\n\
+        Each printed link signs in one browser. That browser gets the same permissions as this command."
 )]
 pub(crate) struct ConsoleArgs {
-    /// Address of the page, which has no TLS; port 0 selects a free one.
+    /// Address to serve the console on, without TLS; port 0 selects a free port.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8070")]
     listen: SocketAddr,
-    /// Host name by which browsers may reach the page, besides addresses and localhost; may be repeated.
+    /// Host name that browsers may use to reach the console, in addition to IP addresses and localhost; may be
+    /// repeated.
     #[arg(long, value_name = "NAME")]
     allow_host: Vec<http::uri::Authority>,
     /// Only print the link, and don't open it in a browser.

@@ -13,10 +13,11 @@ use crate::table::text;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft doctor\n  weft doctor --profile dense --output json\n  weft doctor --nats nats://10.0.0.1:4222\n\nIf a host answers, all hosts of its lattice are checked too."
+    after_help = "Examples:\n  weft doctor\n  weft doctor --profile dense --output json\n  weft doctor --nats nats://10.0.0.1:4222\n\n\
+        If the command can reach a running host, it also checks all hosts in that host's lattice."
 )]
 pub(crate) struct Doctor {
-    /// Engine profile that the host would use.
+    /// Memory profile of the Wasm engine that the host would use.
     #[arg(long, value_enum, default_value_t = ProfileArg::Fast)]
     profile: ProfileArg,
     #[command(flatten)]

@@ -15,15 +15,17 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft events\n  weft events shop -f\n  weft events --tail 5000 --output json      all that are retained, one on each line\n\nA line has the time, the app, who did it, and what. `weft` is the lattice itself."
+    after_help = "Examples:\n  weft events\n  weft events shop -f\n  weft events --tail 5000 --output json      all retained events, one per line\n\n\
+        Each line shows the time, the app, who acted, and what happened. Automatic actions are attributed\n\
+        to `weft`."
 )]
 pub(crate) struct EventsArgs {
-    /// Only events of the app with this name.
+    /// Show only the events of this app.
     app: Option<String>,
-    /// Continue with new events.
+    /// Keep running, and print new events as they occur.
     #[arg(short, long)]
     follow: bool,
-    /// Number of past events.
+    /// Number of past events to show.
     #[arg(long, value_name = "N", default_value_t = 100)]
     tail: usize,
     #[command(flatten)]

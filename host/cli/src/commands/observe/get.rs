@@ -23,40 +23,42 @@ use crate::table::{Column, joined, moment, or_dash, print_table, print_unanswere
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft get actors\n  weft get links catalog          links of one actor; DRIFT marks those changed at run time\n  weft get conditions             what could not be applied, or does not work\n  weft get traces --failed --actor pricing --over 100ms\n  weft get messages --dead\n  weft get apps --output json\n\nA name may be short (catalog, shop/catalog) if it is unique. docs/api.md describes the JSON output."
+    after_help = "Examples:\n  weft get actors\n  weft get links catalog          links of one actor; DRIFT marks links changed at run time\n  weft get conditions             current problems, with their reasons\n  weft get traces --failed --actor pricing --over 100ms\n  weft get messages --dead\n  weft get apps --output json\n\n\
+        A name can be shortened (catalog, shop/catalog) if it is unique. docs/api.md describes the JSON\n\
+        output."
 )]
 pub(crate) struct Get {
     /// Kind of objects to list.
     #[arg(value_enum)]
     kind: Kind,
-    /// Name of the object to show. For links, subscriptions and watches: the name of their actor; for artifacts: an
-    /// actor or a digest; for conditions: their subject.
+    /// Name of the object to show. For links, subscriptions and watches, give the name of their actor. For artifacts,
+    /// give an actor or a digest. For conditions, give the object that they concern.
     name: Option<String>,
-    /// With `apps` and a name: print the manifest of what is deployed, with `***` for secrets.
+    /// With `apps` and a name: print the deployed manifest, with `***` in place of secrets.
     #[arg(long, requires = "name")]
     manifest: bool,
-    /// With --manifest: of this revision, which `weft history` lists.
+    /// With --manifest: print the manifest of this revision, as `weft history` lists it.
     #[arg(long, value_name = "NUMBER", requires = "manifest")]
     revision: Option<u64>,
     /// With `capacity`: utilization of hosts to plan for, such as 70%. Default: the host's --capacity-target.
     #[arg(long, value_name = "PERCENT", value_parser = crate::args::utilization)]
     target: Option<u8>,
-    /// With `traces` and `messages`: only those of this actor.
+    /// With `traces` or `messages`: list only entries for this actor.
     #[arg(long, value_name = "NAME", conflicts_with = "name")]
     actor: Option<String>,
-    /// With `traces`: only those that failed.
+    /// With `traces`: list only failed requests.
     #[arg(long)]
     failed: bool,
-    /// With `traces`: only those that took longer, such as 100ms.
+    /// With `traces`: list only requests that took longer than this, such as 100ms.
     #[arg(long, value_name = "DURATION", value_parser = crate::args::duration)]
     over: Option<std::time::Duration>,
-    /// With `messages`: the dead ones. Others can't be listed.
+    /// With `messages`: list dead messages, whose handler failed too often. Other messages cannot be listed.
     #[arg(long)]
     dead: bool,
-    /// With `messages` of an actor: show their bodies. This is recorded as an event.
+    /// With `messages` and an actor: show the message bodies. This access is recorded in `weft events`.
     #[arg(long)]
     payloads: bool,
-    /// With `traces` and `messages`: how many to list, up to 1000. Default: 50.
+    /// With `traces` or `messages`: maximum number of entries, up to 1000. Default: 50.
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     #[command(flatten)]
@@ -68,54 +70,54 @@ pub(crate) enum Kind {
     /// Apps, with their revisions and who deployed them.
     #[value(alias = "app")]
     Apps,
-    /// Actors, with the revision that this host runs.
+    /// Actors (deployed components), with the revision that the host runs.
     #[value(alias = "actor")]
     Actors,
-    /// Providers, with their state and the actors that are linked to them.
+    /// Providers (stores and message brokers), with their state and the actors that are linked to them.
     #[value(alias = "provider")]
     Providers,
-    /// Targets of the actors' imports, and whether they were changed at run time.
+    /// Links: the target of each actor's imports, and whether it was changed at run time.
     #[value(alias = "link")]
     Links,
     /// Subscriptions: which messages go to which actor.
     #[value(alias = "subscription")]
     Subscriptions,
-    /// Watches: which actor is notified of changes of which keys.
+    /// Watches: which actor is notified when which keys change.
     #[value(alias = "watch")]
     Watches,
     /// Hosts of the lattice.
     #[value(alias = "host")]
     Hosts,
-    /// Controllers: the hosts that share the control store, and whether they may be stopped.
+    /// Controllers (the hosts that replicate the record of what is deployed), and whether each is safe to stop.
     #[value(alias = "controller")]
     Controllers,
-    /// Secrets: names, versions and what uses them, never values.
+    /// The names, versions and users of secrets, without values.
     #[value(alias = "secret")]
     Secrets,
-    /// Quotas of namespaces on each host, and what this host has refused.
+    /// The per-host quota of each namespace, and how much the host has rejected.
     #[value(alias = "quota")]
     Quotas,
-    /// Components that hosts store, which hosts have them, and what pins them.
+    /// Stored components, the hosts that store them, and the apps that keep them from being deleted.
     #[value(alias = "artifact")]
     Artifacts,
-    /// Conditions: what could not be applied or does not work, with reasons.
+    /// Conditions: parts of apps or hosts that could not be applied or do not work, with the reasons.
     #[value(alias = "condition")]
     Conditions,
-    /// The last rollout of each app: how far it is, or why it was undone.
+    /// The latest rollout of each app, with its progress or the reason why it was rolled back.
     #[value(alias = "rollout")]
     Rollouts,
-    /// Schedules, with their last results and next ticks.
+    /// Schedules, with their last results and next run times.
     #[value(alias = "schedule")]
     Schedules,
-    /// Hosts that each region has and needs.
+    /// The current and the recommended number of hosts in each region.
     Capacity,
-    /// Tokens of the admin API, with their roles.
+    /// Access tokens for the admin API, with their roles.
     #[value(alias = "token")]
     Tokens,
-    /// Recent requests, and older ones that failed or were slow.
+    /// Traces of recent requests, and of older requests that failed or were slow.
     #[value(alias = "trace")]
     Traces,
-    /// Messages that their handlers have failed at too often.
+    /// Dead messages, whose handler failed too often.
     #[value(alias = "message")]
     Messages,
 }

@@ -13,22 +13,26 @@ use crate::output::{Output, print, print_stderr};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft logs -f\n  weft logs --invocation 5d0c3c1a9f0e\n  weft logs --tail 20 --actor default/hello/hello --output json\n  weft logs -f --actor catalog --nats nats://10.0.0.1:4222      on all hosts\n  weft logs --host eu-2 --nats nats://10.0.0.1:4222\n\nWith --nats the command prints the lines of all hosts, with the host's name and in each host's\norder; with --namespace only those of the namespace's actors. A reader that is too slow misses\nlines, and a line reports how many."
+    after_help = "Examples:\n  weft logs -f\n  weft logs --invocation 5d0c3c1a9f0e\n  weft logs --tail 20 --actor default/hello/hello --output json\n  weft logs -f --actor catalog --nats nats://10.0.0.1:4222      on all hosts\n  weft logs --host eu-2 --nats nats://10.0.0.1:4222\n\n\
+        With --nats, the command prints the lines of all hosts, each with its host's name. The lines of\n\
+        each host are in order. With --namespace, it prints only the lines of that namespace's actors. If\n\
+        the output is read too slowly, lines are dropped and a message reports how many."
 )]
 pub(crate) struct Logs {
     /// Print new lines as they arrive.
     #[arg(short, long)]
     follow: bool,
-    /// Actor whose lines are printed; a short name if it is unique. By default all lines.
+    /// Print only the lines of this actor. A short name is enough if it is unique.
     #[arg(long, value_name = "NAME")]
     actor: Option<String>,
-    /// Id in an error or a log line: prints the calls of that request, its cause, and its lines of all hosts.
+    /// Invocation id from an error or a log line. Prints that request's calls, the cause of any failure, and its log
+    /// lines from all hosts.
     #[arg(long, value_name = "ID")]
     invocation: Option<String>,
-    /// Maximum number of past lines of each host; by default all that it still has.
+    /// Maximum number of past lines from each host. By default, all buffered lines are printed.
     #[arg(long, value_name = "N")]
     tail: Option<usize>,
-    /// Host of the lattice whose lines are printed.
+    /// Print only the lines of this host of the lattice.
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
     #[command(flatten)]

@@ -23,15 +23,18 @@ type Stacks = BTreeMap<Vec<String>, u64>;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft profile pricing --seconds 10\n  weft profile shop/images --to images.folded\n\nSamples the actor's running guests each millisecond. `weft trace` shows where they wait."
+    after_help = "Examples:\n  weft profile pricing --seconds 10\n  weft profile shop/images --to images.folded\n\n\
+        Samples the actor's running instances every millisecond. To see where an actor waits instead of\n\
+        computing, use `weft trace`."
 )]
 pub(crate) struct ProfileArgs {
     /// Name of the actor.
     actor: String,
-    /// How long to sample.
+    /// How long to sample, in seconds.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=600))]
     seconds: u16,
-    /// File to write; by default ACTOR.svg. One that ends with .folded gets folded stacks, for tools such as speedscope.
+    /// File to write; by default ACTOR.svg. If the name ends in .folded, the file contains folded stacks for tools such
+    /// as speedscope.
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
     #[command(flatten)]

@@ -15,18 +15,20 @@ use crate::table::{micros, text};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft spy pricing\n  weft spy orders --hide customer,address --count 5\n\nFields that look like credentials are always hidden. A token needs the right of\n`weft token create --payloads`, and each use is listed by `weft events`."
+    after_help = "Examples:\n  weft spy pricing\n  weft spy orders --hide customer,address --count 5\n\n\
+        Fields that look like credentials are always hidden. If you use a token, it needs the permission\n\
+        that `weft token create --payloads` grants. Each use of this command is recorded in `weft events`."
 )]
 pub(crate) struct SpyArgs {
-    /// The actor; a short name if it is unique.
+    /// Name of the actor, as NAMESPACE/APP/ACTOR. APP/ACTOR or ACTOR is enough if it is unique.
     actor: String,
-    /// Also hide fields whose name has one of these words.
+    /// Also hide fields whose name contains one of these words.
     #[arg(long, value_name = "WORD", value_delimiter = ',')]
     hide: Vec<String>,
-    /// Maximum number of invocations per second and host, up to 100.
+    /// Maximum number of calls to print per second from each host, up to 100.
     #[arg(long, value_name = "N", default_value_t = 10)]
     rate: u64,
-    /// Stop after this many invocations.
+    /// Stop after this many calls.
     #[arg(long, value_name = "N")]
     count: Option<std::num::NonZeroU64>,
     /// Stop after this time, at most 1h.

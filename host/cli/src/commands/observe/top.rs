@@ -28,10 +28,11 @@ const ROWS_MAX: usize = 5_000;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft top\n  weft top calls --sort p99 --window 10m\n  weft top routes --once\n\nWithout a terminal, and with --output json, it prints once."
+    after_help = "Examples:\n  weft top\n  weft top calls --sort p99 --window 10m\n  weft top routes --once\n\n\
+        If the output is not a terminal, or with --output json, the command prints once and exits."
 )]
 pub(crate) struct Top {
-    /// What the rows are.
+    /// Kind of object to show in each row.
     #[arg(value_enum, ignore_case = true, default_value_t = View::Actors)]
     view: View,
     /// Time over which calls are counted, at most 1h.
@@ -40,10 +41,10 @@ pub(crate) struct Top {
     /// Column by which rows are sorted.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Sort::Errors)]
     sort: Sort,
-    /// Only rows whose name has this text.
+    /// Show only rows whose name contains this text.
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
-    /// Print the table once.
+    /// Print the table once and exit.
     #[arg(long)]
     once: bool,
     #[command(flatten)]

@@ -16,10 +16,12 @@ const INDENT_MAX: usize = 20;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft trace 5d0c3c1a9f0e\n  weft get traces --failed      lists ids\n\nHosts have the spans of their last requests in memory, and for longer those that failed or were\nslow. `→` marks a call or an operation as its caller saw it."
+    after_help = "Examples:\n  weft trace 5d0c3c1a9f0e\n  weft get traces --failed      list the ids of failed requests\n\n\
+        Hosts keep the spans of recent requests in memory. They keep failed and slow requests for longer.\n\
+        `→` marks a call or a store operation as measured by its caller."
 )]
 pub(crate) struct TraceArgs {
-    /// Id of a trace, or the `invocation` of an error or a log line. The first 8 digits are enough.
+    /// Trace id, or the `invocation` id from an error or a log line. The first 8 digits are enough.
     id: String,
     #[command(flatten)]
     host: HostArgs,

@@ -16,19 +16,23 @@ pub(crate) struct Actor {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Place an actor on a host. An actor runs on every host until it is placed, then only where it is placed.
+    /// Place an actor on a host.
+    ///
+    /// By default, an actor runs on every host. Once it is placed, it runs only on the hosts where it is placed.
     #[command(
         after_help = "Examples:\n  weft actor place catalog --host eu-1\n  weft actor place shop/catalog --host eu-2"
     )]
     Place(Placement),
-    /// Remove an actor's placement on a host. Without its last placement an actor runs on every host again.
+    /// Remove an actor's placement from a host.
+    ///
+    /// When its last placement is removed, the actor runs on every host again.
     #[command(after_help = "Examples:\n  weft actor unplace catalog --host eu-1")]
     Unplace(Placement),
 }
 
 #[derive(Debug, clap::Args)]
 struct Placement {
-    /// Name of the actor; a short name if it is unique.
+    /// Name of the actor, as NAMESPACE/APP/ACTOR. APP/ACTOR or ACTOR is enough if it is unique.
     actor: String,
     /// Name of the host, as `weft get hosts` shows it. The host may be offline.
     #[arg(long = "host", value_name = "NAME")]

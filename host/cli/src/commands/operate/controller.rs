@@ -25,12 +25,14 @@ pub(crate) struct Controller {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Write everything that is deployed to a file, from which `import` restores it.
+    /// Back up everything that is deployed to a file.
     ///
-    /// The file has the records of the control store and all deployed components. It does not have the data of providers, nor
-    /// the root keys of secrets. Only its owner can read it, since records may contain passwords.
+    /// The file contains the records of the control store and all deployed components, and `weft controller import`
+    /// restores it. It does not contain the data of providers or the root keys that decrypt secrets. Only the file's
+    /// owner can read it, because records may contain passwords.
     #[command(
-        after_help = "Examples:\n  weft controller export lattice.tar\n  weft controller export lattice.tar --nats nats://10.0.0.1:4222\n\nAny host can answer. A file of this name is replaced once the new one is complete."
+        after_help = "Examples:\n  weft controller export lattice.tar\n  weft controller export lattice.tar --nats nats://10.0.0.1:4222\n\n\
+            Any host can serve the export. An existing file is replaced only after the new file is complete."
     )]
     Export {
         /// File to write.
@@ -38,55 +40,67 @@ enum Command {
         #[command(flatten)]
         host: HostArgs,
     },
-    /// Replace everything that is deployed with what `export` wrote to a file.
+    /// Replace everything that is deployed with an exported file.
     ///
-    /// Use this after all controllers were lost, or to move a lattice elsewhere. The file is checked before anything is
-    /// changed. Prints what it lacks, such as the data of providers that is stored on one host.
+    /// Use this after all controllers were lost, or to move a lattice elsewhere. The file is verified before anything
+    /// is changed. The command lists what you must restore separately, such as provider data that was stored on a host.
     #[command(
-        after_help = "Examples:\n  weft controller import lattice.tar\n  weft controller import lattice.tar --replace\n\nThe lattice must have a single controller. The others can join it again after the import."
+        after_help = "Examples:\n  weft controller import lattice.tar\n  weft controller import lattice.tar --replace\n\n\
+            The lattice must have exactly one controller. Other controllers can rejoin after the import."
     )]
     Import {
         /// File to read.
         file: PathBuf,
-        /// Also replace records that the lattice has. The controller keeps its own in control.redb.before.
+        /// Import even if the lattice already has records. The controller saves its previous records in
+        /// control.redb.before.
         #[arg(long)]
         replace: bool,
         #[command(flatten)]
         host: HostArgs,
     },
-    /// Replace a controller that is gone for good by another one.
+    /// Replace a permanently lost controller with a new controller.
     #[command(
-        after_help = "Examples:\n  weft controller replace eu-2 eu-4\n\nStart the new host with --controller first; `weft get controllers` shows it as a learner. The command may be\nrepeated."
+        after_help = "Examples:\n  weft controller replace eu-2 eu-4\n\n\
+            First start the new host with --controller. `weft get controllers` then shows it as a learner (a\n\
+            controller that does not vote yet). It is safe to run this command again."
     )]
     Replace {
-        /// Name of the host that is gone.
+        /// Name of the lost controller.
         #[arg(value_name = "DEAD")]
         name: String,
-        /// Name of the host that takes its place.
+        /// Name of the host that replaces it.
         #[arg(value_name = "NEW")]
         by: String,
         #[command(flatten)]
         host: HostArgs,
     },
-    /// Continue with one controller after the majority of them was lost.
+    /// Continue with one controller after a majority of them was lost.
     ///
-    /// Run this on the stopped host whose records are to be used: `weft get hosts` shows which host has applied the most. That
-    /// host need not have been a controller. Changes that only the lost controllers had are gone. Make sure first that those
-    /// controllers are down and not just cut off, because otherwise both sides accept changes.
+    /// First make sure that the lost controllers are down and not just unreachable, because otherwise both sides will
+    /// accept changes.
+    ///
+    /// Choose the host with the newest records (the highest APPLIED in `weft get hosts`), stop it, and run this command
+    /// on its machine. The host does not need to have been a controller. Changes that only the lost controllers stored
+    /// are lost.
     #[command(
-        after_help = "Examples:\n  weft controller recover --data /var/lib/weft\n\nThen start the host again. Controllers that come back join it, and keep their previous store in\ncontrol.redb.before."
+        after_help = "Examples:\n  weft controller recover --data /var/lib/weft\n\n\
+            Then start the host again with --controller. Controllers that come back join this host, and save\n\
+            their previous records in control.redb.before."
     )]
     Recover {
         /// Data folder of the stopped host.
         #[arg(long, value_name = "DIR", env = "WEFT_DATA")]
         data: PathBuf,
-        /// File whose records are taken, if the folder contains both. Default: the one with the newer records.
+        /// File to take the records from, if the folder contains both files. Defaults to the file with the newer
+        /// records.
         #[arg(long, value_enum)]
         from: Option<RecordsFile>,
     },
-    /// Remove a host from the controllers.
+    /// Remove a host from the set of controllers.
     #[command(
-        after_help = "Examples:\n  weft controller remove eu-2\n\nThe host keeps running with a copy. It joins again if it is restarted with --controller."
+        after_help = "Examples:\n  weft controller remove eu-2\n\n\
+            The host keeps running as an ordinary host, with a copy of the control store. It becomes a\n\
+            controller again if you restart it with --controller."
     )]
     Remove {
         /// Name of the host.
@@ -94,7 +108,9 @@ enum Command {
         #[command(flatten)]
         host: HostArgs,
     },
-    /// Make another controller the leader, which decides the order of changes.
+    /// Make another controller the leader.
+    ///
+    /// The leader is the controller that decides the order of changes.
     #[command(after_help = "Examples:\n  weft controller transfer eu-2")]
     Transfer {
         /// Name of the host.
@@ -102,24 +118,28 @@ enum Command {
         #[command(flatten)]
         host: HostArgs,
     },
-    /// Replace the controller's records with the newest copy that another host has.
+    /// Restore the controller's records from another host's copy.
     ///
-    /// Use this after the controller's disk was lost, or an old copy of its data folder was restored.
+    /// Use this after the controller's disk was lost, or after its data folder was restored from an old backup.
     #[command(
-        after_help = "Examples:\n  weft controller restore\n  weft controller restore --from eu-2\n\nThe other hosts keep serving meanwhile. `weft get conditions` reports when this command is needed."
+        after_help = "Examples:\n  weft controller restore\n  weft controller restore --from eu-2\n\n\
+            The other hosts keep serving during the restore. `weft get conditions` reports when this command\n\
+            is needed."
     )]
     Restore {
-        /// Name of the host whose copy is used; by default the host with the newest one.
+        /// Name of the host whose copy to use. Defaults to the host with the newest copy.
         #[arg(long, value_name = "NAME")]
         from: Option<String>,
         #[command(flatten)]
         host: HostArgs,
     },
-    /// Replace the records of all other hosts with the controller's.
+    /// Overwrite the records of all other hosts with the controller's.
     ///
-    /// Use this to start over with an empty controller, or to add a host that was in another lattice.
+    /// Use this to start over with an empty controller, or to add a host that belonged to another lattice.
     #[command(
-        after_help = "Examples:\n  weft controller reset\n\nApps, secrets and tokens that only the other hosts know are removed. Each of those hosts keeps its\nprevious records in the file records.before."
+        after_help = "Examples:\n  weft controller reset\n\n\
+            This removes all apps, secrets and tokens that the controller does not know. Each of the other\n\
+            hosts saves its previous records in the file records.before."
     )]
     Reset {
         #[command(flatten)]
@@ -130,9 +150,9 @@ enum Command {
 /// A file of the data folder that contains records.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum RecordsFile {
-    /// `control.redb`, from the host's time as a controller.
+    /// `control.redb`, which the host wrote while it was a controller.
     Store,
-    /// `records`, from the host's time as a plain host.
+    /// `records`, which the host wrote while it was not a controller.
     Copy,
 }
 

@@ -29,16 +29,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft drain eu-2                  what runs only there gets another host\n  weft drain eu-2 --move-data      the same for data that only this host has\n\nThe exit code is 0 once the host can be stopped without a loss: no actor is placed there any more, it\nhas no data of providers, and the other controllers have a majority. Actors that run on every host\ncontinue on this one until it is stopped. The host stays cordoned, also after a restart, until\n`weft uncordon`. The command can be interrupted and run again."
+    after_help = "Examples:\n  weft drain eu-2                  move the actors that run only on eu-2\n  weft drain eu-2 --move-data      also move the data that is stored on eu-2\n\n\
+        The exit code is 0 once the host is safe to stop: no actor is placed on it, it stores no provider\n\
+        data, and the other controllers form a majority without it. Actors that run on every host keep\n\
+        running on this host until it stops.\n\n\
+        The host stays cordoned (no actors are placed on it), even after a restart, until you run `weft\n\
+        uncordon`. It is safe to interrupt this command and run it again."
 )]
 pub(crate) struct Drain {
     /// Name of the host, as `weft get hosts` shows it.
     #[arg(value_name = "HOST")]
     name: HostName,
-    /// Also move the data of providers that is stored on this host, while actors use it.
+    /// Also move the provider data that is stored on this host. Actors can use the data during the move.
     #[arg(long)]
     move_data: bool,
-    /// Leave that data on the host, for a short restart. Calls that need it fail while the host is away.
+    /// Leave provider data on the host, for a short restart. Calls that need the data fail while the host is offline.
     #[arg(long, conflicts_with = "move_data")]
     keep_data: bool,
     #[command(flatten)]

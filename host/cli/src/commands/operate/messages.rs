@@ -16,20 +16,23 @@ const PAGE_LEN: usize = 200;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Deliver dead messages of an actor again. Other actors with the same subject don't get them.
+    /// Deliver an actor's dead messages to that actor again.
+    ///
+    /// A message is dead when its handler has failed too often. Other actors that subscribe to the same subject do not
+    /// receive the message again.
     #[command(
         after_help = "Examples:\n  weft get messages --dead\n  weft messages retry mailer 7 8\n  weft messages retry mailer --all"
     )]
     Retry {
-        /// The actor; a short name if it is unique.
+        /// Name of the actor, as NAMESPACE/APP/ACTOR. APP/ACTOR or ACTOR is enough if it is unique.
         actor: String,
-        /// Ids of the messages.
+        /// Ids of the messages, as `weft get messages --dead` lists them.
         #[arg(required_unless_present = "all", value_delimiter = ',')]
         ids: Vec<u64>,
-        /// Provider of these ids, if the actor has several.
+        /// Messaging provider that the ids belong to, if the actor uses several.
         #[arg(long, value_name = "NAME", conflicts_with = "all")]
         provider: Option<String>,
-        /// All of its dead messages.
+        /// Retry all of the actor's dead messages.
         #[arg(long, conflicts_with = "ids")]
         all: bool,
         #[command(flatten)]

@@ -28,33 +28,39 @@ pub(crate) struct Provider {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Write a backup of a provider with the backend `redb`, `sqlite` or `fs` to a file.
+    /// Back up a `redb`, `sqlite` or `fs` provider to a file.
     ///
-    /// Actors can use the provider meanwhile. The backup is of one moment, and contains every write that was acknowledged
-    /// before it began. Only its owner can read the file.
+    /// Actors can use the provider during the backup. The backup is a consistent snapshot that contains every write
+    /// that was acknowledged before the backup began. Only the file's owner can read it.
     #[command(
-        after_help = "Examples:\n  weft provider backup carts --to carts.tar\n  weft provider backup shop/carts --to carts.tar --nats nats://10.0.0.1:4222\n\nAn earlier backup of the same provider in that file is replaced once the new one is complete and verified."
+        after_help = "Examples:\n  weft provider backup carts --to carts.tar\n  weft provider backup shop/carts --to carts.tar --nats nats://10.0.0.1:4222\n\n\
+            If the file contains an earlier backup of the same provider, it is replaced only after the new\n\
+            backup is complete and verified."
     )]
     Backup(backup::Backup),
-    /// List the scheduled backups of a provider that its blob store contains.
+    /// List the scheduled backups of a provider.
     #[command(after_help = "Examples:\n  weft provider backups carts")]
     Backups(backup::List),
-    /// Replace the data of a provider by a backup.
+    /// Replace the data of a provider with a backup.
     ///
-    /// Nothing is replaced until the whole backup is verified. The host keeps the replaced data, in a file that this command
-    /// names and also accepts as --from. Writes that actors made after the backup are only in that file.
+    /// Nothing is replaced until the whole backup is verified. The host keeps the replaced data in a file, whose name
+    /// this command prints and which you can restore with --from. Writes that actors made after the backup exist only
+    /// in that file.
     #[command(
         after_help = "Examples:\n  weft provider restore carts --from carts.tar\n  weft provider restore carts --backup 20260301T120000Z\n\nIf the host with the data is lost permanently:\n  weft provider restore carts --from carts.tar --to eu-2"
     )]
     Restore(backup::Restore),
-    /// Cancel the migration of a provider's data. The provider keeps its old backend, or its old host.
+    /// Cancel a running migration or move of a provider's data.
+    ///
+    /// The provider stays on its old backend or its old host.
     #[command(
         after_help = "Examples:\n  weft provider cancel carts\n\n`weft get providers` shows migrations and their progress."
     )]
     Cancel(Cancel),
-    /// Move the data of a provider to another host while actors use it.
+    /// Move the data of a provider to another host.
     ///
-    /// For backends that store data on one host: `redb`, `sqlite`, `fs` and `memory`. `weft get providers` shows that host.
+    /// Actors can use the provider during the move. This command applies to the backends that store data on one host:
+    /// `redb`, `sqlite`, `fs` and `memory`. `weft get providers` shows which host stores the data.
     #[command(
         after_help = "Examples:\n  weft provider move carts --to eu-2\n\nIf the host with the data is lost permanently, use `weft provider restore`. Without a backup, continue\nwith the file that another host has, or with an empty store:\n  weft provider move carts --to eu-2 --no-copy"
     )]
@@ -63,18 +69,19 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 struct MoveArgs {
-    /// Name of the provider; a short name if it is unique.
+    /// Name of the provider, as NAMESPACE/APP/PROVIDER. APP/PROVIDER or PROVIDER is enough if it is unique.
     provider: String,
-    /// Name of the host that gets the data.
+    /// Name of the host to move the data to.
     #[arg(long, value_name = "HOST")]
     to: String,
-    /// Copy nothing: use what the host has of the data, or an empty store.
+    /// Do not copy the data. Use the data that the target host already stores for this provider, or else an empty
+    /// store.
     #[arg(long, conflicts_with = "replace")]
     no_copy: bool,
-    /// Overwrite and delete data that the host already has.
+    /// Overwrite or delete any data of this provider that already exists on the target host.
     #[arg(long)]
     replace: bool,
-    /// With --no-copy: leave the data behind on a host that is there.
+    /// With --no-copy: abandon the current data even though the host that stores it is running.
     #[arg(long, requires = "no_copy")]
     force: bool,
     #[command(flatten)]
@@ -83,7 +90,7 @@ struct MoveArgs {
 
 #[derive(Debug, clap::Args)]
 struct Cancel {
-    /// Name of the provider; a short name if it is unique.
+    /// Name of the provider, as NAMESPACE/APP/PROVIDER. APP/PROVIDER or PROVIDER is enough if it is unique.
     provider: String,
     #[command(flatten)]
     host: HostArgs,

@@ -17,9 +17,12 @@ pub(crate) struct QuotaArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Set the quota of a namespace, replacing the one that it has. What no option limits is unlimited.
+    /// Set the quota of a namespace.
+    ///
+    /// This replaces the whole existing quota. A limit that you omit is unlimited.
     #[command(
-        after_help = "Examples:\n  weft quota put press --messages-per-s 500 --connections 20\n  weft quota put press --object-bytes-per-s 10MiB\n  weft get quotas                list quotas and what was refused\n\nEach host counts for itself. What exceeds a quota is refused, never queued."
+        after_help = "Examples:\n  weft quota put press --messages-per-s 500 --connections 20\n  weft quota put press --object-bytes-per-s 10MiB\n  weft get quotas                list quotas and rejections\n\n\
+            Each host enforces the quota separately. Operations that exceed a quota are rejected, not queued."
     )]
     Put(Put),
     /// Delete the quota of a namespace.
@@ -37,14 +40,15 @@ struct Put {
     /// Name of the namespace.
     #[arg(id = "of", value_name = "NAMESPACE")]
     namespace: String,
-    /// Messages and requests that its actors may send, per second.
+    /// Number of messages and messaging requests that the namespace's actors may send per second.
     #[arg(long, value_name = "N")]
     messages_per_s: Option<u64>,
-    /// Bytes that its actors may write to blob stores, per second, such as 10MiB. An object that has begun is finished.
+    /// Bytes that the namespace's actors may write to blob stores per second, such as 10MiB. A write that has started
+    /// is allowed to finish.
     #[arg(long, value_name = "SIZE", value_parser = bytes)]
     object_bytes_per_s: Option<u64>,
-    /// Connections that its providers may have in total: `connections` of each Postgres and Redis provider, one of each
-    /// NATS provider.
+    /// Total number of connections that the namespace's providers may open. A Postgres or Redis provider counts as its
+    /// `connections` setting, and a NATS provider counts as one.
     #[arg(long, value_name = "N")]
     connections: Option<u64>,
     #[command(flatten)]

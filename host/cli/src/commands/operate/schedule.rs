@@ -10,12 +10,14 @@ use crate::table::text;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Run a schedule once, and wait for its result. Its ticks stay as they are.
+    /// Run a scheduled call once, now, and wait for its result.
+    ///
+    /// The regular run times do not change.
     #[command(
-        after_help = "Examples:\n  weft schedule run reports\n  weft get schedules               last results and next ticks"
+        after_help = "Examples:\n  weft schedule run reports\n  weft get schedules               list last results and next run times"
     )]
     Run {
-        /// Name of the schedule; a short name if it is unique.
+        /// Name of the schedule. A short name is enough if it is unique.
         name: String,
         #[command(flatten)]
         host: HostArgs,

@@ -18,21 +18,23 @@ const VALUE_LEN_MAX: usize = 7 << 20;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Read and write the keys of an app.
+    /// Read and write keys in an app's key-value store.
     #[command(
         subcommand,
         after_help = "Examples:\n  weft kv list shop\n  weft kv get shop cart/7 --bucket carts\n  weft kv set shop banner < banner.html"
     )]
     Kv(Kv),
-    /// Run a statement in the database of an app, with the rights of its actors.
+    /// Run an SQL statement in an app's database.
+    ///
+    /// The statement runs with the same permissions as the app's actors.
     #[command(after_help = "Example:\n  weft sql shop 'select * from orders limit 10'")]
     Sql {
         #[command(flatten)]
         store: Store,
-        /// One statement.
+        /// A single SQL statement.
         statement: String,
     },
-    /// List the objects of an app.
+    /// List the objects in an app's blob store.
     #[command(subcommand, after_help = "Example:\n  weft blob ls shop --container pictures")]
     Blob(Blob),
 }
@@ -45,7 +47,7 @@ pub(crate) enum Kv {
     Set {
         #[command(flatten)]
         key: Key,
-        /// The value; by default stdin.
+        /// Value to store. By default, it is read from stdin.
         #[arg(allow_negative_numbers = true)]
         value: Option<String>,
     },
@@ -67,7 +69,7 @@ pub(crate) enum Blob {
 pub(crate) struct Store {
     /// Name of the app.
     app: String,
-    /// The provider, if the app uses several.
+    /// Provider (store) to use, if the app has several.
     #[arg(long, value_name = "NAME")]
     provider: Option<String>,
     #[command(flatten)]
@@ -80,7 +82,7 @@ pub(crate) struct Key {
     store: Store,
     /// The key.
     key: String,
-    /// The bucket, if the app has several.
+    /// Bucket to use, if the app has several.
     #[arg(long, value_name = "NAME")]
     bucket: Option<String>,
 }
@@ -89,13 +91,13 @@ pub(crate) struct Key {
 pub(crate) struct Listing {
     #[command(flatten)]
     store: Store,
-    /// Only names that begin with it.
+    /// List only names that begin with this prefix.
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
-    /// The bucket or container, if the app has several.
+    /// Bucket or container to list, if the app has several.
     #[arg(long, visible_alias = "container", value_name = "NAME")]
     bucket: Option<String>,
-    /// The most that are listed.
+    /// Maximum number of names to list.
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     limit: usize,
 }

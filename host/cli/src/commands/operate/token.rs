@@ -13,20 +13,26 @@ use crate::output::{Output, print, print_json, print_stderr};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Create a token, and print its secret. It can't be shown again.
+    /// Create a token and print its secret.
+    ///
+    /// The secret cannot be shown again.
     #[command(
-        after_help = "Examples:\n  weft token create grafana --role reader\n  weft token create ci --role deployer:default/shop\n\nEach host that was started with --admin accepts it: set WEFT_TOKEN, and use --server."
+        after_help = "Examples:\n  weft token create grafana --role reader\n  weft token create ci --role deployer:default/shop\n\n\
+            Every host that was started with --admin accepts the token. To use it, set WEFT_TOKEN and pass\n\
+            --server."
     )]
     Create {
-        /// Name of the token, which events carry.
+        /// Name of the token. `weft events` attributes changes to this name.
         name: String,
-        /// What it may do: reader, deployer:NAMESPACE, deployer:NAMESPACE/APP or admin.
+        /// Role of the token: reader, deployer:NAMESPACE, deployer:NAMESPACE/APP or admin.
         #[arg(long)]
         role: Role,
-        /// Also let it see the payloads of calls and messages, where its role may read. An admin always may.
+        /// Also allow the token to see the payloads of calls and messages, in the apps that its role can read. An admin
+        /// token can always see them.
         #[arg(long)]
         payloads: bool,
-        /// Also let it use `weft kv`, `sql` and `blob`: a reader reads keys and objects, a deployer does everything in its apps.
+        /// Also allow the token to use `weft kv`, `weft sql` and `weft blob`. A reader can read keys and objects. A
+        /// deployer has full access to the stores of its apps.
         #[arg(long)]
         stores: bool,
         #[command(flatten)]

@@ -30,29 +30,34 @@ const INSTANCES: u32 = 16;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft run report.wasm -- --month 3\n  weft run fetch.wasm --allow api.example.com --env LANG=en --files data\n\nThe component exports wasi:cli/run. Its input, output and exit code are those of this command. To run\nit on hosts, give it a schedule with `call: wasi:cli/run.run`."
+    after_help = "Examples:\n  weft run report.wasm -- --month 3\n  weft run fetch.wasm --allow api.example.com --env LANG=en --files data\n\n\
+        The component must export wasi:cli/run. It uses the stdin, stdout and stderr of this command, and\n\
+        determines the exit code. To run it on deployed hosts instead, declare a schedule with `call:\n\
+        wasi:cli/run.run` in a manifest."
 )]
 pub(crate) struct Run {
     /// Component to run: a file, or oci://REGISTRY/REPOSITORY:TAG.
     file: PathBuf,
-    /// Its arguments.
+    /// Arguments for the component.
     args: Vec<String>,
-    /// Environment variable; without a value, that of this process. May be repeated.
+    /// Environment variable for the component. Without a value, it is copied from the current environment. May be
+    /// repeated.
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable)]
     env: Vec<(String, String)>,
-    /// File, folder or pattern that it can read; may be repeated.
+    /// File, folder or glob pattern that the component can read; may be repeated.
     #[arg(long, value_name = "SOURCE[:/PATH]")]
     files: Vec<Mount>,
-    /// Destination that it may reach, for example api.example.com or tcp://127.0.0.1:9000; may be repeated.
+    /// Network destination that the component may connect to, such as api.example.com or tcp://127.0.0.1:9000; may be
+    /// repeated.
     #[arg(long, value_name = "HOST", value_parser = allow)]
     allow: Vec<AllowPattern>,
-    /// Time limit.
+    /// Maximum time that the component may run.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
     timeout: Duration,
-    /// Maximum memory.
+    /// Maximum memory that the component may use.
     #[arg(long, value_name = "SIZE", default_value = size_text(Limits::default().memory_bytes), value_parser = bytes)]
     memory: u64,
-    /// Folder for its key-value and SQL data; by default a temporary one.
+    /// Folder for the component's key-value and SQL data. Defaults to a temporary folder.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
 }

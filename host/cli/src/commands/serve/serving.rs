@@ -19,7 +19,7 @@ use crate::output::Output;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Serving {
-    /// Address for HTTP/1.1 and HTTP/2; port 0 selects a free one.
+    /// Address to serve apps on, over HTTP/1.1 and HTTP/2; port 0 selects a free port.
     #[arg(
         long,
         value_name = "ADDR",
@@ -28,26 +28,27 @@ pub(crate) struct Serving {
         value_parser = address
     )]
     http: SocketAddr,
-    /// Address for HTTP over TLS.
+    /// Address to serve apps on over HTTPS.
     #[arg(long, value_name = "ADDR", env = "WEFT_HTTPS", value_parser = address)]
     https: Option<SocketAddr>,
-    /// Certificate and key for --https, two PEM files; may be repeated for more names. Changed files are loaded without
-    /// a restart.
+    /// Certificate and private key for --https, as two PEM files. Repeat the flag to serve more host names. Changed
+    /// files are reloaded without a restart.
     #[arg(long, value_name = "CERT:KEY")]
     tls: Vec<CertificateFiles>,
     /// Network of proxies whose X-Forwarded-* headers are trusted; may be repeated.
     #[arg(long = "trusted-proxy", value_name = "CIDR")]
     trusted_proxies: Vec<IpNet>,
-    /// Send the requests of actors through HTTPS_PROXY and HTTP_PROXY too; they then reach only hosts that `allow` names.
+    /// Also send the outgoing requests of actors through HTTPS_PROXY and HTTP_PROXY. Actors can then reach only the
+    /// hosts that their `allow` list names.
     #[arg(long)]
     proxy_guests: bool,
-    /// Network of clients that may choose the revision of a rollout by the header Weft-Revision; may be repeated.
+    /// Network of clients that may use the Weft-Revision header to choose a revision during a rollout; may be repeated.
     #[arg(long, value_name = "CIDR")]
     preview_from: Vec<IpNet>,
-    /// Utilization of hosts for which the number of wanted hosts is reported.
+    /// Target utilization of hosts, from which the recommended number of hosts (`weft get capacity`) is calculated.
     #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = crate::args::utilization)]
     capacity_target: u8,
-    /// Address for /metrics, /live and /ready.
+    /// Address to serve /metrics, /live and /ready on.
     #[arg(
         long,
         value_name = "ADDR",
@@ -56,23 +57,24 @@ pub(crate) struct Serving {
         value_parser = address
     )]
     monitor: SocketAddr,
-    /// Address for the admin API over TCP, with the token in the data folder's admin.token. By default only a unix
-    /// socket serves it.
+    /// Address to serve the admin API on over TCP. The file admin.token in the data folder contains an access token. By
+    /// default, the API is available only on a Unix socket.
     #[arg(long, value_name = "ADDR", value_parser = address)]
     admin: Option<SocketAddr>,
-    /// Data folder of the host.
+    /// Folder in which the host stores its state, its components and the data of embedded stores.
     #[arg(long, value_name = "DIR", default_value = ".weft", env = "WEFT_DATA")]
     data: PathBuf,
-    /// Engine profile.
+    /// Memory profile of the Wasm engine.
     #[arg(long, value_enum, default_value_t = ProfileArg::Fast)]
     profile: ProfileArg,
-    /// Maximum number of live instances; by default as many as the kernel allows.
+    /// Maximum number of instances (the sandboxes in which calls run) on this host. Defaults to as many as the kernel
+    /// allows.
     #[arg(long, value_name = "N")]
     instances: Option<u32>,
-    /// Create a new instance for each invocation, instead of restoring used ones.
+    /// Create a new instance for each call, instead of resetting a used instance to its initial state.
     #[arg(long)]
     no_instance_restore: bool,
-    /// Time without a call after which a component is unloaded until its next call.
+    /// Idle time after which a component is unloaded from memory. Its next call loads it again.
     #[arg(long, value_name = "DURATION", default_value = duration_text(Residency::IDLE), value_parser = duration)]
     unload_after: Duration,
     /// Maximum number of loaded components; by default 1024, or fewer if the limit on open files is low.
@@ -81,37 +83,38 @@ pub(crate) struct Serving {
     /// Maximum disk space for components that no app uses.
     #[arg(long, value_name = "SIZE", default_value = size_text(BYTES_MAX), value_parser = bytes)]
     artifact_bytes: u64,
-    /// File of root keys, which decrypt secrets; by default root.key in the data folder, which a single host creates.
-    /// All hosts of a lattice need the same file.
+    /// File of root keys, which decrypt secrets. Defaults to root.key in the data folder, which a standalone host
+    /// creates. All hosts of a lattice need the same file.
     #[arg(long, value_name = "FILE", env = "WEFT_ROOT_KEY_FILE")]
     root_key: Option<PathBuf>,
-    /// Folder of files that manifests may use as secrets, by file:NAME.
+    /// Folder of files that manifests may use as secrets, with the syntax file:NAME.
     #[arg(long, value_name = "DIR", env = "WEFT_SECRET_FILES")]
     secret_files: Option<PathBuf>,
-    /// Time limit for receiving a request's head, from its first byte.
+    /// Time limit for receiving the headers of a request, measured from its first byte.
     #[arg(long, value_name = "DURATION", default_value = duration_text(IngressLimits::default().head_timeout), value_parser = duration)]
     head_timeout: Duration,
-    /// Time after which a connection without a request is closed. Must be longer than that of a load balancer in front.
+    /// Time after which an idle connection is closed. Must be longer than the idle timeout of any load balancer in
+    /// front of the host.
     #[arg(long, value_name = "DURATION", default_value = duration_text(IngressLimits::default().idle_timeout), value_parser = duration)]
     idle_timeout: Duration,
-    /// Minimum rate of a request's body with a Content-Length, while its client sends, in bytes per second. Slower
-    /// requests are cut off; 0 for no limit.
+    /// Minimum upload rate, in bytes per second, for a request body with a Content-Length. Slower requests are aborted.
+    /// 0 disables the limit.
     #[arg(long, value_name = "SIZE", default_value = IngressLimits::default().body_rate_min.to_string(), value_parser = bytes)]
     body_rate: u64,
-    /// Maximum pause in a request's body, over HTTP/1.1.
+    /// Maximum time that an HTTP/1.1 client may pause while it sends a request body.
     #[arg(long, value_name = "DURATION", default_value = duration_text(IngressLimits::default().body_pause), value_parser = duration)]
     body_pause: Duration,
-    /// Maximum number of open connections; further ones get 503.
+    /// Maximum number of open connections. Further connections receive a 503 response.
     #[arg(long, value_name = "N", default_value_t = IngressLimits::default().connections)]
     connections: u32,
-    /// Time for which the host still accepts requests after SIGTERM, while /ready returns 503. Behind a load balancer,
-    /// set the time that its health checks need to notice, such as 15s.
+    /// Time for which the host keeps accepting requests after SIGTERM, while /ready returns 503. Behind a load
+    /// balancer, set this to the time that its health checks need to detect the shutdown, such as 15s.
     #[arg(long, value_name = "DURATION", default_value = "0s", env = "WEFT_SHUTDOWN_DELAY", value_parser = duration)]
     shutdown_delay: Duration,
     /// Time limit for running requests to finish after --shutdown-delay.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     drain_timeout: Duration,
-    /// Format of log lines on stderr; by default that of --output.
+    /// Format of log lines on stderr. Defaults to the value of --output.
     #[arg(long, value_enum, env = "WEFT_LOG_FORMAT")]
     log_format: Option<Output>,
 }

@@ -32,32 +32,39 @@ const BLOCKING_THREADS_MAX: usize = 32;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft up hello.wasm\n  weft up app.yaml\n  weft up hello.wasm --print-manifest > app.yaml\n  weft up hello.wasm --http 0.0.0.0:80 --https 0.0.0.0:443 --tls cert.pem:key.pem\n  weft up a.wasm b.wasm --http 127.0.0.1:0 --output json\n\nA single component is served at /, several each at /NAME. The limits here apply to them; manifests\nhave their own. Key-value and SQL data of components is stored in the data folder. Once the host\nserves, it prints its addresses in one line to stdout. On SIGTERM or Ctrl-C running requests finish,\nand the host exits with 0; a second signal exits at once.\nEnvironment: WEFT_LOG filters the log; OTEL_EXPORTER_OTLP_ENDPOINT and the other standard variables\nexport traces and metrics."
+    after_help = "Examples:\n  weft up hello.wasm\n  weft up app.yaml\n  weft up hello.wasm --print-manifest > app.yaml\n  weft up hello.wasm --http 0.0.0.0:80 --https 0.0.0.0:443 --tls cert.pem:key.pem\n  weft up a.wasm b.wasm --http 127.0.0.1:0 --output json\n\n\
+        A single component is served at /. With several components, each is served at /NAME. The limit\n\
+        flags of this command apply only to components, because manifests declare their own limits. The\n\
+        key-value and SQL data of components is stored in the data folder.\n\n\
+        When the host is ready, it prints one line with its addresses to stdout. On SIGTERM or Ctrl-C,\n\
+        running requests finish and the host exits with code 0. A second signal stops it immediately.\n\n\
+        Environment: WEFT_LOG filters the log. OTEL_EXPORTER_OTLP_ENDPOINT and the other standard\n\
+        OpenTelemetry variables configure the export of traces and metrics."
 )]
 pub(crate) struct Up {
     /// Manifests (.yaml) and components (WASI 0.2 or 0.3) to serve; by default the apps that are already deployed.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Host that the components may send HTTP requests to, for example api.example.com or http://127.0.0.1:9000; may be
-    /// repeated. Manifests have their own lists.
+    /// Server that the components may send HTTP requests to, such as api.example.com or http://127.0.0.1:9000; may be
+    /// repeated. Does not apply to manifests, which declare their own `allow` lists.
     #[arg(long, value_name = "HOST", value_parser = allow)]
     allow_http: Vec<AllowPattern>,
     /// Print a manifest for the components, and exit.
     #[arg(long)]
     print_manifest: bool,
-    /// Maximum number of concurrent invocations of an actor.
+    /// Maximum number of concurrent invocations (calls) of each actor.
     #[arg(long, value_name = "N", default_value_t = Limits::default().concurrency)]
     concurrency: u32,
-    /// Maximum number of waiting invocations of an actor; further requests get 503.
+    /// Maximum number of queued invocations of each actor. Further requests receive a 503 response.
     #[arg(long, value_name = "N", default_value_t = Limits::default().queue_len)]
     queue: u32,
-    /// Maximum time that an invocation waits.
+    /// Maximum time that an invocation waits in the queue.
     #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().queue_wait), value_parser = duration)]
     queue_wait: Duration,
-    /// Time limit from a request's arrival to the head of its response.
+    /// Time limit from the arrival of a request until the response headers are sent.
     #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().timeout), value_parser = duration)]
     timeout: Duration,
-    /// Time limit for a response after its head.
+    /// Time limit for sending the response body, after the headers.
     #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().stream_timeout), value_parser = duration)]
     stream_timeout: Duration,
     /// Maximum processor time of an invocation.
@@ -66,14 +73,14 @@ pub(crate) struct Up {
     /// Maximum memory of an invocation.
     #[arg(long, value_name = "SIZE", default_value = size_text(Limits::default().memory_bytes), value_parser = bytes)]
     memory: u64,
-    /// Number of invocations that an instance serves, one after the other. Later ones see what earlier ones left in its
-    /// memory.
+    /// Number of invocations that one instance serves in sequence. With more than 1, an invocation can see data that
+    /// earlier invocations left in memory.
     #[arg(long, value_name = "N", default_value_t = Limits::default().reuse, value_parser = RangedU64ValueParser::<u32>::new().range(REUSE))]
     reuse: u32,
-    /// Time after which an instance that waits for its next invocation is dropped.
+    /// Time after which an idle instance that is kept for reuse is dropped.
     #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().reuse_idle), value_parser = duration)]
     reuse_idle: Duration,
-    /// Let an invocation continue when its client disconnects before it has the response.
+    /// Let an invocation continue if its client disconnects before receiving the response.
     #[arg(long)]
     ignore_client_abort: bool,
     /// Maximum size of a request's body.

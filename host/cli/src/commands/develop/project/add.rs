@@ -19,16 +19,18 @@ const RESERVED: &str = "abstract and arguments as assert async await become bool
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft add codes --called-by api\n  weft add ranking --called-by api,codes --lang python\n\nWrites its sources and wit/NAME.wit, and gives each caller the import and the link."
+    after_help = "Examples:\n  weft add codes --called-by api\n  weft add ranking --called-by api,codes --lang python\n\n\
+        Creates the actor's source files and its interface, wit/NAME.wit. Each actor in --called-by gets\n\
+        an import of that interface and a link to the new actor."
 )]
 pub(crate) struct Add {
     /// Name of the actor and of its interface.
     #[arg(value_parser = name)]
     name: String,
-    /// Actors that call it.
+    /// Existing actors that will call the new actor, separated by commas.
     #[arg(long, value_name = "ACTOR", value_delimiter = ',')]
     called_by: Vec<String>,
-    /// Its language; by default that of its first caller.
+    /// Language of the new actor. Defaults to the language of its first caller.
     #[arg(long, value_enum, ignore_case = true)]
     lang: Option<Language>,
     #[command(flatten)]

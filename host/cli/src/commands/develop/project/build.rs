@@ -23,7 +23,9 @@ use crate::output::{Output, print_stderr};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft build\n  weft build && weft deploy app.yaml\n\nRuns the `build` of each actor whose `sources` have changed, then checks the app as `weft validate` does."
+    after_help = "Examples:\n  weft build\n  weft build && weft deploy app.yaml\n\n\
+        Runs the `build` command of each actor in the manifest whose `sources` have changed, and then\n\
+        checks the app as `weft validate` does."
 )]
 pub(crate) struct Build {
     /// Also build actors whose sources have not changed.

@@ -40,7 +40,10 @@ const PAUSE_NOTICED: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft dev\n  weft dev --fresh --open\n  weft dev --overlay local.yaml --http 127.0.0.1:3000\n\nData stays in the project's folder .weft, where other commands find the host. The value of\nsecret:api-key is API_KEY in .env. If a build or a deploy fails, the previous one is served on."
+    after_help = "Examples:\n  weft dev\n  weft dev --fresh --open\n  weft dev --overlay local.yaml --http 127.0.0.1:3000\n\n\
+        Data is stored in the project's .weft folder, where other `weft` commands also find the host.\n\
+        Secrets are read from .env: for example, API_KEY sets secret:api-key. If a build or a deploy\n\
+        fails, the host keeps serving the previous build."
 )]
 pub(crate) struct Dev {
     /// Address to serve on; port 0 selects a free one.
@@ -49,7 +52,7 @@ pub(crate) struct Dev {
     /// Open the app in a browser once it is served.
     #[arg(long)]
     open: bool,
-    /// First delete the project's folder .weft, with all data in it.
+    /// Delete the project's .weft folder, including all stored data, before starting.
     #[arg(long)]
     fresh: bool,
     #[command(flatten)]

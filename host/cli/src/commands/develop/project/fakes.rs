@@ -27,11 +27,11 @@ use crate::output::print_stderr;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Fakes {
-    /// Replace an actor by a component or by a file of answers, or fill a store from a file; may be repeated. Those of other
-    /// apps have their full names.
+    /// Replace the actor NAME with a component or a file of canned responses, or fill the store NAME from a file; may
+    /// be repeated. For an actor or store of another app, use the full name.
     #[arg(long = "fake", value_name = "NAME=FILE", value_parser = fake)]
     fakes: Vec<(String, PathBuf)>,
-    /// Provider that uses its server, with the data that is there, instead of an empty store; may be repeated.
+    /// Let this provider use its real server and existing data instead of an empty store; may be repeated.
     #[arg(long, value_name = "PROVIDER")]
     keep: Vec<String>,
 }

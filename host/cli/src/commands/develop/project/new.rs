@@ -14,15 +14,17 @@ use crate::output::Output;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft new shop --lang rust\n  weft new shop --lang python --with key-value,sql\n  weft new . --lang ts\n\nNeeds no network, and overwrites no file. The first build downloads the language's packages."
+    after_help = "Examples:\n  weft new shop --lang rust\n  weft new shop --lang python --with key-value,sql\n  weft new . --lang ts\n\n\
+        This command needs no network and overwrites no files. The first build downloads the packages that\n\
+        the language needs."
 )]
 pub(crate) struct New {
-    /// Folder of the project, which also gives the app its name.
+    /// Folder to create the project in. The app is named after this folder.
     folder: PathBuf,
-    /// Language of its first actor.
+    /// Language of the first actor.
     #[arg(long, value_enum, ignore_case = true)]
     lang: Language,
-    /// Capabilities that the actor uses.
+    /// Capabilities (stores or messaging) to set up for the actor, separated by commas.
     #[arg(long, value_name = "CAPABILITY", value_delimiter = ',', value_parser = Capability::NAMES.to_vec())]
     with: Vec<String>,
 }

@@ -20,7 +20,10 @@ use crate::output::{Output, print_stderr};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft test\n  weft test -- pytest -k orders\n  weft test --fake pricing=tests/pricing.wave --fake key-value=tests/carts.json\n\nBuilds the project, and serves it on a free port. The command gets the address as WEFT_URL, and\nWEFT_DATA for other commands of weft. The exit code is the command's."
+    after_help = "Examples:\n  weft test\n  weft test -- pytest -k orders\n  weft test --fake pricing=tests/pricing.wave --fake key-value=tests/carts.json\n\n\
+        Builds the project, serves it on a free port, and runs the test command. WEFT_URL contains the\n\
+        app's address, and WEFT_DATA points other `weft` commands at the test host. The exit code is the\n\
+        exit code of the test command."
 )]
 pub(crate) struct Test {
     /// Command that runs the tests; by default `pytest`, `cargo test` or `npm test`, whichever fits the project.

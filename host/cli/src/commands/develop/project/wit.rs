@@ -15,14 +15,17 @@ use crate::table::{Column, table};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// List the packages that actors can import, and what each leads to.
+    /// List the WIT packages that actors can import.
     List,
-    /// Let an actor import a package: adds its WIT, the import, the link and a provider.
+    /// Add a WIT package to an actor.
+    ///
+    /// Adds the package's WIT files and the import. If the package needs them, also adds a link and a provider (a store
+    /// or message broker) to the manifest.
     #[command(after_help = "Examples:\n  weft wit add weft:sql\n  weft wit add wasi:keyvalue --to codes")]
     Add {
-        /// A package of `weft wit list`, or a capability.
+        /// Package from `weft wit list`, or the name of a capability, such as key-value.
         package: String,
-        /// The actor, if the app has several.
+        /// Actor to add the package to. Required if the app has several actors.
         #[arg(long, value_name = "ACTOR")]
         to: Option<String>,
         #[command(flatten)]

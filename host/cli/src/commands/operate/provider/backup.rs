@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Backup {
-    /// Name of the provider; a short name if it is unique.
+    /// Name of the provider, as NAMESPACE/APP/PROVIDER. APP/PROVIDER or PROVIDER is enough if it is unique.
     provider: String,
     /// File to write.
     #[arg(long, value_name = "FILE")]
@@ -39,7 +39,7 @@ pub(super) struct Backup {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct List {
-    /// Name of the provider; a short name if it is unique.
+    /// Name of the provider, as NAMESPACE/APP/PROVIDER. APP/PROVIDER or PROVIDER is enough if it is unique.
     provider: String,
     #[command(flatten)]
     host: HostArgs,
@@ -48,7 +48,7 @@ pub(super) struct List {
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("source").required(true))]
 pub(super) struct Restore {
-    /// Name of the provider; a short name if it is unique.
+    /// Name of the provider, as NAMESPACE/APP/PROVIDER. APP/PROVIDER or PROVIDER is enough if it is unique.
     provider: String,
     /// File that `weft provider backup` wrote, or the file or folder of a store that no process has open.
     #[arg(long, value_name = "FILE", group = "source")]
@@ -56,10 +56,11 @@ pub(super) struct Restore {
     /// Name of a scheduled backup, as `weft provider backups` lists it.
     #[arg(long, value_name = "NAME", group = "source")]
     backup: Option<String>,
-    /// Name of the host that gets the data and serves it from then on. Default: the host that has the data.
+    /// Name of the host to restore to, which then serves the data. Defaults to the host that stores the data now.
     #[arg(long, value_name = "HOST")]
     to: Option<String>,
-    /// Accept the backup of another provider. With --to, also leave the current data behind on a host that is running.
+    /// Accept a backup of a different provider. With --to, also abandon the current data even if the host that stores
+    /// it is running.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
