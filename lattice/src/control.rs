@@ -1,7 +1,12 @@
 //! The control store: ordered keys with byte values, transactions and watches.
 //!
-//! Owns the interface for callers ([`ControlStore`]), the limits, and the copies on hosts that are not controllers
-//! ([`Replica`]). The store itself is the crate `weft-control`. Must know no records: `compose` defines what keys mean.
+//! This module defines the interface ([`ControlStore`]), the limits, and the copies on hosts that are not controllers
+//! ([`Replica`]). The crate `weft-control` implements the replicated store. Keys and values are opaque here: `compose`
+//! defines their meaning.
+//!
+//! A [`Transaction`] checks conditions on keys and then applies its operations atomically. Each transaction that
+//! changes a key gets the next [`Index`]. To follow the store, read a range and then watch from the index that the
+//! range returned.
 
 mod history;
 mod origin;
@@ -22,7 +27,7 @@ pub use self::replica::Replica;
 /// The longest key, in bytes.
 pub const KEY_LEN_MAX: usize = 512;
 
-/// The longest value, in bytes. Larger data is an artifact, and a record has its digest.
+/// The maximum length of a value, in bytes. Larger data is stored as an artifact, and the record holds its digest.
 pub const VALUE_LEN_MAX: usize = 64 << 10;
 
 /// The most operations of one transaction, and the most comparisons.
@@ -46,8 +51,9 @@ pub(crate) const SENDER_LEN_MAX: usize = 256;
 /// The most entries that one [`ControlStore::range`] returns. For more, call it again with the last key.
 pub const RANGE_LEN_MAX: usize = 1_000;
 
-/// Whether a key, or a prefix of keys, is of the journal: what has happened, as opposed to what is wanted. Such keys begin
-/// with `~` and sort last. A range has them only if its prefix is of the journal, so copies and archives never do.
+/// Whether a key or a key prefix belongs to the journal, which records past events instead of desired state. Journal
+/// keys begin with `~` and sort last. A range returns them only if its prefix also begins with `~`, so copies and
+/// archives never contain them.
 #[must_use]
 pub fn is_journal(key: &str) -> bool {
     key.starts_with('~')
@@ -57,19 +63,19 @@ pub fn is_journal(key: &str) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Index(pub u64);
 
-/// The bits of an index that the store itself uses. A copy that had another store's records before counts its
-/// generations in the bits above, so that its watchers never take one store's index for another's. At a commit per
-/// microsecond, a store fills these bits in nine years.
+/// The number of low bits of an index that the store uses. A copy counts in the higher bits how often its records were
+/// replaced by another history, so that its watchers never confuse the indexes of two stores. At one commit per
+/// microsecond, a store fills the low bits in nine years.
 const STORE_BITS: u32 = 48;
 
 impl Index {
-    /// The index as the store itself counts, which can be compared between hosts.
+    /// Returns the index without the generation of a copy. The result can be compared between hosts.
     #[must_use]
     pub fn of_store(self) -> Self {
         Self(self.0 & ((1 << STORE_BITS) - 1))
     }
 
-    /// The same index in a copy that had other records `generation` times before.
+    /// Returns this index for a copy whose records were replaced by another history `generation` times.
     fn in_generation(self, generation: u64) -> Self {
         Self(generation << STORE_BITS | self.0)
     }
@@ -169,7 +175,7 @@ impl Op {
 pub struct Transaction {
     /// The id. Sending the same transaction again is safe if the result was lost.
     pub id: CommandId,
-    /// The sender, as an operator would name it.
+    /// The name of the sender, for display to operators.
     pub by: String,
     /// The conditions. All are checked before anything is changed.
     pub compare: Vec<Compare>,
@@ -309,14 +315,14 @@ pub struct Change {
     pub value: Option<Bytes>,
 }
 
-/// How a store replaces others at an operator's command. Copies of those then follow it.
+/// An operator's request that a store replace other stores. Copies of the replaced stores then follow the new store.
 #[derive(Debug, Clone, Default)]
 pub struct TakeOver {
-    /// The replaced stores, each with the last index for which that holds.
+    /// The ids of the replaced stores, each with the last index up to which it is replaced.
     pub replaced: Vec<(String, Index)>,
-    /// The new entries; `None` leaves the entries that the store has.
+    /// The new entries; `None` keeps the store's current entries.
     pub entries: Option<Vec<Entry>>,
-    /// The next index is beyond this one and the store's own.
+    /// The new index will be greater than both this index and the store's current index.
     pub beyond: Index,
 }
 
@@ -349,8 +355,8 @@ pub enum CommitError {
     /// Too many transactions are queued, or there is no quorum. Nothing was changed.
     #[error("the control store is unavailable: {0}; try again later")]
     Unavailable(String),
-    /// It was sent, and no majority of the controllers has confirmed it in time. It may be applied later: read it again, or
-    /// retry with the same id.
+    /// The transaction was proposed, but a quorum did not confirm it in time. It may still be applied, so read the keys
+    /// again or retry with the same id.
     #[error(
         "no majority of the controllers confirmed the change in time, so it may still be made: look at it again before you \
          repeat it"
@@ -379,13 +385,13 @@ pub enum ReadError {
     Unavailable(String),
 }
 
-/// An error of the storage. Shared, as one failure is the result of every transaction in a group.
+/// A storage error. It is reference-counted, because one failed write fails every transaction in its group.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error(transparent)]
 pub struct StorageError(Arc<dyn Error + Send + Sync>);
 
 impl StorageError {
-    /// An error of whatever stores the data.
+    /// Wraps an error of the storage engine.
     pub fn new(error: impl Error + Send + Sync + 'static) -> Self {
         Self(Arc::new(error))
     }
@@ -393,10 +399,10 @@ impl StorageError {
 
 /// A control store, shared by its clones and users. Every method may be called from any task.
 ///
-/// Reads return what this host has, also while it has no connection. Whoever reads to decide on a change calls
-/// [`sync`](Self::sync) first.
+/// Reads return this host's local state, even while it is disconnected, so they may be stale. Call [`sync`](Self::sync)
+/// before a read on which a change depends.
 pub trait ControlStore: Send + Sync + 'static {
-    /// Waits until reads on this host have every commit that was acknowledged before this call, by whichever controller.
+    /// Waits until reads on this host see every commit that any controller acknowledged before this call.
     fn sync(&self) -> BoxFuture<'_, Result<(), ReadError>>;
 
     /// The entry of `key`.
@@ -417,7 +423,7 @@ pub trait ControlStore: Send + Sync + 'static {
     /// Dropping the future does not cancel a transaction that was sent.
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Index, CommitError>>;
 
-    /// The result of a transaction, if it is one of the last ones that this store has applied. Copies know none.
+    /// Returns the result of a recently applied transaction. A copy always returns `None`.
     ///
     /// # Errors
     /// If the store can't be read.
@@ -429,6 +435,6 @@ pub trait ControlStore: Send + Sync + 'static {
     /// Every change after `from`, in order. Reading a range and watching from its index misses nothing.
     fn watch(&self, from: Index) -> Result<Watch, ReadError>;
 
-    /// The store's id and epochs, including those of all that was read before.
+    /// The store's id and epochs. The epochs cover every commit that an earlier read has returned.
     fn origin(&self) -> Arc<Origin>;
 }

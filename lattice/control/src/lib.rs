@@ -1,8 +1,7 @@
-//! The control store of the hosts that are controllers.
+//! The control store on controllers: one redb file per controller, replicated with Raft (raft-rs).
 //!
-//! Owns the file of each controller and how several controllers agree: one redb file per host, kept equal by the raft
-//! algorithm. `weft_lattice::control` has the interface, and the copies on all other hosts. Must know neither records
-//! nor connections: [`Peers`] sends its messages.
+//! [`Store`] is the entry point. `weft_lattice::control` defines its interface and the read-only copies on all other
+//! hosts. This crate does not interpret records, and it has no network code: [`Peers`] sends its messages.
 
 pub mod member;
 #[cfg(any(test, feature = "test-util"))]

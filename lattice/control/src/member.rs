@@ -1,9 +1,9 @@
-//! The controllers that share a store, as operators see them.
+//! The status of the controllers that replicate a store, for display to operators.
 
 use std::fmt;
 
-/// The id of a controller's copy of the store. Random and never 0. A host whose copy was lost gets another id, since the
-/// others rely on what the lost copy had confirmed.
+/// The Raft node id of a controller. It is random and never 0. A host that loses its file gets a new id, because the
+/// other controllers rely on the votes and log entries that the old id acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u64);
 
@@ -13,55 +13,55 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// Whether a controller counts for the majority.
+/// Whether a controller counts towards the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It votes: a change needs a majority of the voters.
+    /// The controller votes. A change commits when a majority of the voters has stored it.
     Voter,
-    /// It has a copy, and can become a voter.
+    /// The controller replicates the log without voting, and can be promoted to a voter.
     Learner,
 }
 
-/// A controller that has a copy of the store.
+/// A controller that replicates the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// The id of its copy.
+    /// The controller's Raft node id.
     pub id: NodeId,
     /// The host's name.
     pub name: String,
-    /// Whether it votes.
+    /// Whether the controller is a voter or a learner.
     pub role: Role,
-    /// How many log entries it is behind the leader. Only the leader knows.
+    /// The number of log entries by which the controller lags behind the leader. `None` except on the leader.
     pub behind: Option<u64>,
-    /// Whether the leader has heard from it lately. Only the leader knows.
+    /// Whether the leader has recently received a message from the controller. `None` except on the leader.
     pub is_active: Option<bool>,
 }
 
-/// A learner this near to the end of the log has caught up.
+/// A learner has caught up if it lags by at most this many log entries.
 pub(crate) const CAUGHT_UP: u64 = 1_000;
 
 impl Member {
-    /// Whether it has still to read most of what the others have, as far as that is known.
+    /// Whether this member is a learner that has not caught up yet. Always false in a status from a follower.
     #[must_use]
     pub fn is_learning(&self) -> bool {
         self.role == Role::Learner && self.behind.is_some_and(|behind| behind > CAUGHT_UP)
     }
 }
 
-/// What a controller knows of the others.
+/// One controller's view of the Raft group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Status {
     /// This controller's id; `None` before it has a store.
     pub node: Option<NodeId>,
-    /// The controller that decides the order of changes, if one is known.
+    /// The Raft leader, if it is known.
     pub leader: Option<NodeId>,
-    /// The number of the last election.
+    /// The current Raft term.
     pub term: u64,
-    /// All controllers of the store, in the order of their ids. Empty before this one is part of a store.
+    /// All voters and learners, ordered by id. Empty until this controller has formed or joined a group.
     pub members: Vec<Member>,
     /// The host with the files of the lattice's providers: the first controller.
     pub home: String,
-    /// Why this controller takes no part, if so.
+    /// The reason why this controller is not participating, if there is a fault.
     pub fault: Option<String>,
 }
 
@@ -87,7 +87,7 @@ impl Status {
         Some(&leader.name)
     }
 
-    /// Whether this controller is one of those that share the store: not before it has joined, nor after it was removed.
+    /// Whether this controller is a voter or a learner. False before it has joined and after it was removed.
     #[must_use]
     pub fn is_member(&self) -> bool {
         self.members.iter().any(|member| Some(member.id) == self.node)

@@ -1,8 +1,8 @@
 //! A disk that loses unsynced writes: a `redb::StorageBackend` for crash tests.
 //!
-//! Owns an image of the synced data and the list of writes since the last sync. The power can be cut at any step. After
-//! a restart, the disk has the synced image with none, all or a random part of the later writes, sector by sector, as a
-//! real disk may. Knows nothing about the stored data.
+//! The disk keeps an image of the synced data and a list of the writes since the last sync. A test can cut the power at
+//! any step. After a restart, the disk contains the synced image plus none, all or randomly chosen sectors of the later
+//! writes, like a real disk. It does not interpret the stored data.
 //!
 //! A test runs its work once to count the [`Disk::steps`], then again for each step with [`Disk::cut_power_at`], and
 //! checks what a [`Disk::restart`] returns.
@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use redb::StorageBackend;
 
-/// What a disk writes atomically, in bytes. Less than a page of redb, so that pages are torn too.
+/// The unit of atomic writes, in bytes. It is smaller than a redb page, so that pages can be torn.
 const SECTOR_LEN: usize = 512;
 
 /// How long a test waits for a sync that never comes before it fails.
@@ -32,9 +32,9 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// What survives a power failure.
+    /// The data that survives a power failure.
     safe: Vec<u8>,
-    /// What a reader sees: `safe` with `unsynced` on top.
+    /// The data that reads return: `safe` with `unsynced` applied.
     seen: Vec<u8>,
     unsynced: Vec<Write>,
     steps: u64,
@@ -49,12 +49,12 @@ enum Write {
     Bytes { offset: usize, data: Vec<u8> },
 }
 
-/// Which writes since the last sync are there after a restart.
+/// Selects which unsynced writes survive a restart.
 #[derive(Debug, Clone, Copy)]
 pub enum Unsynced {
     /// None: they were still in the disk's cache.
     Lost,
-    /// All, though no sync has requested it.
+    /// All, although they were never synced.
     Kept,
     /// A random choice of sectors, derived from this seed.
     Some(u64),
@@ -87,7 +87,7 @@ impl Disk {
         self.lock().cut_at = Some(step);
     }
 
-    /// Ends the failure. What failed was not done, as on a disk that was full.
+    /// Restores the power without a restart. This simulates a disk that was full for a while.
     pub fn mend(&self) {
         self.lock().cut_at = None;
     }
@@ -224,7 +224,7 @@ impl StorageBackend for Disk {
     }
 }
 
-/// Without optimization, `Vec::resize` writes byte by byte.
+/// Resizes `image`. Faster than `Vec::resize`, which writes byte by byte in unoptimized builds.
 fn resize(image: &mut Vec<u8>, len: usize) {
     image.truncate(len);
     image.append(&mut vec![0; len - image.len()]);

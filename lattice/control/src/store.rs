@@ -1,8 +1,12 @@
 //! The control store on one controller.
 //!
-//! Owns the file: creates it atomically, rejects files that are no control store, and provides the handle for callers.
-//! `state` defines what the file contains, `node` is this controller's part in the agreement with the others, `driver` the
-//! thread that runs it.
+//! This module creates the file atomically, rejects files that are not control stores, and provides the [`Store`]
+//! handle. Reads go directly to the file on the caller's thread. Transactions and messages from other controllers go
+//! through a queue to a single writer thread (`driver`). That thread runs the Raft node (`node`), which replicates each
+//! transaction and applies it to the redb tables (`state`) once it is committed.
+//!
+//! Two indexes are in use. The Raft log index counts all log entries, including membership changes and transactions
+//! that conflict. [`Index`] counts only the transactions that changed a key, and it is the index that callers see.
 
 mod codec;
 #[cfg(test)]
@@ -46,28 +50,29 @@ use crate::member::{NodeId, Role, Status};
 /// The size of redb's page cache in bytes. Its default is 1 GiB, but the data that is read often here is small.
 const CACHE_LEN: usize = 8 << 20;
 
-/// The most inputs in the thread's queue: two groups of transactions, and messages of other controllers. Those that find
-/// it full are dropped, and sent again.
+/// The capacity of the writer thread's queue: two groups of transactions, plus messages from other controllers. A
+/// message that finds the queue full is dropped, and its sender retries.
 const QUEUE_LEN_MAX: usize = 512;
 
-/// How long a controller that stops waits for the next leader.
+/// How long a leader that is shutting down waits for the leadership transfer.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 
-/// The thread's name. A panic on it ends this controller's part in the store, and not the host.
+/// The name of the writer thread. A panic on this thread stops the Raft node, but not the host.
 const THREAD: &str = "weft-raft";
 
-/// How long a failure of the disk is shown: a full one can be opened again, and fails at the next write.
+/// How long a disk failure stays visible. A file on a full disk can be reopened and fails again only at the next write,
+/// so a successful reopen does not prove that the disk has recovered.
 const DISK_FAILURE_SHOWN: Duration = Duration::from_secs(60);
 
 /// How long a transaction waits for room in the queue: many times the duration of a slow disk's sync.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Why the store is unavailable.
+/// The reason that callers get while the file is closed after a disk failure.
 fn closed() -> String {
     "its disk failed, and the host tries to reopen it each second".to_owned()
 }
 
-/// Sends messages to other controllers. They may be lost, doubled or late.
+/// Sends messages to other controllers. Messages may be lost, duplicated or delayed.
 pub trait Peers: Send + Sync {
     /// Sends `message` to the controller `to`, without waiting.
     fn send(&self, to: NodeId, message: Bytes);
@@ -89,7 +94,7 @@ struct Inner {
     thread: Option<JoinHandle<()>>,
 }
 
-/// What readers and the thread share.
+/// State shared between readers and the writer thread.
 struct Shared {
     /// The file. `None` while it can't be reopened after a failure of the disk.
     file: ArcSwapOption<Database>,
@@ -101,7 +106,7 @@ struct Shared {
     peers: ArcSwapOption<Box<dyn Peers>>,
     /// The last failure of the disk.
     disk_failure: ArcSwapOption<DiskFailure>,
-    /// Gets the time of each durable write.
+    /// Receives the duration of each fsynced write.
     on_sync: std::sync::OnceLock<Box<dyn Fn(Duration) + Send + Sync>>,
 }
 
@@ -111,7 +116,7 @@ struct DiskFailure {
     cause: String,
 }
 
-/// Notifies of the index after each change. Only the thread holds it, so that watches end with it.
+/// Publishes the index after each change. Only the writer thread holds the sender, so watches end when the thread ends.
 type Committed = Arc<watch::Sender<Index>>;
 
 impl Shared {
@@ -137,7 +142,7 @@ impl Shared {
         room_in_message(len_max)
     }
 
-    /// Sends a message to another controller at once, also while the disk is being written.
+    /// Sends a message to another controller immediately, without waiting for a disk write in progress.
     fn send(&self, to: NodeId, message: Bytes) {
         if let Some(peers) = &*self.peers.load() {
             peers.send(to, message);
@@ -155,7 +160,7 @@ struct Opened {
 /// Why a store could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process, or another part of this one, has it open.
+    /// The file is already open in another process, or elsewhere in this process.
     #[error("`{}` is open already: stop the other host, or give this one a data folder of its own", .0.display())]
     InUse(PathBuf),
     /// The file is not a control store.
@@ -192,7 +197,7 @@ pub enum OpenError {
     /// The store's thread could not be started.
     #[error("failed to start the control store's thread: raise the limit on threads")]
     Thread(#[source] io::Error),
-    /// The log can't be continued.
+    /// The Raft node could not be started from the stored log.
     #[error(
         "failed to continue the log of `{}`: if there are other controllers, move the file away and start the host again; if this \
          is the only one, `weft controller recover` keeps its records and begins a new log", .path.display()
@@ -207,8 +212,9 @@ pub enum OpenError {
 }
 
 impl Store {
-    /// Opens the store in the file `path`, or creates it, for `host` as the only controller. A store of Weft 0.1.0 has no
-    /// id and gets `host`, since its copies know it by its host's name. Blocks on the disk: call it while the host starts.
+    /// Opens or creates the store in the file `path`, with `host` as the only controller. A store written by Weft 0.1.0
+    /// has no id and gets `host` as its id, because existing copies identify it by the host's name. This function
+    /// blocks on disk I/O, so call it during startup.
     ///
     /// # Errors
     /// [`OpenError`]; a file that is not a store of a known format stays unchanged.
@@ -216,8 +222,9 @@ impl Store {
         Self::open_file(path, host, false)
     }
 
-    /// Makes the store in the file `path` that of `host` alone, after the other controllers were lost. It gets a new id, so
-    /// that they join it if they come back, whatever they have. The host must be stopped. Returns the last commit.
+    /// Makes `host` the only controller of the store in the file `path`, after the other controllers were lost. The
+    /// store gets a new id and is marked as replacing the old store, so controllers that return join it regardless of
+    /// their own records. The host must be stopped. Returns the index of the last commit.
     ///
     /// # Errors
     /// As [`Store::open`].
@@ -227,7 +234,7 @@ impl Store {
         let Opened { db, index, origin } = checked(db, path, host)?;
         let wanted = TakeOver {
             replaced: vec![(origin.store, Index(u64::MAX))],
-            // Beyond what the lost controllers may have had, so that no reader takes one for the other.
+            // Skip past any index that the lost controllers may have reached, so that no index names two commits.
             beyond: Index(index.0 + (1 << 20)),
             ..TakeOver::default()
         };
@@ -262,8 +269,8 @@ impl Store {
         Ok((origin, index))
     }
 
-    /// Like [`Store::open`], for a host that has, or may find, other controllers. A new store waits for [`Store::form`] or
-    /// [`Store::join`].
+    /// Like [`Store::open`], for a host that has, or may find, other controllers. A new store waits for [`Store::form`]
+    /// or [`Store::join`].
     ///
     /// # Errors
     /// As [`Store::open`].
@@ -289,7 +296,7 @@ impl Store {
         Self::start(opened, Box::new(again), host, is_member, Some(backup))
     }
 
-    /// Opens or creates the store on a storage of `backend`, and again on another one after each failure of the disk.
+    /// Opens or creates the store on a disk that `backend` returns. Calls `backend` again after each disk failure.
     #[cfg(test)]
     fn on<B: redb::StorageBackend>(
         mut backend: impl FnMut() -> B + Send + 'static,
@@ -305,7 +312,8 @@ impl Store {
         Self::start(opened, Box::new(open), "test", false, None)
     }
 
-    /// `backup` is the store's file, and where it is copied before its entries are replaced.
+    /// Starts the writer thread. `backup` holds the path of the store's file, and the path to which the file is copied
+    /// before its records are replaced.
     fn start(
         opened: Opened,
         reopen: Reopen,
@@ -332,7 +340,7 @@ impl Store {
             },
         };
         let node = node::open(db, &shared, &committed, host, is_new).map_err(node_error)?;
-        // Nobody else can have what it waits for.
+        // A host without peers has no group to join, so it forms a group immediately.
         let node = match is_member || node.is_formed() {
             true => node,
             false => node.form().map_err(node_error)?,
@@ -362,7 +370,7 @@ impl Store {
         })))
     }
 
-    /// Reports the time of each durable write to `observe`. Only the first call has an effect.
+    /// Reports the duration of each fsynced write to `observe`. Only the first call has an effect.
     pub fn on_sync(&self, observe: impl Fn(Duration) + Send + Sync + 'static) {
         self.0.shared.on_sync.get_or_init(|| Box::new(observe));
     }
@@ -372,38 +380,40 @@ impl Store {
         self.0.shared.peers.store(Some(Arc::new(peers)));
     }
 
-    /// Takes a message that another controller sent to this one. It is dropped if too many wait, and sent again.
+    /// Queues a message from another controller. If the queue is full, the message is dropped and the sender retries.
     pub fn receive(&self, message: Bytes) {
         if let Some(queue) = &self.0.queue {
             queue.try_send(Input::Message(message)).ok();
         }
     }
 
-    /// Takes the records of a copy into a new store, so that this host serves them until it has joined the controllers.
+    /// Loads the records of `copy` into a new store, so that this host can serve them until it has joined the
+    /// controllers.
     pub async fn seed(&self, copy: &Replica) {
         let (done, seeded) = oneshot::channel();
         self.tell(Input::Seed(copy.clone(), done)).await;
         seeded.await.ok();
     }
 
-    /// Makes a new store one of its own. Does nothing if it is part of one.
+    /// Forms a Raft group with this controller as the only voter. Does nothing if it already belongs to a group.
     pub async fn form(&self) {
         self.tell(Input::Form).await;
     }
 
-    /// Leaves a store that another one replaces, to join that. The file is copied first, and what it has stays readable.
+    /// Leaves the current Raft group in order to join the store that replaces this store. The file is backed up first,
+    /// and its records stay readable.
     pub async fn abandon(&self) {
         self.tell(Input::Abandon).await;
     }
 
-    /// Has a new store join that of the controller `peer`, and repeats the question until it has. Does nothing if it is
-    /// part of one.
+    /// Asks the controller `peer` to add this controller to its Raft group, and retries until that has happened. Does
+    /// nothing if this controller already belongs to a group.
     pub async fn join(&self, peer: NodeId) {
         self.tell(Input::Join(peer)).await;
     }
 
-    /// Removes controllers, and makes learners voters in their place. Returns whether that has begun: only the leader can,
-    /// and one change at a time.
+    /// Removes the controllers `removed` and promotes the learners `voters`. Returns whether the membership change was
+    /// proposed. Only the leader can propose it, and only while no other membership change is in progress.
     pub async fn replace(&self, removed: &[NodeId], voters: &[NodeId]) -> bool {
         let name = |node: &NodeId| {
             let status = self.0.shared.status.borrow();
@@ -422,8 +432,8 @@ impl Store {
         answered.await.unwrap_or(false)
     }
 
-    /// Hands the lead to another voter, if this controller has it, so that the others need no election when it stops.
-    /// Returns once that has happened, or after a moment.
+    /// If this controller is the leader, transfers leadership to the most up-to-date active voter, so that a shutdown
+    /// does not make the others wait for an election timeout. Returns after the transfer, or after at most a second.
     pub async fn hand_over(&self) {
         let mut status = self.status();
         let next = {
@@ -445,12 +455,12 @@ impl Store {
         }
     }
 
-    /// Hands the lead to the voter `to`. Does nothing on another controller than the leader.
+    /// Transfers leadership to the voter `to`. Does nothing unless this controller is the leader.
     pub async fn transfer(&self, to: NodeId) {
         self.tell(Input::Transfer(to)).await;
     }
 
-    /// What this controller knows of the others; changes are notified.
+    /// Subscribes to this controller's view of the Raft group.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<Status> {
         self.0.shared.status.subscribe()
@@ -467,7 +477,7 @@ impl Store {
         }
     }
 
-    /// The file, for reading. Drop it at once: it can't be reopened while it is in use.
+    /// Returns the file for reading. Drop it promptly, because the file can't be reopened while it is in use.
     fn file(&self) -> Result<Arc<Database>, ReadError> {
         let file = self.0.shared.file.load_full();
         file.ok_or_else(|| ReadError::Unavailable(closed()))
@@ -479,8 +489,8 @@ impl Store {
         *self.0.shared.committed.borrow()
     }
 
-    /// Replaces other stores, under a new id. Returns the index after that, once it is durable. If that replaces entries,
-    /// the file is copied first, to the same name with `.before` at its end.
+    /// Gives this store a new id and marks it as replacing other stores. Returns the new index once it is durable. If
+    /// `wanted` replaces the records, the file is first copied to the same name with the suffix `.before`.
     ///
     /// # Errors
     /// [`CommitError`]; nothing was changed, though with `Storage` it may have been.
@@ -488,7 +498,7 @@ impl Store {
         self.ask(|answer| Input::TakeOver(wanted, answer)).await
     }
 
-    /// Why the file could not be written lately, if so.
+    /// The cause of the last failed write, if it was recent.
     #[must_use]
     pub fn disk_failure(&self) -> Option<String> {
         let failure = self.0.shared.disk_failure.load_full()?;
@@ -534,7 +544,7 @@ impl ControlStore for Store {
         .boxed()
     }
 
-    // Reads run on the caller's thread: they take a few pages, which are mostly cached.
+    // Reads run on the caller's thread, because they touch only a few pages, which are usually cached.
     fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<Entry>, ReadError>> {
         async move { Ok(state::get(&*self.file()?, key).map_err(StorageError::new)?) }.boxed()
     }
@@ -574,7 +584,7 @@ impl ControlStore for Store {
 impl Drop for Inner {
     fn drop(&mut self) {
         self.queue = None;
-        // At most one group's sync away. After this wait, the file can be opened again.
+        // The thread ends after at most one more group of writes. Afterwards the file can be opened again.
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
@@ -605,7 +615,7 @@ fn create(path: &Path) -> Result<(), DatabaseError> {
     Ok(fs::File::open(folder.unwrap_or(Path::new(".")))?.sync_all()?)
 }
 
-/// Checks that `db` is a control store. One without an id gets `id`.
+/// Checks that `db` is a control store. A store without an id gets `id`.
 fn checked(db: Database, path: &Path, id: &str) -> Result<Opened, OpenError> {
     let index = state::check(&db).map_err(|failure| match failure {
         state::Unusable::Foreign => OpenError::Foreign(path.to_owned()),

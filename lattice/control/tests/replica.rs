@@ -1,4 +1,4 @@
-//! Copies of a control store on hosts that are no controllers.
+//! Tests copies of a control store on hosts that are not controllers.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
@@ -257,7 +257,7 @@ async fn a_store_that_continues_from_a_copy_replaces_all_that_were_replaced_befo
     assert_eq!(catch_up(&of_second, &second).await, None);
     let stored = Replica::from_bytes(&of_second.to_bytes().into()).unwrap();
     third.take_over(stored.take_over()).await.unwrap();
-    // It has slept through the second store.
+    // This copy missed the second store entirely.
     assert_eq!(catch_up(&of_first, &third).await, None);
     assert_eq!(all_of(&of_first).await.0, all_of(&third).await.0);
     // A host that was the controller starts from its store.

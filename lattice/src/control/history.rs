@@ -1,7 +1,8 @@
 //! The last events of a control store, and the watches that read them.
 //!
-//! Owns one bounded list that all watches read at their own pace. A slow watch costs nothing, and one that falls too
-//! far behind has to read the store again. Must not know where events come from.
+//! All watches share one bounded list of events, and each watch only remembers its index. A slow watch therefore costs
+//! nothing. A watch whose next event has been evicted fails, and its owner has to read the store again. The writer of a
+//! store or a copy pushes the events.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use tokio::sync::watch;
 
 use super::{Event, Index};
 
-/// The most events to retain, and so to lag behind. At a hundred commits a second, they cover a minute and a half.
+/// The maximum number of retained events, which limits how far a watch can lag. At a hundred commits a second, they
+/// cover a minute and a half.
 const EVENTS_MAX: usize = 10_000;
 
 /// The most bytes of keys and values in retained events, so that large values don't fill the memory of an idle host.
@@ -57,7 +59,7 @@ impl History {
         }
     }
 
-    /// Drops all events, since the store got to `index` in another way. Watches then have to read it again.
+    /// Drops all events after the store jumped to `index`, for example by a snapshot. Watches at any other index fail.
     pub fn reset(&self, index: Index) {
         *self.kept.lock() = Retained {
             events: VecDeque::new(),
@@ -110,7 +112,7 @@ pub enum WatchError {
 }
 
 impl Watch {
-    /// Watches `history` after `from`. `moved` has the index after each change, and ends with the store.
+    /// Watches `history` after `from`. `moved` receives the index after each change, and closes with the store.
     pub fn new(history: Arc<History>, moved: watch::Receiver<Index>, from: Index) -> Self {
         Self {
             history,

@@ -1,16 +1,20 @@
 //! The history of a control store, and whether a copy may follow it.
 //!
-//! Owns the rule by which copies follow a store. Each store has an id, and each run of it that changed something is an
-//! epoch. A store that was restored from a backup begins another epoch. So a copy that is ahead of the backup has an
-//! epoch, or a commit of one, that the store never had. Must know nothing of files or messages.
+//! An index alone does not identify a state, because a store that is restored from a backup reuses indexes. Each store
+//! therefore has an id, and its commits are grouped into epochs. An epoch is a random number, which changes when the
+//! leader changes or restarts.
+//!
+//! A copy remembers the store id, epoch and index of its last commit ([`Position`]). It may follow a store whose
+//! history contains that commit, or a store that an operator declared as the replacement. A copy that is ahead of a
+//! restored backup fails this check and keeps its newer records. This module does no I/O.
 
 use super::Index;
 
-/// The most epochs to retain: one for each start of the store after which something changed. A copy that is older than
-/// all of them counts as one of another history, which an operator can overrule.
+/// The maximum number of retained epochs. A copy that is older than all of them is treated as coming from another
+/// history, which an operator can override.
 pub const EPOCHS_MAX: usize = 1_000;
 
-/// The most replaced stores to remember: one for each time that an operator commanded it.
+/// The maximum number of replaced stores that a store remembers.
 pub const REPLACED_MAX: usize = 64;
 
 /// The state of a copy: the records of `store` after the commit `index`, which was made in `epoch`.
@@ -20,7 +24,7 @@ pub struct Position {
     pub store: String,
     /// 0 if it is unknown: Weft 0.1.0 does not send it.
     pub epoch: u64,
-    /// The index as the store counts.
+    /// The store's index, without the generation of the copy.
     pub index: Index,
 }
 
@@ -31,20 +35,20 @@ pub struct Origin {
     pub store: String,
     /// Its epochs, each with the index after which it began, the oldest first.
     pub epochs: Vec<(Index, u64)>,
-    /// Stores that it replaced at an operator's command, each with the last index for which that holds.
+    /// The stores that an operator replaced with this store, each with the last index up to which it was replaced.
     pub replaced: Vec<(String, Index)>,
-    /// How many controllers decide on it; 0 if that is unknown.
+    /// The number of voters; 0 if it is unknown.
     pub voters: usize,
 }
 
-/// How the records of a copy relate to those of a store.
+/// How a copy's history relates to a store's history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Relation {
-    /// The copy has an earlier state of the store, or nothing.
+    /// The copy is empty, or holds the current or an earlier state of the store.
     Earlier,
-    /// The copy has others, which an operator allowed to replace.
+    /// The copy comes from a store that an operator has replaced with this store.
     Replaced,
-    /// The copy has others: of another store, or of a state that this one never had.
+    /// The copy comes from an unrelated store, or contains commits that this store never made.
     Other,
 }
 
@@ -116,7 +120,7 @@ mod tests {
             (at("other", 9, 0), Relation::Earlier),
             (at("s", 1, 10), Relation::Earlier),
             (at("s", 3, 12), Relation::Earlier),
-            // Copied before the backup was restored, in the epoch of that time or in one that is lost.
+            // These copies were made before the restore, and contain commits that the backup lacks.
             (at("s", 1, 11), Relation::Other),
             (at("s", 2, 12), Relation::Other),
             (at("s", 3, 21), Relation::Other),

@@ -1,7 +1,9 @@
 //! A copy of another host's control store, in memory.
 //!
-//! Owns the copy. It is read like the store itself, at the same indexes, and stays readable while the other host is
-//! unavailable. It rejects changes, which have to go to the host with the store. [`follow`] keeps it up to date.
+//! The copy implements [`ControlStore`] for reads and watches, and stays readable while the controllers are
+//! unavailable. It rejects changes, which have to go to a controller. [`follow`] keeps it up to date. When its records
+//! are replaced by another history, it increments a generation in the high bits of its indexes, so the indexes that
+//! readers see never decrease.
 
 mod follow;
 
@@ -41,7 +43,7 @@ struct Copy {
     entries: BTreeMap<String, Entry>,
     /// The stores that the copied one replaced.
     replaced: Vec<(String, Index)>,
-    /// How many controllers decide on it; 0 if that is unknown.
+    /// The number of voters of the copied store; 0 if it is unknown.
     voters: usize,
     /// How often another store, or an older state of the same one, replaced the entries.
     generation: u64,
@@ -144,7 +146,7 @@ impl Replica {
         self.read().position.clone()
     }
 
-    /// Sets how many controllers decide on the copied store, unless that is 0. Returns whether it has changed.
+    /// Sets the number of voters of the copied store, unless `voters` is 0. Returns whether the number changed.
     pub fn set_voters(&self, voters: usize) -> bool {
         let mut copy = self.0.copy.write();
         let has_changed = voters != 0 && copy.voters != voters;
@@ -154,7 +156,7 @@ impl Replica {
         has_changed
     }
 
-    /// All entries, what their store says of itself, and its index.
+    /// Returns all entries, the origin of the copied store, and its index.
     pub fn as_is(&self) -> (Vec<Entry>, Origin, Index) {
         let origin = Origin::clone(&self.origin());
         let copy = self.read();
@@ -165,8 +167,8 @@ impl Replica {
         )
     }
 
-    /// What a store does to continue from this copy, so that all copies of its store, and of those that it replaced,
-    /// follow.
+    /// Returns the [`TakeOver`] with which a store continues from this copy. It replaces the copied store and every
+    /// store that the copied store replaced, so that all their copies follow.
     pub fn take_over(&self) -> TakeOver {
         let copy = self.read();
         let Position { store, index, .. } = &copy.position;
@@ -182,7 +184,7 @@ impl Replica {
         }
     }
 
-    /// A copy of `store`, for a host that was the controller and follows another one.
+    /// Copies `store`, for a former controller that now follows another controller.
     ///
     /// # Errors
     /// If the store can't be read.
@@ -209,7 +211,7 @@ impl Replica {
         }
     }
 
-    /// Replaces all entries with those at `position`. Watches have to read everything again.
+    /// Replaces all entries with `all`. Watches have to read everything again.
     fn replace(&self, all: AllRecords) {
         let AllRecords {
             position,
@@ -235,7 +237,7 @@ impl Replica {
         self.0.moving.send_replace(moment);
     }
 
-    /// Applies changes, the last one of `epoch`. Returns whether they directly follow the copy's index.
+    /// Applies `events`, of which the last belongs to `epoch`. Returns false at the first gap in their indexes.
     fn apply(&self, events: &[Arc<Event>], epoch: u64) -> bool {
         let moment = {
             let mut copy = self.0.copy.write();

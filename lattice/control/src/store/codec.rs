@@ -1,7 +1,7 @@
-//! The bytes of commands in the log, and of messages between controllers, as CBOR arrays.
+//! Encodes log commands and messages between controllers as CBOR arrays.
 //!
-//! A command of a later build is recognized as such and never skipped: a controller that doesn't know it must not go on.
-//! Nothing that arrives is decoded by the raft library's own protobuf code, which has no limits.
+//! A command written by a later version fails to decode. The node then stops, because its state would diverge if it
+//! skipped the command. Incoming messages never reach the protobuf decoder of raft-rs, which has no size limits.
 
 use bytes::Bytes;
 use minicbor::data::Type;
@@ -18,10 +18,10 @@ use super::snapshot::{Cursor, Page};
 /// The version of messages between controllers.
 const VERSION: u8 = 1;
 
-/// The most entries of one message. The library limits their bytes.
+/// The maximum number of log entries in a message. raft-rs limits their total size.
 const ENTRIES_MAX: u64 = 4_096;
 
-/// The most controllers of a store, also of those that only learn.
+/// The maximum number of controllers, including learners.
 pub(super) const MEMBERS_MAX: usize = 64;
 
 pub(super) type Cbor = Encoder<Vec<u8>>;
@@ -70,10 +70,10 @@ pub(super) fn text(cbor: &mut Decoder<'_>) -> Option<String> {
     cbor.str().ok().map(str::to_owned)
 }
 
-/// What an entry of the log asks all controllers to do.
+/// The command in a log entry, which every controller applies.
 #[derive(Debug, Clone)]
 pub(super) enum Command {
-    /// Apply a transaction. `epoch` is that of the leader's time in office.
+    /// Apply a transaction. `epoch` is the epoch of the leader that appended the entry.
     Commit { epoch: u64, transaction: Transaction },
 }
 
@@ -106,7 +106,7 @@ impl Command {
         })
     }
 
-    /// `None` if a later build wrote it, or it is damaged.
+    /// Decodes a command. Returns `None` if a later version wrote it, or if it is damaged.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let cbor = &mut Decoder::new(bytes);
         array_of(cbor, 6)?;
@@ -140,7 +140,7 @@ impl Command {
     }
 }
 
-/// A change of the controllers: who votes, learns or leaves, with the names of those that are new.
+/// A membership change: for each affected controller, its new role, its node id and, unless it is removed, its name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct MemberChanges(pub(super) Vec<(MemberChange, u64, String)>);
 
@@ -172,7 +172,8 @@ impl MemberChanges {
         })
     }
 
-    /// Decodes the context of an entry. An empty one, which the library makes by itself, ends a joint configuration.
+    /// Decodes the context of a log entry. raft-rs appends an entry with an empty context to leave a joint
+    /// configuration.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         if bytes.is_empty() {
             return Some(Self::default());
@@ -186,8 +187,8 @@ impl MemberChanges {
         changes.map(Self)
     }
 
-    /// The change as the library knows it. More than one, or a vote, takes two steps (joint consensus), of which the library
-    /// makes the second by itself.
+    /// Converts the changes for raft-rs. Several changes at once use joint consensus, and raft-rs leaves the joint
+    /// configuration automatically.
     pub(super) fn as_conf_change(&self) -> ConfChangeV2 {
         let single = |(change, node, _): &(MemberChange, u64, String)| {
             let kind = MEMBER_CHANGES.iter().find(|(known, _)| known == change);
@@ -250,23 +251,23 @@ pub(super) struct Envelope {
 
 #[derive(Debug, Clone)]
 pub(super) enum Body {
-    /// Of the raft library.
+    /// A raft-rs message.
     Raft(Message),
-    /// Commands that the leader is to put into the log. Their results reach the sender with the log.
+    /// Commands that a follower forwards to the leader. The follower learns the results when it applies the log.
     Propose(Vec<Bytes>),
-    /// A controller without a store asks to learn.
+    /// A controller asks to be added as a learner.
     Join { name: String },
     /// Asks for the part of a snapshot after `after`.
     Pull { index: u64, after: Option<Cursor> },
-    /// A part of a snapshot; `None` if the sender does not have it any more.
+    /// A page of a snapshot. `page` is `None` if the sender no longer has the snapshot.
     Page {
         index: u64,
         after: Option<Cursor>,
         page: Option<Page>,
     },
-    /// The digest of the sender's entries after this entry of the log.
+    /// The digest of the sender's records after it applied the log up to `index`.
     Digest { index: u64, digest: Digest },
-    /// The leader has found that the receiver's entries are wrong, and offers its own at this entry of the log.
+    /// The leader found that the receiver's records have diverged, and offers its own records as of log index `index`.
     Resync { index: u64 },
 }
 
@@ -354,7 +355,7 @@ impl Envelope {
     }
 }
 
-/// The library's messages between nodes. Others are internal to a node and never accepted.
+/// The raft-rs messages that travel between nodes. All other types are local to a node and are never accepted.
 const MESSAGES: [MessageType; 12] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
@@ -422,7 +423,8 @@ fn read_message(cbor: &mut Decoder<'_>, from: u64, to: u64) -> Option<Message> {
     is_sound(&message).then_some(message)
 }
 
-/// Whether the library can take the message: it relies on properties of other nodes' messages, and would panic.
+/// Whether raft-rs can safely process the message. It assumes that its peers send well-formed messages, and may panic
+/// otherwise.
 fn is_sound(message: &Message) -> bool {
     let follows = |index: u64| {
         let mut next = index;
@@ -437,7 +439,7 @@ fn is_sound(message: &Message) -> bool {
             .snapshot
             .as_ref()
             .is_some_and(|snapshot| !snapshot.is_empty()),
-        // They name a request by the data of one entry.
+        // These messages carry the context of the read request in exactly one entry.
         MessageType::MsgReadIndex | MessageType::MsgReadIndexResp => message.entries.len() == 1,
         _ => message.entries.is_empty(),
     }

@@ -1,4 +1,4 @@
-//! What a control store guarantees if the power fails at any step of its work.
+//! Tests the guarantees of a control store when the power fails at any step of a write.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -16,7 +16,7 @@ use weft_lattice::control::{CommitError, ControlStore, Index, Op, Transaction, W
 /// Transactions that are sent together, so that they share a sync.
 const GROUP_LEN: usize = 3;
 
-/// Steps at which a commit is made to fail: more than it has.
+/// The number of disk steps at which a failure is injected. A commit takes fewer steps.
 const STEPS: u64 = 40;
 
 type Table = BTreeMap<String, Bytes>;
@@ -122,7 +122,7 @@ fn nothing_acknowledged_is_lost_and_nothing_is_half_there_wherever_the_power_goe
                 "{context}: {acknowledged} acknowledged, {there} there"
             );
             assert_eq!(table, tables[there], "{context}");
-            // A sender without a result retries. What was applied is not applied twice.
+            // A sender without a result retries. No transaction is applied twice.
             for (at, transaction) in work.iter().enumerate() {
                 let answer = block_on(store.commit(transaction.clone())).unwrap();
                 assert_eq!(answer, Index(at as u64 + 1), "{context}");

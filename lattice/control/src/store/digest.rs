@@ -1,10 +1,11 @@
-//! A digest of all entries, by which controllers notice that one of them has others.
+//! A checksum over all records, which controllers compare to detect that their state has diverged.
 //!
-//! Owns how entries are added up, so that a change costs no more than what it changes. It must not know who is right.
+//! The digest is a wrapping sum of one hash per record, so a transaction updates it by subtracting the old records and
+//! adding the new records. `node::digests` decides which controller is right when digests differ.
 
 use sha2::{Digest as _, Sha256};
 
-/// The sum of the hashes of all entries, whose order does not matter.
+/// The sum of the hashes of all records. It does not depend on their order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Digest(pub(super) u128);
 

@@ -1,9 +1,11 @@
-//! The thread of the control store: gives its node what callers and other controllers send, and lets time pass.
+//! The writer thread of the control store, which feeds inputs and ticks to the Raft node.
 //!
-//! Owns the order of commits: transactions that wait together are written together, with one sync. After a failed write,
-//! as on a full disk, redb rejects all use of the file, even reads, so the thread opens it again. A panic of the raft
-//! library ends this controller's part until the host restarts; what it has stays readable. Must not know what a
-//! transaction means.
+//! Each round takes the queued inputs, ticks the node if a tick is due, and then lets the node write. Transactions that
+//! were queued together therefore share one fsync (group commit). The driver does not interpret transactions.
+//!
+//! After a failed write, for example on a full disk, redb rejects all use of the file, even reads. The driver then
+//! drops the node, reopens the file and starts a new node. If raft-rs panics, this controller stops participating until
+//! the host restarts, but its records stay readable.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -22,50 +24,51 @@ use super::state::Answer;
 use super::{Committed, DiskFailure, OpenError, Opened, Shared, closed};
 use crate::member::NodeId;
 
-/// The most inputs that are handled before a sync: each one delays the first.
+/// The maximum number of inputs per fsync. Each further input delays the result of the first.
 const GROUP_LEN_MAX: usize = 64;
 
 /// How often to try to open a file again.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A failure within this time after another one is not logged: a full disk can be opened again, until the next write.
+/// A disk failure within this time of the previous failure is not logged, because a file on a full disk reopens
+/// successfully and fails again at each write.
 const FAILING_FOR: Duration = Duration::from_secs(10);
 
-/// A tick of the raft algorithm between hosts of one region.
+/// The duration of a Raft tick, chosen for controllers within one region.
 const TICK: Duration = Duration::from_millis(100);
 
 pub(super) enum Input {
     Commit(Transaction, oneshot::Sender<Answer>),
     Sync(oneshot::Sender<Result<(), ReadError>>),
-    /// Take the records of a copy, if this controller is part of no store.
+    /// Load the records of a copy, unless this controller belongs to a Raft group.
     Seed(Replica, oneshot::Sender<()>),
     /// Replace other stores.
     TakeOver(TakeOver, oneshot::Sender<Answer>),
-    /// A message of another controller.
+    /// A message from another controller.
     Message(Bytes),
-    /// Make a store of its own, if this controller is part of none.
+    /// Form a Raft group with this controller as the only voter, unless it already belongs to a group.
     Form,
-    /// Leave a store that another one replaces.
+    /// Leave the Raft group, because another store replaces this store.
     Abandon,
-    /// Ask this controller for a place among the others.
+    /// Ask the given controller to add this controller to its group.
     Join(NodeId),
-    /// Change the controllers. Answers whether that has begun.
+    /// Propose a membership change. The reply says whether it was proposed.
     Change(MemberChanges, oneshot::Sender<bool>),
-    /// Hand over the lead.
+    /// Transfer leadership to the given voter.
     Transfer(NodeId),
-    /// Accept no more. The sender is dropped when all earlier inputs have their results.
+    /// Stop accepting inputs. The sender is dropped when the thread has processed all earlier inputs.
     Close(oneshot::Sender<()>),
 }
 
 /// Opens the file again.
 pub(super) type Reopen = Box<dyn FnMut() -> Result<Opened, OpenError> + Send>;
 
-/// What the thread has to work with.
+/// The state of this controller's Raft node.
 enum Part {
     Node(Box<Node>),
     /// The disk failed, and the file is opened again at this time.
     Closed(Instant),
-    /// It takes no part until the host restarts, for this reason.
+    /// The node has stopped for the given reason, and stays stopped until the host restarts.
     Ended(String),
 }
 
@@ -75,7 +78,7 @@ pub(super) struct Driver {
     shared: Arc<Shared>,
     committed: Committed,
     name: String,
-    /// The file, and where to copy it before its entries are replaced.
+    /// The path of the file, and the path to which it is copied before its records are replaced.
     backup: Option<(PathBuf, PathBuf)>,
     next_tick: Instant,
     /// When the disk last failed.
@@ -173,7 +176,7 @@ impl Driver {
                     Ok(())
                 }),
             },
-            // What several messages bring is written together.
+            // The write is deferred to `advance`, so that entries from several messages share one fsync.
             Input::Message(bytes) => self.with_node(|node| node.receive(&bytes)),
             Input::Join(peer) => self.with_node(|node| {
                 node.join(peer);
@@ -192,7 +195,7 @@ impl Driver {
         }
     }
 
-    /// Why nothing can be changed, if so.
+    /// Returns the reason why the node can't accept requests, or `None` if it is running.
     fn refusal(&self) -> Option<String> {
         match &self.part {
             Part::Node(_) => None,
@@ -201,13 +204,13 @@ impl Driver {
         }
     }
 
-    /// Lets time pass, and does what has been decided.
+    /// Reopens the file or ticks the node if that is due, and then lets the node process its pending work.
     fn advance(&mut self) {
         let now = Instant::now();
         match &self.part {
             Part::Closed(at) if *at <= now => self.open_again(),
             Part::Node(_) if self.next_tick <= now => {
-                // Ticks that were missed are not made up for: the others can't have been late in that time.
+                // Missed ticks are skipped. A pause of this thread must not count as silence of the other nodes.
                 self.next_tick = now + TICK;
                 self.with_node(|node| match node.is_idle() {
                     true => Ok(()),
@@ -231,7 +234,7 @@ impl Driver {
         }
     }
 
-    /// Has a node that is, or is not, part of a store make another one of itself.
+    /// Replaces the node with the result of `act`. Does nothing unless [`Node::is_formed`] equals `is_formed`.
     fn replace_node(&mut self, is_formed: bool, act: impl FnOnce(Node) -> Result<Node, NodeError>) {
         if !matches!(&self.part, Part::Node(node) if node.is_formed() == is_formed) {
             return;
@@ -246,13 +249,13 @@ impl Driver {
         }
     }
 
-    /// Copies the file, if it has entries. The last commit is durable and no other one is running, so the copy is a whole
-    /// store.
+    /// Backs up the file, unless the store is empty. The copy is consistent, because the last write is flushed first
+    /// and only this thread writes.
     fn back_up(&mut self) -> std::io::Result<()> {
         self.with_node(Node::flush);
         match &self.backup {
             Some((path, copy)) if *self.committed.borrow() > Index(0) => {
-                // An earlier copy may be the only one of its records.
+                // Keep an earlier backup, because it may hold the only copy of its records.
                 let mut numbered = (1_u32..).map(|number| copy.with_added_extension(number.to_string()));
                 if let Some(free) = numbered.find(|name| !name.exists()).filter(|_| copy.exists()) {
                     std::fs::rename(copy, free)?;
@@ -263,7 +266,7 @@ impl Driver {
         }
     }
 
-    /// Ends the node after a failure. One of the disk is temporary.
+    /// Stops the node after a failure. After a disk failure, the file is reopened and a new node starts.
     fn fail(&mut self, error: NodeError) {
         let text = error_chain(&error);
         match error {
@@ -322,7 +325,7 @@ impl Driver {
             Ok(Opened { db, index, origin }) => {
                 self.shared.origin.store(Arc::new(origin));
                 let db = Arc::new(db);
-                // A failed write may be there nevertheless, or only now turn out to be lost.
+                // The failed write may have reached the disk after all, or earlier unsynced writes may be lost.
                 if index != *self.shared.committed.borrow() {
                     self.shared.history.reset(index);
                     self.committed.send_replace(index);
@@ -337,7 +340,7 @@ impl Driver {
                         return;
                     }
                     Err(NodeError::Storage(error)) => error_chain(&error),
-                    // Another try would end alike. What the file has stays readable.
+                    // A retry would fail in the same way. Keep the records in the file readable.
                     Err(error) => {
                         self.shared.file.store(Some(db));
                         return self.fail(error);
@@ -368,13 +371,14 @@ impl Driver {
             taken = node.take_over(wanted)?;
             Ok(())
         });
-        // A new store is that of this controller from then on.
+        // A store that belonged to no group now forms a group with this controller as the only voter.
         self.replace_node(false, Node::form);
         taken
     }
 }
 
-/// Copies a file to `to`. One that is there gets a number at its end: it may have what a repeated command has replaced.
+/// Copies `from` to `to` atomically. An existing file at `to` is renamed with a numeric suffix, because it may hold the
+/// only copy of records that an earlier command replaced.
 fn copy_whole(from: &Path, to: &Path) -> std::io::Result<()> {
     let unfinished = to.with_added_extension("new");
     std::fs::copy(from, &unfinished)?;

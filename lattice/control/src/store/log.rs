@@ -1,7 +1,9 @@
-//! The log as the raft library reads it.
+//! The `Storage` implementation from which raft-rs reads the log.
 //!
-//! Owns the entries that another controller may still need, in memory; the file has them too, for a restart. So reads of
-//! the library never fail. The node writes both.
+//! All log entries that another controller may still need are held in memory, so raft-rs never meets a disk error when
+//! it reads them. The file holds the same entries for restarts, and the node updates both. Applied entries are
+//! compacted once they exceed a count or a size. A follower that needs a compacted entry gets a snapshot, which is an
+//! open read transaction on the file.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -13,35 +15,36 @@ use redb::{Database, ReadTransaction, ReadableDatabase as _};
 
 use super::state::Consensus;
 
-/// Applied entries that stay for controllers that are behind, at least. Those further behind get a snapshot.
+/// The number of applied entries that compaction by count retains for lagging followers. A follower that is further
+/// behind gets a snapshot.
 const KEPT_LEN: usize = 2_000;
 
-/// The most bytes of applied entries that stay.
+/// The target size of the retained entries, in bytes. Compaction starts at twice this size.
 const KEPT_BYTES: usize = 8 << 20;
 
-/// The log, and what else the algorithm keeps.
+/// The in-memory Raft log, the persisted Raft state and the outgoing snapshots.
 pub(super) struct Log {
     db: Arc<Database>,
-    /// As it is in the file.
+    /// The Raft state that was last written to the file.
     pub(super) consensus: Consensus,
     entries: VecDeque<Entry>,
     bytes: usize,
-    /// The entry before the first one: its index and term.
+    /// The index and term of the entry that precedes `entries`.
     before: (u64, u64),
-    /// Set while tables are written: a snapshot would then not fit the applied index.
+    /// Set during a write, when a snapshot of the tables might not match the applied index.
     pub(super) is_writing: bool,
-    /// Snapshots that others pull.
+    /// The snapshots that other controllers are pulling, by node id.
     outgoing: RefCell<BTreeMap<u64, Outgoing>>,
 }
 
 /// A snapshot for one controller.
 pub(super) struct Outgoing {
     pub(super) index: u64,
-    /// Sees the tables as they were when it began, and keeps their pages in the file.
+    /// Sees the tables as of `index`. While it is open, redb can't reuse their pages.
     pub(super) txn: ReadTransaction,
-    /// Ticks since it was asked for a page.
+    /// Ticks since the receiver last requested a page.
     pub(super) idle: u32,
-    /// Whether it replaces wrong entries only, without the library's knowledge.
+    /// Whether this snapshot repairs diverged records. raft-rs does not know about such snapshots.
     pub(super) is_offer: bool,
 }
 
@@ -78,7 +81,7 @@ impl Log {
         self.at(index).map(|entry| entry.term)
     }
 
-    /// Adds entries that were written, in the place of those that they replace.
+    /// Appends entries that were written to the file, after truncating any entries that they overwrite.
     pub(super) fn append(&mut self, entries: Vec<Entry>) {
         if let Some(first) = entries.first() {
             while self.last() >= first.index {
@@ -92,7 +95,7 @@ impl Log {
         self.entries.extend(entries);
     }
 
-    /// Starts anew after a snapshot at this index and term.
+    /// Empties the log after a snapshot was installed. `at` is the snapshot's index and term.
     pub(super) fn reset(&mut self, at: (u64, u64)) {
         self.entries.clear();
         self.bytes = 0;
@@ -109,8 +112,8 @@ impl Log {
         }
     }
 
-    /// The last entry that nobody needs any more, with its term, once it is worth deleting. `is_only` if there is no other
-    /// controller.
+    /// Returns the index and term up to which the log should be compacted, or `None` if compaction is not yet
+    /// worthwhile. `is_only` says that there is no other controller, so no applied entry has to be retained.
     pub(super) fn deletable(&self, applied: u64, is_only: bool) -> Option<(u64, u64)> {
         let known = usize::try_from(applied.saturating_sub(self.before.0)).unwrap_or(usize::MAX);
         let last = if is_only {
@@ -127,8 +130,8 @@ impl Log {
         (last > self.consensus.deleted.0).then_some((last, term))
     }
 
-    /// Opens the tables as they are for a controller with wrong entries. Returns the entry of the log that they are at;
-    /// `None` if it gets a snapshot already.
+    /// Opens a snapshot for the controller `to`, whose records have diverged. Returns the snapshot's log index, or
+    /// `None` if that controller is already receiving a snapshot.
     pub(super) fn offer(&self, to: u64) -> Option<u64> {
         let has_one = self.outgoing.borrow().contains_key(&to);
         if has_one { None } else { self.open(to, true) }

@@ -1,4 +1,4 @@
-//! Passes the log of the raft library on to `tracing`.
+//! Forwards the log output of raft-rs to `tracing`.
 
 use slog::{Drain, Level, Logger, Never, OwnedKVList, Record, o};
 
@@ -9,7 +9,7 @@ impl Drain for Tracing {
     type Err = Never;
 
     fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
-        // What the library finds worth telling, operators see as the store's own lines.
+        // Info is lowered to debug, because the store logs the events that matter to operators itself.
         match record.level() {
             Level::Critical | Level::Error => {
                 tracing::error!(target: "weft_control::raft", "{}", record.msg())

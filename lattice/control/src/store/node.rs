@@ -1,11 +1,18 @@
-//! One controller's part of the store: it agrees with the others on a log of commands, and applies them to its tables.
+//! One controller's Raft node, which replicates a log of commands and applies the committed commands to the tables.
 //!
-//! Owns the raft library, all writes of the file, and who waits for what. Does no I/O but that on the file: its caller
-//! brings messages and ticks, and [`super::Peers`] takes messages. So a simulation can run many of them in one thread.
-//! Everything durable is written in one transaction with its effect, so a crash at any step leaves a state from which the
-//! library can go on.
+//! The node wraps the `RawNode` of raft-rs and performs every write to the file. It does no other I/O: the caller
+//! supplies messages and ticks, and [`super::Peers`] sends messages. A simulation can therefore run many nodes in one
+//! thread. After supplying inputs, the caller calls [`Node::run`], which persists, sends and applies whatever raft-rs
+//! has ready.
 //!
-//! A controller that is alone needs no log: its commands are applied in the transaction that stores them.
+//! [`Node::commit`] appends a transaction to the log on the leader, or forwards it to the leader from a follower. The
+//! caller gets the result when this node applies the committed entry. A proposal is repeated after a change of term,
+//! and a follower also repeats it after a timeout. Repeating is safe because the tables remember recent results by
+//! command id. [`Node::sync`] implements linearizable reads with Raft's read index.
+//!
+//! The Raft state is written in the same redb transaction as the table changes that it describes, so a crash at any
+//! point leaves a state from which raft-rs can restart. A controller without peers stores no log: it applies each
+//! command in the transaction that would otherwise append it.
 
 mod digests;
 mod members;
@@ -33,42 +40,44 @@ use super::state::{self, Answer, Consensus, Members, Tables};
 use super::{Committed, Shared, random_id};
 use crate::member::{CAUGHT_UP, Member, NodeId, Role, Status};
 
-/// How long a follower follows a silent leader, in ticks. It stands for election within twice this.
+/// The minimum election timeout, in ticks. A follower that hears no leader campaigns within twice this time.
 const ELECTION_TICKS: usize = 10;
-/// How often the leader reports, in ticks.
+/// The interval between the leader's heartbeats, in ticks.
 const HEARTBEAT_TICKS: usize = 5;
 
-/// After how many ticks an unanswered message to another controller is sent again.
+/// The number of ticks after which an unanswered message to another controller is sent again.
 const RETRY_TICKS: u64 = 10;
-/// The same for a question what was agreed on. A new leader answers none until its first entry has a majority.
+/// The number of ticks after which a read index request is sent again. The interval is short because a new leader drops
+/// these requests until it has committed its first entry.
 const READ_RETRY_TICKS: u64 = 2;
-/// After how many ticks a change or a read fails that no majority has confirmed: far longer than an election.
+/// The number of ticks after which a change or a read fails without a quorum. An election takes far less time.
 const WAIT_TICKS: u64 = 100;
-/// After how many ticks a snapshot is given up that its receiver does not ask for.
+/// The number of ticks after which an outgoing snapshot is dropped if its receiver requests no page.
 const SNAPSHOT_IDLE_TICKS: u32 = 100;
-/// After how many ticks a controller counts as silent: several of the leader's reports.
+/// The number of ticks without a message after which a controller counts as inactive: several heartbeats.
 const ACTIVE_TICKS: u64 = 20;
-/// How often the leader looks whether controllers can become voters, in ticks.
+/// How often the leader checks for learners to promote, in ticks.
 const MEMBERS_TICKS: u64 = 10;
-/// After how many ticks without a write what was applied is synced. Until then the next change does that at no cost.
+/// The number of ticks without a write after which applied entries are fsynced. If another change arrives earlier, its
+/// fsync covers them at no extra cost.
 const FLUSH_TICKS: u64 = 2;
 
-/// The most changes that wait for a majority: many more than hosts make at once.
+/// The maximum number of changes that wait for a quorum. Hosts make far fewer changes at once.
 const WAITING_MAX: usize = 1_024;
 
 /// The most bytes of entries in one message, unless a single one is longer. With the envelope it fits into a message.
 const MESSAGE_LEN_MAX: u64 = 128 << 10;
-/// The most messages of entries to one controller without an answer.
+/// The maximum number of unacknowledged append messages per follower.
 const INFLIGHT_MAX: usize = 32;
-/// The most bytes of commands that no majority has yet.
+/// The maximum size of the uncommitted entries, in bytes.
 const UNCOMMITTED_LEN_MAX: u64 = 16 << 20;
-/// The most bytes of commands that are applied in one transaction, as others wait for it.
+/// The maximum size of the commands applied in one redb transaction, in bytes. Other inputs wait during that time.
 const APPLY_LEN_MAX: u64 = 1 << 20;
 
-/// The most voters: more make each change slower, and five survive the loss of any two.
+/// The maximum number of voters. Five tolerate the loss of any two, and more would slow down every change.
 const VOTERS_MAX: usize = 5;
 
-/// Why a controller can't go on. It starts again from its file.
+/// An error that stops the node. A new node has to be started from the file.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NodeError {
     #[error("failed to write the control store")]
@@ -78,7 +87,7 @@ pub(super) enum NodeError {
     Unknown,
     #[error("the control store's log is inconsistent")]
     Raft(#[from] raft::Error),
-    /// The raft library panicked, as it does on a damaged log.
+    /// raft-rs panicked, which happens when the log is damaged.
     #[error("the control store's log is damaged")]
     Damaged,
 }
@@ -91,7 +100,7 @@ impl From<redb::CommitError> for NodeError {
 
 type Result<T, E = NodeError> = std::result::Result<T, E>;
 
-/// A transaction whose result is awaited here.
+/// A transaction that was submitted on this controller and has not been applied yet.
 struct Waiting {
     command: Bytes,
     answers: Vec<oneshot::Sender<Answer>>,
@@ -100,30 +109,31 @@ struct Waiting {
     sent: Option<(u64, u64)>,
 }
 
-/// A read that has to see everything that was acknowledged before it.
+/// A linearizable read, which must see every change that was acknowledged before it began.
 struct Read {
     answer: oneshot::Sender<std::result::Result<(), ReadError>>,
     since: u64,
     /// The tick in which it was last sent.
     sent: u64,
-    /// The entry of the log that has to be applied first, once it is known.
+    /// The read index: the log index that must be applied before the read completes. `None` until it is known.
     index: Option<u64>,
 }
 
 /// A snapshot that is being pulled.
 struct Incoming {
     from: u64,
-    /// The leader's message, which the library gets once the state is here. `None` if only wrong entries are replaced.
+    /// The leader's snapshot message, which is passed to raft-rs once all pages have arrived. `None` if the snapshot
+    /// repairs diverged records.
     message: Option<Message>,
     index: u64,
     received: Received,
-    /// What was asked for last; `None` for the first page.
+    /// The cursor of the last page request; `None` for the first page.
     after: Option<Cursor>,
     asked: u64,
     is_whole: bool,
 }
 
-/// What one write of the file does.
+/// The work for one write transaction on the file.
 #[derive(Default)]
 struct Batch {
     snapshot: Option<Snapshot>,
@@ -132,14 +142,14 @@ struct Batch {
     is_durable: bool,
 }
 
-/// What becomes visible once a write is done.
+/// The effects of a write, which are published after its redb transaction has committed.
 #[derive(Default)]
 struct Published {
     installed: Option<Head>,
     epochs: Vec<(Index, u64)>,
     events: Vec<Event>,
     answers: Vec<(CommandId, Answer)>,
-    /// The digests after entries of the log.
+    /// The digest of the records after each applied log entry, with the entry's index.
     digests: Vec<(u64, Digest)>,
 }
 
@@ -152,7 +162,7 @@ pub(super) struct Node {
     name: String,
     /// The host with the files of the lattice's providers.
     home: String,
-    /// The epoch of the changes that this node puts into the log as the leader.
+    /// The epoch with which this node marks the commands that it appends as the leader.
     epoch: u64,
     /// Ticks since the start.
     now: u64,
@@ -161,18 +171,18 @@ pub(super) struct Node {
     waiting: BTreeMap<u128, Waiting>,
     reads: BTreeMap<u64, Read>,
     next_read: u64,
-    /// How often the library was asked for the index of a read.
+    /// The number of read index requests so far, which makes the context of each request unique.
     read_attempts: u64,
     incoming: Option<Incoming>,
-    /// Whom to ask for a place among the controllers, while this node has none, and the store that it belongs to once
-    /// that is known.
+    /// While this node belongs to no group: the controller that it asks to join, and that controller's store id. The id
+    /// is empty until the first message arrives.
     joining: Option<(NodeId, String)>,
     digests: Digests,
-    /// The tick of the last write, if a crash would undo it or make opening slow.
+    /// The tick of the last write, if a crash would lose that write or make the next open slow.
     unsynced: Option<u64>,
 }
 
-/// [`Node::open`], where a panic is an error.
+/// Like [`Node::open`], but converts a panic of raft-rs into an error.
 pub(super) fn open(
     db: Arc<Database>,
     shared: &Arc<Shared>,
@@ -184,10 +194,10 @@ pub(super) fn open(
     catch_unwind(AssertUnwindSafe(open)).unwrap_or(Err(NodeError::Damaged))
 }
 
-/// Makes the store that of `host` alone, in the place of the one that it was.
+/// Turns the file into a new store that replaces the old store, with `host` as its only voter.
 ///
-/// The whole log is applied first: a change is acknowledged before a follower hears that it was agreed on. Returns
-/// the last commit that this adds.
+/// The whole log is applied first, including entries that are not known to be committed, because the leader
+/// acknowledges a change before followers learn of the commit. Returns the index of the last commit that this adds.
 pub(super) fn recover(db: &Database, wanted: &TakeOver, host: &str) -> Result<Option<Index>, redb::Error> {
     let mut consensus = Consensus {
         node: random_id(),
@@ -216,8 +226,8 @@ pub(super) fn recover(db: &Database, wanted: &TakeOver, host: &str) -> Result<Op
 }
 
 impl Node {
-    /// Continues from the file. A store that was never part of a group becomes one of its own, unless it is empty and is
-    /// to join others.
+    /// Starts a node from the file. A file without Raft state forms a group with a single voter, unless `is_new` is
+    /// set. In that case the node waits to form or join a group.
     pub(super) fn open(
         db: Arc<Database>,
         shared: Arc<Shared>,
@@ -269,7 +279,7 @@ impl Node {
             heard: BTreeMap::new(),
             waiting: BTreeMap::new(),
             reads: BTreeMap::new(),
-            // An answer to a read of an earlier run must not be taken for one of this run.
+            // Random, so that a late response to a read from before a restart can't match a new read.
             next_read: random_id() << 32,
             read_attempts: 0,
             incoming: None,
@@ -292,12 +302,12 @@ impl Node {
         self.consensus().node
     }
 
-    /// Whether this controller is part of a store.
+    /// Whether this controller has formed or joined a Raft group.
     pub(super) fn is_formed(&self) -> bool {
         !self.consensus().members.names.is_empty()
     }
 
-    /// Whether there is no other controller. Nothing waits for time to pass then.
+    /// Whether this is the only controller.
     pub(super) fn is_only(&self) -> bool {
         self.consensus().members.is_only(self.id())
     }
@@ -307,7 +317,8 @@ impl Node {
         self.is_only() && self.is_leader() && self.waiting.is_empty() && self.reads.is_empty()
     }
 
-    /// Whether `node` is this one, or was heard from lately. The library's own mark is reset at times.
+    /// Whether `node` is this node, or has sent a message recently. The `recent_active` flag of raft-rs is unsuitable,
+    /// because raft-rs resets it periodically.
     fn is_active(&self, node: u64) -> bool {
         let heard = self.heard.get(&node);
         node == self.id() || heard.is_some_and(|at| self.now < at + ACTIVE_TICKS)
@@ -321,7 +332,7 @@ impl Node {
         Some(self.raft.raft.leader_id).filter(|id| *id != 0).map(NodeId)
     }
 
-    /// Makes a store of its own from an empty one that has not joined another.
+    /// Forms a Raft group with this node as the only voter. The node must not belong to a group yet.
     pub(super) fn form(self) -> Result<Self> {
         let mut consensus = self.consensus().clone();
         consensus.form(&self.name);
@@ -332,9 +343,9 @@ impl Node {
         self.reopen()
     }
 
-    /// Leaves its store, which another one replaces, to join that. What the tables contain stays readable until then.
+    /// Leaves the Raft group in order to join the store that replaces this store. The tables stay readable meanwhile.
     pub(super) fn abandon(self) -> Result<Self> {
-        // The others may still count on what the old id has confirmed.
+        // Use a new id, because the old group may still rely on the entries that the old id acknowledged.
         let consensus = Consensus {
             node: random_id(),
             ..Consensus::default()
@@ -347,7 +358,7 @@ impl Node {
         self.reopen()
     }
 
-    /// Starts again from the file, with what waits.
+    /// Restarts the node from the file, and carries over the pending transactions and reads.
     fn reopen(mut self) -> Result<Self> {
         let (db, shared, committed) = (self.db.clone(), self.shared.clone(), self.committed.clone());
         let mut opened = Self::open(db, shared, committed, &self.name, true)?;
@@ -382,7 +393,7 @@ impl Node {
         }
     }
 
-    /// Takes a transaction. Its result is sent to `answer` once a majority has it and this node has applied it.
+    /// Submits a transaction. `answer` receives the result once the entry is committed and this node has applied it.
     pub(super) fn commit(&mut self, transaction: Transaction, answer: oneshot::Sender<Answer>) -> Result<()> {
         let id = transaction.id.0;
         if let Some(waiting) = self.waiting.get_mut(&id) {
@@ -391,7 +402,7 @@ impl Node {
         }
         if self.waiting.len() >= WAITING_MAX {
             let reason = "too many changes wait for a majority of the controllers".to_owned();
-            // An error means that the sender has gone. This holds for all answers.
+            // Sending fails only if the caller has gone. The same holds for all results in this file.
             answer.send(Err(CommitError::Unavailable(reason))).ok();
             return Ok(());
         }
@@ -400,8 +411,8 @@ impl Node {
         let longest_row = row_lens.max().unwrap_or_default();
         let epoch = self.epoch;
         let command = Command::Commit { epoch, transaction }.encode();
-        // The library sends an entry whole, so an entry that fits into no message would block all later entries. A
-        // controller that is alone sends no entries, but other hosts still have to copy each row.
+        // raft-rs never splits an entry, so an entry that fits into no message would block all later entries. A
+        // controller without peers sends no entries, but other hosts still have to copy each row.
         let len = if self.is_only() {
             longest_row
         } else {
@@ -425,7 +436,7 @@ impl Node {
         self.propose(id)
     }
 
-    /// Sends a command to the log, if that is possible at the moment.
+    /// Appends a pending command to the log, or forwards it to the leader. Without a leader, it stays pending.
     fn propose(&mut self, id: u128) -> Result<()> {
         let Some(waiting) = self.waiting.get(&id) else {
             return Ok(());
@@ -445,7 +456,7 @@ impl Node {
         Ok(())
     }
 
-    /// As the leader, puts a command into the log. Returns whether there was room.
+    /// Appends a command to the leader's log. Returns false if raft-rs dropped the proposal.
     fn append(&mut self, command: &Bytes) -> Result<bool> {
         match self.raft.propose(Vec::new(), command.to_vec()) {
             Ok(()) => Ok(true),
@@ -470,15 +481,15 @@ impl Node {
 
     /// Asks for the log index that a read has to wait for.
     ///
-    /// The library matches heartbeat responses by their context, and a match also releases all earlier reads. Each attempt
-    /// has a context of its own, because a late response to an earlier attempt could otherwise confirm a deposed leader.
+    /// raft-rs matches heartbeat responses by their context, and a match also releases all earlier reads. Each attempt
+    /// uses a new context, because a late response to an earlier attempt could otherwise confirm a deposed leader.
     fn ask_for_index(&mut self, read: u64) {
         self.read_attempts += 1;
         let context = [self.id(), read, self.read_attempts].map(u64::to_be_bytes);
         self.raft.read_index(context.concat());
     }
 
-    /// Takes a message of another controller. One that makes no sense is ignored.
+    /// Processes a message from another controller. Malformed and misaddressed messages are ignored.
     pub(super) fn receive(&mut self, bytes: &[u8]) -> Result<()> {
         let Some(Envelope {
             store,
@@ -500,7 +511,7 @@ impl Node {
                 return Ok(());
             }
         } else {
-            // Only of the store that it asked for a place.
+            // A joining node accepts messages from one store only: the first store that responds.
             match &mut self.joining {
                 Some((_, known)) if known.is_empty() => *known = store,
                 Some((_, known)) if *known == store => {}
@@ -513,7 +524,7 @@ impl Node {
             Body::Raft(message) => self.step(message)?,
             Body::Propose(commands) if self.is_leader() => {
                 for command in commands {
-                    // The epoch is that of the leader, so that it changes with the leader only.
+                    // Use the leader's epoch, so that the epoch changes only when the leader changes.
                     let Some(Command::Commit { transaction, .. }) = Command::decode(&command) else {
                         continue;
                     };
@@ -532,7 +543,7 @@ impl Node {
 
     fn step(&mut self, message: Message) -> Result<()> {
         match self.raft.step(message) {
-            // Late messages, or of a controller that was removed.
+            // These errors come from late messages or from a controller that was removed.
             Ok(())
             | Err(raft::Error::StepPeerNotFound | raft::Error::StepLocalMsg | raft::Error::ProposalDropped) => {
                 Ok(())
@@ -541,7 +552,7 @@ impl Node {
         }
     }
 
-    /// Lets time pass: a tick is 100 ms in one region.
+    /// Advances the node's clock by one tick, and runs the periodic work that is due.
     pub(super) fn tick(&mut self) -> Result<()> {
         self.now += 1;
         if self.is_formed() {
@@ -562,7 +573,7 @@ impl Node {
         Ok(())
     }
 
-    /// Sends again what got no answer, and ends what has waited for too long.
+    /// Resends unanswered proposals, reads and page requests. Fails the proposals and reads that have timed out.
     fn retry(&mut self) -> Result<()> {
         let (now, term, leads) = (self.now, self.raft.raft.term, self.is_leader());
         let mut again = Vec::new();
@@ -619,7 +630,7 @@ impl Node {
         Ok(())
     }
 
-    /// Why nothing can be decided.
+    /// The reason that callers get when there is no quorum.
     fn no_leader(&self) -> String {
         let names = &self.consensus().members.names;
         if names.is_empty() {
@@ -632,13 +643,15 @@ impl Node {
         )
     }
 
-    /// After how many ticks without a leader this node stands for election. The library would draw a number by chance.
-    /// Here each voter has one of its own, so that no two stand at once, and none before the others have given up the
-    /// leader, who would refuse it and so delay the election by another timeout.
+    /// Returns this node's election timeout in ticks, which replaces the random timeout of raft-rs.
+    ///
+    /// Each voter gets a different timeout, so that no two voters campaign at once. Even the shortest timeout is long
+    /// enough that the other voters have given up on the leader. Otherwise they would reject the candidate, and the
+    /// election would take another timeout.
     fn election_timeout(&self) -> usize {
         let first = ELECTION_TICKS + HEARTBEAT_TICKS;
         let voters = &self.consensus().members.conf.voters;
-        // The order depends on the term, so that one that can't win is not always the first.
+        // The order depends on the term, so that a voter that can't win is not always first.
         let order = |node: u64| {
             (node ^ self.raft.raft.term.wrapping_mul(0x9e37_79b9_7f4a_7c15))
                 .wrapping_mul(0xbf58_476d_1ce4_e5b9)
@@ -649,14 +662,15 @@ impl Node {
         (first + before * step.max(1)).min(2 * ELECTION_TICKS - 1)
     }
 
-    /// Does what the library has decided: sends, writes, applies.
+    /// Runs the `Ready` loop of raft-rs: sends messages, persists entries and applies committed entries. Then publishes
+    /// the status and completes the reads whose read index has been applied.
     pub(super) fn run(&mut self) -> Result<()> {
         let timeout = self.election_timeout();
         self.raft.raft.set_randomized_election_timeout(timeout);
         self.raft.raft.max_msg_size = MESSAGE_LEN_MAX.min(self.shared.message_room() as u64);
         while self.raft.has_ready() {
             let mut ready = self.raft.ready();
-            // A leader's entries, which the others write while this node does.
+            // Only a leader has messages here. Sending them first lets the followers write in parallel with it.
             self.post(ready.take_messages());
             let reads = ready.take_read_states();
             let snapshot = Some(ready.snapshot()).filter(|snapshot| !snapshot.is_empty());
@@ -676,8 +690,8 @@ impl Node {
                 ..Batch::default()
             })?;
             self.raft.advance_apply();
-            // A controller that is alone applies entries before the library hands them out. The library counts an entry as
-            // uncommitted until it has handed it out, so the entry has to stay readable until then.
+            // A controller without peers applies entries before raft-rs returns them as committed. raft-rs counts an
+            // entry as uncommitted until it has returned it, so the entry has to stay readable until then.
             let deleted = self.consensus().deleted.0.min(self.raft.raft.raft_log.applied);
             self.raft.mut_store().drop_to(deleted);
             for read in reads {
@@ -689,7 +703,7 @@ impl Node {
                 }
             }
         }
-        // Before reads end, as whoever waited for one looks at who leads.
+        // Publish the status before completing reads, because their callers check who the leader is.
         let status = self.status();
         self.shared.status.send_if_modified(|known| {
             let has_changed = *known != status;
@@ -716,8 +730,8 @@ impl Node {
         }
     }
 
-    /// Takes the records of a copy, as they are, into a store that is part of none: this host serves them until it has
-    /// joined the controllers.
+    /// Loads the records of a copy unchanged, so that this host can serve them until it has joined the controllers.
+    /// Does nothing if this node already belongs to a group.
     pub(super) fn seed(
         &mut self,
         entries: Vec<weft_lattice::control::Entry>,
@@ -747,7 +761,8 @@ impl Node {
         Ok(())
     }
 
-    /// Replaces other stores. Only for a store without other controllers, which would go on with the old one.
+    /// Makes this store replace other stores. Rejected if there are other controllers, because they would continue with
+    /// the old store.
     pub(super) fn take_over(&mut self, wanted: &TakeOver) -> Result<Answer> {
         if self.is_formed() && !self.is_only() {
             let reason = "it has several controllers: remove the others first".to_owned();
@@ -766,7 +781,7 @@ impl Node {
         Ok(Ok(index))
     }
 
-    /// Ends everything that waits, because of `error`.
+    /// Fails all pending transactions and reads with `error`.
     pub(super) fn fail(self, error: &CommitError) {
         for waiting in self.waiting.into_values() {
             for answer in waiting.answers {

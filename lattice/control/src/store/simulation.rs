@@ -1,5 +1,5 @@
-//! Many controllers in one thread, with a network and disks that fail: whatever happens, all end with the same state, and
-//! no acknowledged change is lost.
+//! Simulates many controllers in one thread, with network and disk faults. After any faults, all controllers must
+//! converge to the same state, and no acknowledged change may be lost.
 //!
 //! [`lattice`] runs them on the lattice's simulated network instead, beside membership and calls.
 
@@ -44,7 +44,7 @@ pub(super) fn next_id() -> Option<u64> {
     IDS.with_borrow_mut(|ids| Some(ids.as_mut()?.random_range(1..u64::MAX)))
 }
 
-/// What happens in a run.
+/// The faults that a run injects.
 #[derive(Clone, Copy)]
 struct Faults {
     loss: f64,
@@ -59,7 +59,7 @@ struct Faults {
     damage: bool,
 }
 
-/// Takes what a host sends. It has left the host, whatever happens to that next.
+/// Collects the messages that a host sends. They are delivered even if the host crashes afterwards.
 #[derive(Clone, Default)]
 struct Outbox(Arc<Mutex<Vec<(NodeId, Bytes)>>>);
 
@@ -95,7 +95,7 @@ struct Sent {
     transaction: Transaction,
     answer: oneshot::Receiver<Answer>,
     begun: u64,
-    /// Whether an earlier try may have made it.
+    /// Whether an earlier attempt may have committed the transaction.
     is_retry: bool,
 }
 
@@ -115,7 +115,7 @@ struct Run {
     syncs: Vec<Synced>,
     next_id: u128,
     commits: BTreeMap<u128, Ended>,
-    /// Transactions of which nothing may be there.
+    /// Rejected transactions, which must leave no trace in the store.
     refused: BTreeSet<u128>,
     reads: Vec<Ended>,
     /// Ids of lost disks, which an operator removes.
@@ -179,7 +179,8 @@ impl Run {
         self.rng.random_bool(chance)
     }
 
-    /// Has a host do something, and posts what it sends. If its power fails meanwhile, it is off for a while.
+    /// Runs `act` on a host's node and posts the messages that it sends. A host that loses power stays down for a
+    /// while.
     fn act(&mut self, at: usize, act: impl FnOnce(&mut Node) -> Result<(), NodeError>) {
         let host = &mut self.hosts[at];
         if let Some(node) = &mut host.node
@@ -260,7 +261,7 @@ impl Run {
         if self.faults.damage && self.chance(0.002) {
             self.damage();
         }
-        // One at a time, as an operator would see to it before another one is replaced.
+        // Lose one disk at a time, because an operator would finish one replacement before the next.
         if self.faults.losses && self.lost.is_empty() && self.chance(0.002) {
             let is_safe = self.hosts.iter().all(|host| {
                 host.node.as_ref().is_some_and(|node| {
@@ -277,7 +278,8 @@ impl Run {
         }
     }
 
-    /// Damages the records of one controller of three or more that are well. Two at a time could outvote the others.
+    /// Corrupts the records of one of at least three healthy controllers. Two corrupt controllers could outvote the
+    /// rest.
     fn damage(&mut self) {
         let is_well = |host: &Host| {
             host.node.as_ref().is_some_and(|node| {
@@ -292,7 +294,7 @@ impl Run {
         }
         self.damaged_at = self.step;
         let at = self.rng.random_range(0..self.hosts.len());
-        // It notices by itself only when it opens its file.
+        // A node recomputes its digest from the records when it opens its file, so it has to restart.
         let db = self.hosts[at].shared.file.load_full().unwrap();
         state::damage(&db, "shared/0").unwrap();
         drop(db);
@@ -307,7 +309,7 @@ impl Run {
         };
         let host = &mut self.hosts[at];
         if host.node.is_some() {
-            // First, as redb syncs a file when it is dropped.
+            // Take the disk image first, because redb syncs the file when it is dropped.
             host.disk = host.disk.restart(unsynced);
             host.node = None;
             host.shared.file.store(None);
@@ -325,7 +327,7 @@ impl Run {
         }
     }
 
-    /// What an operator, or the host around a store, does.
+    /// Performs the actions of an operator, and of the host that contains the store.
     fn operate(&mut self) {
         let leader = self
             .hosts
@@ -346,7 +348,7 @@ impl Run {
             return;
         };
         let members = node.status().members;
-        // The lead goes back and forth, as during maintenance.
+        // Transfer leadership now and then, like an operator during maintenance.
         if self.rng.random_bool(0.05) && !members.is_empty() {
             let next = self.rng.random_range(0..members.len());
             node.transfer(members[next].id);
@@ -404,7 +406,7 @@ impl Run {
         }
     }
 
-    /// Reads the results that have come.
+    /// Collects the results that have arrived.
     fn look(&mut self) {
         let mut retries = Vec::new();
         for mut sent in std::mem::take(&mut self.sent) {
@@ -598,7 +600,7 @@ fn check(mut run: Run) -> usize {
         is_linearizable(run.commits.values(), &run.reads),
         "a change or a read went back in time"
     );
-    // After a pause, no controller needs the others to have its records again.
+    // After an idle period, every controller must recover its records from its own disk.
     for _ in 0..5 * TICK_STEPS {
         run.advance(false);
     }
@@ -613,7 +615,8 @@ fn check(mut run: Run) -> usize {
     run.commits.len()
 }
 
-/// Runs `count` seeds, or those that the environment asks for: one to repeat, or each `step`th of so many.
+/// Runs `count` seeds by default. The environment can name one seed to repeat, or a number of seeds of which every
+/// `step`th is run.
 fn run_seeds(count: u64, step: usize, scenario: impl AsyncFn(u64) -> usize) {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let seeds: Vec<u64> = match (number("WEFT_SIM_SEED"), number("WEFT_SIM_SEEDS")) {
@@ -630,7 +633,8 @@ fn run_seeds(count: u64, step: usize, scenario: impl AsyncFn(u64) -> usize) {
     );
 }
 
-/// Each takes as long as ten of the lattice's simulations, which read the same variable.
+/// Runs every tenth requested seed, because a run takes ten times as long as the lattice's simulations, which read the
+/// same environment variable.
 fn run_all(count: u64, hosts: usize, faults: Faults) {
     run_seeds(count, 10, async |seed| check(run(seed, hosts, faults)));
 }
@@ -703,7 +707,7 @@ fn a_seed_gives_the_same_run_each_time() {
     assert_eq!(run(7, 3, faults).commits, run(7, 3, faults).commits);
 }
 
-/// The library confirms a read by the context of its heartbeats, so a late response must not fit a later attempt.
+/// raft-rs confirms a read by the context of its heartbeats, so a late response must not match a later attempt.
 #[test]
 fn repeated_read_has_a_new_context_for_each_attempt() {
     use raft::eraftpb::MessageType;

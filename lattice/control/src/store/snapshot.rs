@@ -1,8 +1,8 @@
-//! The whole state, as pages that a controller without it, or far behind, pulls from the leader.
+//! The format of snapshots, which a new or lagging controller pulls from the leader page by page.
 //!
-//! Owns the order of the pages: the numbers first, then the results of the last commands, then the entries by their
-//! keys. All pages of a snapshot are read in one read transaction, so they belong together whatever is committed
-//! meanwhile. Must not know when a snapshot is needed.
+//! The first page is the [`Head`]. The results of recent commands follow, and then the records in key order. Each
+//! request carries a [`Cursor`] that names the last row received. All pages come from one read transaction, so they are
+//! consistent even if the leader commits more changes meanwhile. `node::snapshots` runs the transfer.
 
 use bytes::Bytes;
 use minicbor::Decoder;
@@ -21,10 +21,10 @@ const PAGE_LEN_MAX: usize = 256 << 10;
 /// The most rows of a page.
 pub(super) const ROWS_MAX: usize = 2_000;
 
-/// The last row that a receiver has.
+/// The last row that the receiver has received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Cursor {
-    /// The numbers.
+    /// The [`Head`].
     Head,
     /// The result with this number.
     Answer(u64),
@@ -46,7 +46,7 @@ pub(super) enum Rows {
     Entries(Vec<Entry>),
 }
 
-/// All that is not a row of a long table.
+/// The metadata of a snapshot: everything except the results and the records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) index: Index,
@@ -58,7 +58,7 @@ pub(super) struct Head {
     pub(super) names: Vec<(u64, String)>,
 }
 
-/// A state that was received.
+/// The pages of a snapshot that have arrived so far.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Received {
     pub(super) head: Head,
@@ -67,7 +67,7 @@ pub(super) struct Received {
 }
 
 impl Received {
-    /// Adds a page. Returns what to ask for next; `None` if everything is there.
+    /// Adds a page. Returns the cursor for the next request, or `None` if the snapshot is complete.
     pub(super) fn add(&mut self, page: Page) -> Option<Cursor> {
         let last = match page.rows {
             Rows::Head(head) => {

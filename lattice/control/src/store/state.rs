@@ -1,7 +1,9 @@
-//! The tables of a control store's file, and how transactions change them.
+//! The redb tables of a control store, and the state machine that applies transactions to them.
 //!
-//! Must not know threads, queues or messages: its caller has a redb transaction. The same transactions in the same order
-//! give the same tables on every controller.
+//! The file holds three groups of tables: the records with their index and origin, the results of recent commands, and
+//! the Raft state with its log. [`Tables::apply`] returns the stored result for a repeated command. Otherwise it checks
+//! the conditions, changes the records and stores the result. It is deterministic, so every controller that applies the
+//! log ends up with identical records. This module knows nothing about threads, queues or messages.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -22,25 +24,25 @@ use super::codec::{MemberChanges, decode_entry, encode_entry};
 use super::digest::Digest;
 use super::snapshot::{Head, ROWS_MAX, Received};
 
-/// The format of a store that one controller has. Weft 0.1.0 opens it.
+/// The file format of a store with one controller. Weft 0.1.0 can open it.
 const FORMAT_SINGLE: u64 = 1;
 
-/// The format of a store that several controllers have. A build that knows only the other one would change it without
-/// them.
+/// The file format of a replicated store. It locks out versions without Raft, which would change the file without the
+/// other controllers.
 const FORMAT_SHARED: u64 = 2;
 
 /// The newest format that this version reads.
 pub(super) const FORMAT: u64 = FORMAT_SHARED;
 
-/// The most results to retain for duplicates. A sender gives up long before that many others have got theirs.
+/// The number of results that are kept to detect duplicates. A sender stops retrying long before its result is evicted.
 pub(super) const ANSWERS_MAX: u64 = 10_000;
 
-/// Numbers by name. The names follow.
+/// Counters and other numbers, under the keys that are defined below.
 const NUMBERS: TableDefinition<&str, u64> = TableDefinition::new("weft-control");
 const FORMAT_NUMBER: &str = "format";
 /// The index after the last commit.
 const INDEX: &str = "index";
-/// The voters of the store that the records were copied from, while this controller is part of none.
+/// The number of voters of the store from which the records were copied. Used while this controller has no group.
 const COPIED_VOTERS: &str = "copied-voters";
 /// The number of transactions that ever got a result.
 const ANSWERED: &str = "answered";
@@ -48,10 +50,10 @@ const ANSWERED: &str = "answered";
 /// The commit that last wrote a key, and the value.
 const ENTRIES: TableDefinition<&str, (u64, &[u8])> = TableDefinition::new("entries");
 
-/// A conflict: the key, the expected commit and the one that was found; `None` if the key does not exist.
+/// A conflict: the key, the expected commit and the actual commit. `None` stands for an absent key.
 type ConflictRow<'a> = (&'a str, Option<u64>, Option<u64>);
 
-/// The index after a command, or the conflict that it met.
+/// The index after a command, and its conflict if it had a conflict.
 type AnswerRow<'a> = (u64, Option<ConflictRow<'a>>);
 
 /// The last results, by command.
@@ -69,22 +71,22 @@ const HOME: &str = "home";
 /// The epochs, by the index after which each began; see [`Origin`].
 const EPOCHS: TableDefinition<u64, u64> = TableDefinition::new("epochs");
 
-/// The stores that this one replaced, each with the last index for which that holds.
+/// The stores that this store replaced, each with the last index up to which it was replaced.
 const REPLACED: TableDefinition<&str, u64> = TableDefinition::new("replaced");
 
-/// The numbers of the raft algorithm, by name. A store of an earlier build has neither this table nor the next two.
+/// The persistent Raft state, by name. Stores from before replication have neither this table nor the next two.
 const CONSENSUS: TableDefinition<&str, u64> = TableDefinition::new("consensus");
-/// The id of this copy.
+/// This controller's Raft node id.
 const NODE: &str = "node";
 const TERM: &str = "term";
 const VOTE: &str = "vote";
 const COMMIT: &str = "commit";
-/// The last entry of the log that the tables contain.
+/// The index of the last log entry that was applied to the tables.
 const APPLIED: &str = "applied";
-/// The last entry that was deleted from the log, and its term.
+/// The index of the last entry that was compacted from the log. The next key holds its term.
 const DELETED: &str = "deleted";
 const DELETED_TERM: &str = "deleted-term";
-/// Whether a joint configuration is left without a command.
+/// Whether raft-rs leaves the current joint configuration automatically.
 const AUTO_LEAVE: &str = "auto-leave";
 
 /// The log, by index: only entries that another controller may still need.
@@ -94,9 +96,9 @@ const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 const MEMBERS: TableDefinition<u64, (u8, &str)> = TableDefinition::new("members");
 const VOTER: u8 = 1;
 const LEARNER: u8 = 2;
-/// Votes until the change of controllers that is being made is complete.
+/// A voter in the outgoing half of a joint configuration.
 const OUTGOING: u8 = 4;
-/// Becomes a learner then.
+/// A voter that becomes a learner when the joint configuration ends.
 const LEARNER_NEXT: u8 = 8;
 
 type Result<T, E = redb::Error> = std::result::Result<T, E>;
@@ -124,7 +126,7 @@ pub(super) fn initialize(db: &Database) -> Result<()> {
     Ok(txn.commit()?)
 }
 
-/// An id that no other store has.
+/// Generates a random store id.
 fn new_id() -> String {
     format!("{:016x}", super::random_id())
 }
@@ -182,14 +184,14 @@ fn voters_in(txn: &ReadTransaction) -> Result<usize> {
         voters += usize::from(row?.1.value().0 & VOTER != 0);
     }
     if voters == 0 {
-        // The records are those of controllers that this one has not joined.
+        // This controller has not joined a group, so report the voters of the store that the records came from.
         let copied = number(&txn.open_table(NUMBERS)?, COPIED_VOTERS)?;
         voters = usize::try_from(copied).unwrap_or(usize::MAX);
     }
     Ok(voters)
 }
 
-/// Sets how many controllers decided on the records of a store that is part of none.
+/// Stores the number of voters of the store that the records came from, for a controller without a group.
 pub(super) fn set_copied_voters(txn: &WriteTransaction, voters: usize) -> Result<()> {
     txn.open_table(NUMBERS)?.insert(COPIED_VOTERS, voters as u64)?;
     Ok(())
@@ -216,7 +218,7 @@ pub(super) fn take_over(txn: &WriteTransaction, wanted: &TakeOver, epoch: u64) -
         let before = names.get(STORE)?.map(|store| store.value().to_owned());
         names.insert(STORE, new_id().as_str())?;
         let mut replaced = txn.open_table(REPLACED)?;
-        // Copies of this store follow as those of the others do.
+        // This store also replaces its own previous id, so that existing copies keep following it.
         let own = before.iter().map(|store| (store.as_str(), own));
         let others = wanted
             .replaced
@@ -237,7 +239,7 @@ pub(super) fn take_over(txn: &WriteTransaction, wanted: &TakeOver, epoch: u64) -
         for Entry { key, value, modified } in records {
             entries.insert(key.as_str(), (modified.0, value.as_ref()))?;
         }
-        // They are the results of transactions on the replaced entries.
+        // The stored results refer to the records that were just replaced.
         txn.delete_table(ANSWERS)?;
         txn.delete_table(ANSWER_ORDER)?;
         txn.open_table(ANSWERS)?;
@@ -272,15 +274,16 @@ pub(super) fn begin(db: &Database) -> Result<WriteTransaction> {
     Ok(txn)
 }
 
-/// Begins a transaction that is durable after one sync instead of two. If it is the last one before a crash, opening reads
-/// the whole file. For entries of the log, which a change waits for.
+/// Begins a transaction that needs one fsync instead of two. If it is the last transaction before a crash, opening has
+/// to read the whole file. Used for log appends, because callers wait for them.
 pub(super) fn begin_append(db: &Database) -> Result<WriteTransaction> {
     let mut txn = db.begin_write()?;
     txn.set_durability(Durability::Immediate)?;
     Ok(txn)
 }
 
-/// Begins a transaction that a crash undoes unless a durable one follows. For what the log has already.
+/// Begins a transaction without an fsync, which a crash loses unless a durable transaction follows. Used to apply
+/// entries that the log can replay.
 pub(super) fn begin_repeatable(db: &Database) -> Result<WriteTransaction> {
     let mut txn = db.begin_write()?;
     txn.set_durability(Durability::None)?;
@@ -347,7 +350,7 @@ fn home_in(txn: &ReadTransaction) -> Result<String> {
     Ok(home.map_or_else(String::new, |home| home.value().to_owned()))
 }
 
-/// What the raft algorithm needs to continue after a restart.
+/// The Raft state that a node needs in order to restart.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Consensus {
     pub(super) node: u64,
@@ -359,8 +362,8 @@ pub(super) struct Consensus {
 }
 
 impl Consensus {
-    /// Begins a store of its own with what the tables contain. The first entry of the log counts as applied and deleted,
-    /// as the library has no state before that.
+    /// Forms a group with this node as the only voter. Log entry 1 counts as applied and compacted, and stands for the
+    /// current contents of the tables. Any controller that joins therefore starts with a snapshot.
     pub(super) fn form(&mut self, name: &str) {
         (self.applied, self.deleted) = (1, (1, 1));
         (self.hard_state.term, self.hard_state.commit) = (1, 1);
@@ -388,7 +391,7 @@ impl Members {
         }
     }
 
-    /// The ids with the bits of their roles.
+    /// Maps each node id to the bits of its roles.
     fn roles(&self) -> BTreeMap<u64, u8> {
         let mut roles = BTreeMap::new();
         let ConfState {
@@ -411,7 +414,7 @@ impl Members {
         roles
     }
 
-    /// Sets the result of `changes`, which name the new ones.
+    /// Sets the configuration `conf` that resulted from `changes`, and takes the names of new members from `changes`.
     pub(super) fn change(&mut self, conf: ConfState, changes: MemberChanges) {
         self.conf = conf;
         let roles = self.roles();
@@ -430,7 +433,7 @@ impl Members {
     }
 }
 
-/// Reads the state of the raft algorithm and its log. `None` if the store was never part of one.
+/// Reads the Raft state and the log. Returns `None` if the file has no Raft state yet.
 pub(super) fn consensus(db: &Database) -> Result<Option<(Consensus, Vec<LogEntry>)>> {
     let txn = db.begin_read()?;
     let numbers = match txn.open_table(CONSENSUS) {
@@ -499,7 +502,7 @@ pub(super) fn unapplied(txn: &WriteTransaction) -> Result<Vec<LogEntry>> {
     Ok(entries)
 }
 
-/// Writes the state of the raft algorithm, and the format that fits the number of controllers.
+/// Writes the Raft state. With `has_new_members`, also writes the members and the file format for their number.
 pub(super) fn save(txn: &WriteTransaction, consensus: &Consensus, has_new_members: bool) -> Result<()> {
     let Consensus {
         node,
@@ -570,11 +573,11 @@ pub(super) fn delete_log(txn: &WriteTransaction, last: u64) -> Result<()> {
 pub(super) struct StoredAnswer {
     pub(super) id: u128,
     pub(super) index: u64,
-    /// The key, the expected commit and the one that was found.
+    /// The key, the expected commit and the actual commit.
     pub(super) conflict: Option<(String, Option<u64>, Option<u64>)>,
 }
 
-/// The part of a snapshot that has no rows of its own.
+/// Reads the metadata of a snapshot.
 pub(super) fn head(txn: &ReadTransaction) -> Result<Head> {
     let numbers = txn.open_table(NUMBERS)?;
     let mut names = Vec::new();
@@ -591,7 +594,7 @@ pub(super) fn head(txn: &ReadTransaction) -> Result<Head> {
     })
 }
 
-/// The results after the one with the number `after`, until they have `len_max` bytes.
+/// Returns the results that follow result number `after`, until their size reaches `len_max` bytes.
 pub(super) fn answers_after(
     txn: &ReadTransaction,
     after: Option<u64>,
@@ -664,7 +667,7 @@ pub(super) fn digest(db: &Database) -> Result<Digest> {
     Ok(digest)
 }
 
-/// Changes a value without a transaction of the store, as a defect would.
+/// Changes a value without going through the log, to simulate corruption.
 #[cfg(test)]
 pub(super) fn damage(db: &Database, key: &str) -> Result<()> {
     let txn = begin(db)?;
@@ -672,7 +675,7 @@ pub(super) fn damage(db: &Database, key: &str) -> Result<()> {
     Ok(txn.commit()?)
 }
 
-/// Replaces all that transactions have written by a snapshot.
+/// Replaces the records, the results and the origin with the contents of a snapshot.
 pub(super) fn replace(txn: &WriteTransaction, received: &Received) -> Result<()> {
     let Received {
         head,
@@ -738,7 +741,7 @@ pub(super) struct Tables<'t> {
     answer_order: Table<'t, u64, u128>,
     index: u64,
     answered: u64,
-    /// What the caller sets, changed as the entries are.
+    /// The digest of the records. The caller sets the initial value, and each applied transaction updates it.
     pub(super) digest: Digest,
 }
 

@@ -1,4 +1,4 @@
-//! What a control store guarantees while the power stays on.
+//! Tests the guarantees of a control store without power failures.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -181,7 +181,7 @@ async fn what_is_too_large_is_refused_by_name() {
 async fn is_there_again_after_a_restart_with_its_answers() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("control.redb");
-    // What a power failure during the first start may leave.
+    // A power failure during the first start may leave this file behind.
     fs::write(folder.path().join("control.redb.new"), "half a file").unwrap();
     let put = by().put("a", "1");
     let store = Store::open(&path, "host").unwrap();
@@ -361,7 +361,7 @@ async fn a_store_has_an_id_of_its_own_and_one_without_gets_its_hosts() {
     assert_ne!(first, id("two.redb", "host"));
     assert_eq!(first, id("one.redb", "another"));
 
-    // As a store of Weft 0.1.0 is.
+    // Imitate a store written by Weft 0.1.0.
     let path = folder.path().join("old.redb");
     drop(Store::open(&path, "host").unwrap());
     let db = Database::open(&path).unwrap();
@@ -385,7 +385,7 @@ fn a_log_that_makes_the_raft_library_panic_is_refused_with_a_remedy() {
     drop(Store::open(&path, "h1").unwrap());
     let db = Database::open(&path).unwrap();
     let (mut consensus, _) = super::state::consensus(&db).unwrap().unwrap();
-    // More is decided than the log has.
+    // Set the commit index beyond the end of the log.
     consensus.hard_state.commit += 7;
     let txn = super::state::begin(&db).unwrap();
     super::state::save(&txn, &consensus, false).unwrap();
@@ -412,7 +412,7 @@ fn recovery_keeps_the_changes_that_only_the_log_has() {
         .encode()
     };
     let damaged = Bytes::from_static(b"\xff");
-    // Entries by their distance from the last one that is applied. A leader's first one is empty.
+    // Log entries by their distance from the applied index. A leader's first entry is empty.
     let logs = [
         (vec![], vec![]),
         (
@@ -443,8 +443,8 @@ fn recovery_keeps_the_changes_that_only_the_log_has() {
     }
 }
 
-/// A lone controller once dropped log entries before the library had handed them out. The library counted them as
-/// uncommitted indefinitely, and dropped proposals once that count was near its limit.
+/// A lone controller must not drop log entries before raft-rs has returned them as committed. raft-rs would count them
+/// as uncommitted indefinitely, and would drop proposals once that count neared its limit.
 #[tokio::test]
 async fn lone_controller_keeps_accepting_batches_that_are_larger_than_one_round() {
     let store = store();

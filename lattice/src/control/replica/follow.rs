@@ -1,5 +1,11 @@
-//! Keeps a copy up to date by calls to the host that has the store. Each call is a long poll, which returns when
-//! something has changed. So an idle lattice sends few messages, and changes arrive at once.
+//! Keeps a copy up to date by long polling a controller.
+//!
+//! The follower ([`follow`]) sends its position, and the controller ([`answer`]) replies as soon as it has later
+//! changes. An idle lattice therefore sends few messages, and changes arrive immediately.
+//!
+//! If the copy is new, or the controller no longer has the changes, the follower reads all records page by page. The
+//! store may change between pages, so the follower then replays the changes since the first page to reach a consistent
+//! state. A follower keeps its records if the store has an unrelated history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +23,8 @@ use crate::control::{
 };
 use crate::envelope::{EVENTS_MAX, EnvelopeError, Failure, Records, RecordsReply, RecordsRequest};
 
-/// How long a call waits for a change. A follower costs two messages in that time. If a reply is lost, its change is
-/// late by this and [`REPLY_WAIT`].
+/// How long a poll waits for a change. An idle follower costs two messages in that time. A lost reply delays its change
+/// by this time plus [`REPLY_WAIT`].
 pub const FOLLOW_WAIT: Duration = Duration::from_secs(20);
 
 /// How much longer the reply may take.
@@ -29,7 +35,7 @@ const REPLY_LEN_MAX: usize = 800 << 10;
 
 /// The first pause after a call that failed; it doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// The longest delay until a follower notices that a controller is back, or that an operator allows other records.
+/// The longest delay until a follower notices that a controller is back, or that an operator has replaced the store.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// How often a controller that is behind is asked again for changes, each time after [`PAUSE_MIN`].
@@ -42,7 +48,7 @@ pub enum FollowResult<'a> {
     Changed,
     /// The copy has everything that the store has.
     Same,
-    /// The named store has other records, so the copy stays as it is.
+    /// The named store has an unrelated history, so the copy keeps its records.
     Refused(&'a str),
     /// The step failed for this reason, and will be retried.
     Failed(&'a str),
@@ -67,8 +73,8 @@ impl From<Failure> for FollowError {
     }
 }
 
-/// Answers a follower of `control`, at the latest at `deadline` if nothing changes. One that has other records gets its
-/// reply at once. The reply fits into a message of `message_len_max` bytes.
+/// Answers a follower of `control` when there is a change, or at `deadline`. A follower with another history gets its
+/// reply immediately. The reply fits into a message of `message_len_max` bytes.
 ///
 /// # Errors
 /// If the request is invalid, or the store can't be read.
@@ -87,7 +93,7 @@ pub async fn answer(
     };
     let (mut now, mut relation) = compare().await?;
     if relation == Relation::Other {
-        // This controller may be behind the others, of which the copy got its records.
+        // The copy may have its records from another controller that is ahead of this controller.
         control.sync().await?;
         (now, relation) = compare().await?;
     }
@@ -164,7 +170,7 @@ async fn changes(
     while events.len() < EVENTS_MAX {
         match tokio::time::timeout_at(until, watch.next()).await {
             Ok(Ok(mut event)) => {
-                // A copy gets each index, even if no change is left of it.
+                // Send the event even if removing the journal keys leaves it empty, because a copy needs every index.
                 Arc::make_mut(&mut event)
                     .changes
                     .retain(|change| !is_journal(&change.key));
@@ -193,8 +199,8 @@ async fn changes(
     Ok((Records::Events(events), last))
 }
 
-/// Keeps `replica` up to date through `call`, which takes a timeout. `told` gets the result of each step. Never
-/// returns; dropping the future loses nothing.
+/// Keeps `replica` up to date through `call`, which takes a request and a timeout. `told` receives the result of each
+/// step. Never returns, and is cancel-safe.
 pub async fn follow<'a>(
     replica: &Replica,
     mut call: impl FnMut(Bytes, Duration) -> BoxFuture<'a, Result<Bytes, Failure>>,
@@ -255,10 +261,10 @@ async fn step<'a>(
     Ok(true)
 }
 
-/// Whether the records of `store` at the index `at` continue those of the copy. If not, they replace them.
+/// Returns true if `store` at the index `at` continues the copy's history, and false if it replaces the copy.
 ///
 /// # Errors
-/// If they must do neither.
+/// If the store has an unrelated history, which the copy must not follow.
 fn goes_on(copy: &Position, store: &str, told: Option<Relation>, at: Index) -> Result<bool, FollowError> {
     // Weft 0.1.0 does not send the relation: then the id must be the same, and the index not lower.
     let relation = told.unwrap_or_else(|| {
@@ -289,7 +295,7 @@ pub async fn fetch<'a>(
     Ok(fetched)
 }
 
-/// All records at one position, and what their store says of itself.
+/// All records at one position, with the metadata of their store.
 pub(super) struct AllRecords {
     pub(super) position: Position,
     pub(super) entries: BTreeMap<String, Entry>,
@@ -297,8 +303,8 @@ pub(super) struct AllRecords {
     pub(super) voters: usize,
 }
 
-/// Reads all records, which a copy at `copy` must be allowed to take over. The store may change meanwhile: the changes
-/// since the first page are applied again at the end, after which all entries are of one commit.
+/// Reads all records, and fails if a copy at `copy` must not follow the store. The store may change between pages, so
+/// the changes since the first page are replayed at the end. The result is the state after a single commit.
 async fn read_all<'a>(
     copy: &Position,
     call: &mut impl FnMut(Bytes, Duration) -> BoxFuture<'a, Result<Bytes, Failure>>,
@@ -312,7 +318,7 @@ async fn read_all<'a>(
     }
 }
 
-/// Reads all pages. Returns them at the position of the first one, and the newest commit that any of them has.
+/// Reads all pages. Returns the records with the position of the first page, and the highest index of any page.
 async fn read_pages<'a>(
     copy: &Position,
     call: &mut impl FnMut(Bytes, Duration) -> BoxFuture<'a, Result<Bytes, Failure>>,
@@ -346,7 +352,7 @@ async fn read_pages<'a>(
         };
         let position = first.get_or_insert_with(|| now.clone());
         if position.store != now.store || position.index > now.index {
-            // Another controller answered, which has another store or is behind.
+            // A different controller answered, and it has another store or is behind. Start over.
             (all, first, key) = (BTreeMap::new(), None, String::new());
             tokio::time::sleep(PAUSE_MIN).await;
             continue;
@@ -369,7 +375,8 @@ async fn read_pages<'a>(
     }
 }
 
-/// Applies the changes up to the commit `newest` to records of several moments. `false` if they are not known any more.
+/// Replays the changes up to the commit `newest`, which makes pages that were read at different indexes consistent.
+/// Returns false if the controller can't supply those changes.
 async fn catch_up<'a>(
     read: &mut AllRecords,
     newest: Index,
@@ -396,7 +403,7 @@ async fn catch_up<'a>(
         }
         read.position.epoch = reply.epoch;
         if events.is_empty() {
-            // Another controller answered, which is behind.
+            // A different controller answered, and it is behind.
             tries += 1;
             if tries >= TRIES_MAX {
                 return Ok(false);

@@ -1,7 +1,9 @@
-//! Compares the entries of the controllers, which differ only by a defect of a disk or of a build.
+//! Detects and repairs controllers whose records have diverged, which only a faulty disk or a bug can cause.
 //!
-//! Each tells the leader its digest at an entry of the log, and the leader compares it with its own there. One that differs
-//! from the majority gets all entries from the leader. Its log is not in doubt, so it goes on to vote.
+//! Each follower periodically reports the digest of its records at a log index, and the leader compares it with its own
+//! digest at that index. A follower that disagrees with the majority pulls all records from the leader. It keeps voting
+//! meanwhile, because its log is not in doubt. A leader that disagrees with the majority transfers leadership, and is
+//! then repaired as a follower.
 
 use std::collections::VecDeque;
 
@@ -10,22 +12,22 @@ use weft_lattice::control::{Entry as ControlEntry, Expected};
 use super::*;
 use crate::store::digest::Digest;
 
-/// How often a controller tells its digest, in ticks.
+/// How often a follower reports its digest, in ticks.
 const REPORT_TICKS: u64 = 100;
 
-/// How many entries of the log back a digest is known: far more than are applied while a report is on its way.
+/// The number of recent log entries whose digests are kept. Far fewer are applied while a report is in transit.
 const KNOWN_MAX: usize = 1_000;
 
 #[derive(Default)]
 pub(super) struct Digests {
-    /// The digests after the last entries of the log, the oldest first.
+    /// The digest after each recent log entry, oldest first.
     known: VecDeque<(u64, Digest)>,
-    /// As the leader, what the others have told last: the entry of the log, and whether their digest was the same there.
+    /// On the leader: the log index of each follower's last report, and whether its digest matched the leader's.
     told: BTreeMap<u64, (u64, bool)>,
 }
 
 impl Digests {
-    /// Begins with the state after the log's entry `index`.
+    /// Starts with `digest`, the digest after the log entry `index`.
     pub(super) fn new(index: u64, digest: Digest) -> Self {
         Self {
             known: VecDeque::from([(index, digest)]),
@@ -57,7 +59,7 @@ fn written_again(entry: &ControlEntry) -> Transaction {
 }
 
 impl Node {
-    /// Tells the leader this node's digest.
+    /// On a follower, sends the latest digest to the leader when a report is due.
     pub(super) fn report_digest(&mut self) {
         if self.is_leader() {
             return;
@@ -70,7 +72,7 @@ impl Node {
         }
     }
 
-    /// As the leader, compares what another controller has told.
+    /// On the leader, compares a follower's digest with the leader's digest, and starts a repair if needed.
     pub(super) fn compare_digest(&mut self, from: u64, index: u64, digest: Digest) {
         let Some(own) = self.digests.at(index).filter(|_| self.is_leader()) else {
             return;
@@ -78,13 +80,13 @@ impl Node {
         self.digests.told.insert(from, (index, own == digest));
         let Members { conf, names } = &self.consensus().members;
         let told = &self.digests.told;
-        // An older answer says nothing about what was applied since then.
+        // A report from before `since` says nothing about the entries that were applied later.
         let count = |wanted: bool, since: u64| {
             let voters = conf.voters.iter().filter_map(|node| told.get(node));
             let like = voters.filter(|(at, is_same)| *is_same == wanted && *at >= since);
             like.count()
         };
-        // This node has its own digest.
+        // The leader agrees with itself, which is the `+ 1` below.
         let majority = conf.voters.len() / 2 + 1;
         let differs = told.iter().filter(|(_, (_, is_same))| !is_same);
         let wrong = differs.filter(|(_, (at, _))| count(true, *at) + 1 >= majority);
@@ -103,7 +105,7 @@ impl Node {
                 "the records of this controller and of another one differ: the majority will decide which are right"
             );
             if conf.voters.contains(&from) && count(false, 0) >= majority {
-                // This node is the wrong one, and gets them from the next leader.
+                // The leader itself has diverged. The next leader will repair it.
                 self.raft.transfer_leader(from);
             }
         }
@@ -115,9 +117,9 @@ impl Node {
         }
     }
 
-    /// Starts to pull all entries from the leader, in the place of this node's own.
+    /// Starts to pull all records from the leader, to replace this node's records.
     pub(super) fn begin_resync(&mut self, from: u64, index: u64) {
-        // One that an earlier leader has offered is not completed.
+        // A repair that an earlier leader offered will never complete, so it can be replaced.
         let is_free = self
             .incoming
             .as_ref()
@@ -127,8 +129,7 @@ impl Node {
         }
     }
 
-    /// Replaces all entries by those that the leader had after the log's entry `index`, and applies the log since then
-    /// again.
+    /// Replaces all records with the leader's records as of log index `index`, and reapplies the later log entries.
     pub(super) fn resync(&mut self, received: Received, index: u64) -> Result<()> {
         let applied = self.consensus().applied;
         let context = GetEntriesContext::empty(false);
@@ -138,7 +139,7 @@ impl Node {
             None => Err(raft::Error::Store(raft::StorageError::Unavailable)),
         };
         let Ok(mut entries) = entries else {
-            // This node is too far behind or ahead. The leader compares again.
+            // This node is too far behind or ahead of the snapshot. The leader will compare digests again.
             return Ok(());
         };
         entries.retain(|entry| entry.get_entry_type() == EntryType::EntryNormal);
@@ -148,7 +149,7 @@ impl Node {
         let (mut published, mut next) = (Published::default(), self.consensus().clone());
         let head = received.head;
         let voters = self.shared.origin.load().voters;
-        // What is applied goes on from these.
+        // `apply` continues from the epochs of the received origin.
         self.shared.origin.store(Arc::new(Origin {
             voters,
             ..head.origin
@@ -164,15 +165,15 @@ impl Node {
         self.shared.history.reset(index);
         self.committed.send_replace(index);
         tracing::info!(%index, "this controller has the records of the others");
-        // Each by itself: one that has changed meanwhile stays as it is.
+        // One transaction per key, so that a conflict on a key that has changed meanwhile skips only that key.
         for again in wrong {
             self.commit(again, oneshot::channel().0)?;
         }
         Ok(())
     }
 
-    /// What writes the entries again in which this node differs from `received`, so that whoever has read them here gets the
-    /// right ones.
+    /// Returns transactions that rewrite each record in which this node differs from `received`. They create change
+    /// events, so that watchers and copies that read a wrong record here receive the correct record.
     fn wrong_entries(&self, received: &Received) -> Result<Vec<Transaction>> {
         let mut right: BTreeMap<&str, &ControlEntry> = BTreeMap::new();
         for entry in &received.entries {

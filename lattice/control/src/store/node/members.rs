@@ -1,9 +1,13 @@
-//! The controllers of a store: who joins, votes, leads and leaves.
+//! Raft membership: joining, promotion to voter, removal and leadership transfer.
+//!
+//! A new controller repeats a `Join` message, which any member forwards to the leader. The leader adds the controller
+//! as a learner. It promotes learners that have caught up, two at a time if necessary, so that the number of voters is
+//! odd. Only one membership change is in progress at a time.
 
 use super::*;
 
 impl Node {
-    /// Asks `peer`, a controller of a store, for a place in it. Only for a node without a store.
+    /// Asks the controller `peer` to add this node to its group. Does nothing if this node already belongs to a group.
     pub(in crate::store) fn join(&mut self, peer: NodeId) {
         if !self.is_formed() && self.joining.as_ref().is_none_or(|(known, _)| *known != peer) {
             self.joining = Some((peer, String::new()));
@@ -19,7 +23,8 @@ impl Node {
             }
             return;
         }
-        // One that was replaced while it was away hears nothing of the others. They ignore this from a member.
+        // A controller that was removed while it was offline receives no messages, so it asks to join again. The leader
+        // ignores this request from a controller that is still a member.
         let names = &self.consensus().members.names;
         let hears_leader = self.leader().is_some_and(|leader| self.is_active(leader.0));
         if hears_leader || !names.contains_key(&self.id()) {
@@ -31,7 +36,7 @@ impl Node {
         }
     }
 
-    /// Gives a controller without a store a place as a learner.
+    /// Handles a join request: the leader adds `node` as a learner, and a follower forwards the request to the leader.
     pub(super) fn admit(&mut self, node: u64, name: String) -> Result<()> {
         if !self.is_leader() {
             if let Some(leader) = self.leader() {
@@ -53,7 +58,7 @@ impl Node {
             .map(drop)
     }
 
-    /// As the leader, begins a change of the controllers. Returns whether it was possible: there is one at a time.
+    /// Proposes a membership change. Returns false if this node is not the leader, or if another change is in progress.
     pub(in crate::store) fn change_members(&mut self, changes: MemberChanges) -> Result<bool> {
         if !self.is_leader() || self.raft.raft.has_pending_conf() || self.is_joint() {
             return Ok(false);
@@ -70,17 +75,17 @@ impl Node {
         !self.consensus().members.conf.voters_outgoing.is_empty()
     }
 
-    /// Hands the lead to `node`, a voter.
+    /// Transfers leadership to the voter `node`.
     pub(in crate::store) fn transfer(&mut self, node: NodeId) {
         if self.is_leader() {
             self.raft.transfer_leader(node.0);
         }
     }
 
-    /// Makes learners that have caught up voters, so that the number of voters is odd.
+    /// Promotes learners that have caught up, if that results in an odd number of voters.
     pub(super) fn promote(&mut self) -> Result<()> {
         if self.is_joint() && !self.raft.raft.has_pending_conf() {
-            // The library ends a joint configuration by itself, unless its leader changed at the wrong moment.
+            // raft-rs leaves a joint configuration automatically, unless the leader changed at the wrong moment.
             let change = MemberChanges::default();
             self.raft
                 .propose_conf_change(Vec::new(), change.as_conf_change())
@@ -93,7 +98,7 @@ impl Node {
         let ready = conf.learners.iter().filter(|node| {
             progress
                 .get(**node)
-                // One without a snapshot yet has nothing to vote with, however short the log is.
+                // A learner that still needs its snapshot has not caught up, however short the log is.
                 .is_some_and(|progress| {
                     self.is_active(**node)
                         && progress.matched + 1 >= first

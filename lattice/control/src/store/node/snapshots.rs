@@ -1,9 +1,13 @@
-//! Snapshots between controllers: who pulls one, and who has one pulled.
+//! Transfers snapshots between controllers.
+//!
+//! The snapshot message of raft-rs carries only metadata. The follower holds that message back, pulls the state from
+//! the leader page by page, and passes the message to raft-rs once the last page has arrived. The leader serves all
+//! pages from one read transaction, which it drops when the follower has caught up or stops requesting pages.
 
 use super::*;
 
 impl Node {
-    /// Starts to pull the state that a leader announces, or goes on.
+    /// Starts to pull the snapshot that the leader's `message` announces, unless it is already being pulled.
     pub(super) fn pull(&mut self, message: Message) {
         let index = message.get_snapshot().get_metadata().index;
         let is_known = self.incoming.as_ref().is_some_and(|incoming| {
@@ -12,7 +16,7 @@ impl Node {
                 && known.is_some_and(|known| (known.from, known.term) == (message.from, message.term))
         });
         if is_known || index <= self.consensus().applied {
-            // The library answers to one that it has passed.
+            // This node has already applied the snapshot's index. raft-rs tells the leader so.
             if !is_known && self.raft.step(message).is_err() {
                 tracing::debug!("an old snapshot was refused");
             }
@@ -34,7 +38,7 @@ impl Node {
         self.send(NodeId(from), Body::Pull { index, after: None });
     }
 
-    /// Sends a page of a snapshot; none if it has ended.
+    /// Sends the requested page of a snapshot, or a reply without a page if the snapshot is no longer available.
     pub(super) fn serve_page(&mut self, to: u64, index: u64, after: Option<Cursor>) {
         let room = self.shared.message_room();
         let outgoing = self.raft.mut_store().outgoing();
@@ -65,7 +69,7 @@ impl Node {
             return Ok(());
         }
         let Some(page) = page else {
-            // The leader announces another one.
+            // The leader has dropped the snapshot, and will announce a new snapshot.
             self.incoming = None;
             return Ok(());
         };
@@ -91,12 +95,12 @@ impl Node {
                 self.resync(received, index)?;
             }
         }
-        // Installed, or passed by what came meanwhile.
+        // The snapshot is now installed, or entries that arrived meanwhile have made it obsolete.
         self.incoming = None;
         Ok(())
     }
 
-    /// Drops snapshots that arrived or that nobody asks for any more.
+    /// Drops the outgoing snapshots that have been delivered, or whose receiver has stopped requesting pages.
     pub(super) fn end_idle_snapshots(&mut self) {
         let mut ended = Vec::new();
         let waits: Vec<u64> = match self.raft.status().progress {
@@ -116,7 +120,7 @@ impl Node {
             (outgoing.is_offer || waits.contains(node)) && !is_late
         });
         for node in ended {
-            // Or the library would send nothing more to it.
+            // Without this report, raft-rs would never resume replication to that node.
             self.raft.report_snapshot(node, SnapshotStatus::Failure);
         }
     }

@@ -1,4 +1,9 @@
-//! Writes of the file: what the library has decided, in one transaction with its effect on the tables.
+//! The write path: persists the output of raft-rs and applies committed entries, in one redb transaction.
+//!
+//! A write installs a snapshot, appends entries, applies committed entries, compacts the log and saves the Raft state,
+//! in that order. It is fsynced if Raft requires that or if the membership changes. A write that only applies entries
+//! is not fsynced, because the log can replay them after a crash. Watches and callers are notified after the redb
+//! transaction has committed.
 
 use super::*;
 
@@ -8,8 +13,8 @@ impl Node {
         let applied = self.consensus().applied;
         batch.apply.retain(|entry| entry.index > applied);
         let is_only = self.is_only() && self.is_leader();
-        // What the only voter stores is agreed on.
-        // Entries that a crash left in the log come first, in their order.
+        // With a single voter, an appended entry is already committed, so it is applied without being stored in the
+        // log. That is only allowed when no earlier entry, such as an entry left by a crash, waits to be applied.
         let is_direct = is_only
             && batch
                 .append
@@ -26,7 +31,7 @@ impl Node {
         self.raft.mut_store().is_writing = true;
         let mut next = self.consensus().clone();
         next.hard_state = self.raft.raft.hard_state();
-        // Who decides must not depend on what a crash undoes.
+        // Membership changes are fsynced before they take effect, so that a crash cannot change the set of voters.
         let mut applied_entries = batch.apply.iter();
         let changes_members = applied_entries.any(|entry| entry.get_entry_type() != EntryType::EntryNormal);
         let is_durable = batch.is_durable || changes_members;
@@ -95,8 +100,8 @@ impl Node {
         self.publish(published)
     }
 
-    /// Makes what was applied durable. Otherwise a controller that starts without a majority serves older records than
-    /// it did before. After it, opening the file is quick even after a crash.
+    /// Fsyncs the applied entries. Otherwise a controller that restarts without a quorum could serve older records than
+    /// it served before. The flush also makes opening the file fast after a crash.
     pub(in crate::store) fn flush(&mut self) -> Result<()> {
         if self.unsynced.take().is_some() {
             state::begin(&self.db)?.commit()?;
@@ -104,7 +109,7 @@ impl Node {
         Ok(())
     }
 
-    /// Applies committed entries. Returns whether the controllers changed.
+    /// Applies committed entries. Returns whether they contain a membership change.
     pub(super) fn apply(
         &mut self,
         txn: &redb::WriteTransaction,
@@ -149,16 +154,16 @@ impl Node {
         Ok(has_new_members)
     }
 
-    /// Applies a change of the controllers.
+    /// Applies a committed membership change.
     fn apply_members(&mut self, entry: &Entry, next: &mut Consensus) -> Result<()> {
         let changes = MemberChanges::decode(&entry.context).ok_or(NodeError::Unknown)?;
         match self.raft.apply_conf_change(&changes.as_conf_change()) {
             Ok(conf) => next.members.change(conf, changes),
-            // All controllers refuse the same ones.
+            // The rejection is deterministic, so every controller skips the same change.
             Err(error) => tracing::warn!(%error, "a change of the controllers was not possible"),
         }
         if self.is_leader() && !self.raft.raft.promotable() {
-            // The library lets a leader go on that has applied its own removal.
+            // raft-rs does not make a leader step down after it has applied its own removal.
             let term = self.raft.raft.term;
             self.raft.raft.msgs.clear();
             self.raft.raft.become_follower(term, 0);
@@ -184,14 +189,14 @@ impl Node {
             shared.origin.store(Arc::new(head.origin));
             shared.history.reset(head.index);
             self.committed.send_replace(head.index);
-            // Those that were applied before the snapshot.
+            // The snapshot may already contain the results of transactions that are pending here.
             for id in self.waiting.keys().copied().collect::<Vec<_>>() {
                 if let Some(answer) = state::answer(&self.db, id)? {
                     self.answer(id, &answer);
                 }
             }
         }
-        // Before the changes are visible, since whoever sees one may look up its epoch.
+        // Update the origin before the changes become visible, because a reader of a change may look up its epoch.
         let voters = match self.is_formed() {
             true => self.consensus().members.conf.voters.len(),
             false => self.shared.origin.load().voters,
@@ -202,7 +207,7 @@ impl Node {
             origin.voters = voters;
             self.shared.origin.store(Arc::new(origin));
         }
-        // First to watches, so that a sender finds its change there.
+        // Notify watches before callers, so that a caller that has its result also finds its change in a watch.
         for event in events {
             let index = event.index;
             self.shared.history.push(event);

@@ -1,5 +1,5 @@
-//! Controllers on the hosts of the lattice's simulation of calls, with membership: all three share its network, its
-//! partitions and its crashes, and each has to keep its own promises.
+//! Runs controllers on the hosts of the lattice's call simulation, together with membership. All three share the
+//! network, its partitions and its crashes, and each must keep its guarantees.
 
 use futures::FutureExt as _;
 use tokio::task::JoinSet;

@@ -1,4 +1,4 @@
-//! Checks that commits and reads behave as those of one counter.
+//! Checks that commits and reads are linearizable, using a single counter as the model.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ pub(super) struct Ended {
 
 #[derive(Debug, Clone, Copy)]
 enum Operation {
-    /// It follows so many reads of the previous index. Knowing that spares the search all orders that skip one.
+    /// A commit, with the number of reads of the previous index. The count lets the search skip every order that omits
+    /// one of those reads.
     Commit {
         index: u64,
         reads: usize,
@@ -44,7 +45,8 @@ impl Specification for Counter {
 }
 
 pub(super) fn is_linearizable<'a>(commits: impl IntoIterator<Item = &'a Ended>, reads: &'a [Ended]) -> bool {
-    // If the read of an index that ends first and the one that begins last have a place, all others have one too.
+    // For each index, check only the read that ends first and the read that begins last. If both can be linearized, all
+    // other reads of that index can be too.
     let mut outer = BTreeMap::new();
     for read in reads {
         let [first, last] = outer.entry(read.index).or_insert([read; 2]);
