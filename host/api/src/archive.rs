@@ -1,4 +1,4 @@
-//! Records as they are stored, for archives of a whole lattice.
+//! Raw records of the control store, for exporting and importing a whole lattice.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,21 +10,21 @@ pub struct RecordQuery {
     pub after: Option<String>,
 }
 
-/// A record as the control store has it. Archives have one on each line of `records.jsonl`.
+/// A raw record of the control store. In an archive, each line of `records.jsonl` contains one record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StoredRecord {
     /// Key of the record.
     pub key: String,
     /// Value of the record: JSON, exactly as it is stored.
     pub value: String,
-    /// Whether `value` is in base64, as the stored bytes are no JSON. Missing if it is not.
+    /// Whether `value` is encoded in base64, because the stored bytes are not JSON. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub base64: bool,
     /// Index of the change that wrote the record last.
     pub modified: u64,
 }
 
-/// Some records of the control store.
+/// One page of the control store's records.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StoredRecords {
     /// Id of the control store.
@@ -41,14 +41,14 @@ pub struct StoredRecords {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Import {
-    /// Id of the control store that the records are of. Hosts that have a copy of it follow.
+    /// Id of the control store that the records were exported from. Hosts with a copy of that store adopt the records.
     pub store: String,
     /// Index at which the records were read.
     pub index: u64,
     /// All records, in the order of their keys.
     #[serde(default)]
     pub records: Vec<StoredRecord>,
-    /// Also replace other records that the controller or another host has.
+    /// Import even if the controller or another host has other records, which are then discarded.
     #[serde(default)]
     pub replace: bool,
     /// Only check whether the records may be replaced; `records` can be left out.
@@ -59,15 +59,16 @@ pub struct Import {
 /// The result of an import.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Imported {
-    /// Number of records that the control store got.
+    /// Number of records that were imported.
     pub records: u64,
-    /// Number of records that it had before. They are kept in `control.redb.before` in the controller's data folder.
+    /// Number of records before the import. They are saved as `control.redb.before` in the controller's data folder.
     pub replaced: u64,
     /// Index of the control store that includes the change.
     pub index: u64,
-    /// Root keys that the controller lacks, so that it can't open secrets.
+    /// Root keys that the controller lacks. It cannot decrypt the secrets that are sealed to them.
     pub missing_keys: Vec<MissingKey>,
-    /// Where the records were adapted to the files that the hosts have, and what else the operator should know about data.
+    /// Notes for the operator about providers' data, such as records that were adjusted to the current location of a
+    /// file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }

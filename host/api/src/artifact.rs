@@ -11,8 +11,7 @@ pub struct ArtifactQuery {
     /// Include the components of all hosts in the lattice.
     #[serde(default)]
     pub hosts: bool,
-    /// Only components whose digest begins with this text, or which an actor of this name uses (the full name or its
-    /// last parts).
+    /// Only components whose digest starts with this string, or that an actor with this full or short name uses.
     pub name: Option<String>,
 }
 
@@ -24,8 +23,8 @@ pub struct Artifact {
     pub digest: String,
     /// Size of the component in bytes.
     pub bytes: u64,
-    /// Names of the actors that use the component; `(revision N)` follows the name of an actor that used it in its
-    /// previous revision.
+    /// Names of the actors that use the component. A name is followed by `(revision N)` if the use is in revision N,
+    /// not in the current revision.
     pub pinned_by: Vec<String>,
     /// Whether the component is loaded or being deployed, which keeps it from being deleted.
     pub in_use: bool,
@@ -63,13 +62,13 @@ pub struct Collect {
 pub struct Collected {
     /// Whether this was a dry run, which deletes nothing.
     pub dry_run: bool,
-    /// Total size of these components in bytes.
+    /// Total size of the deleted components in bytes.
     pub bytes: u64,
     /// The components.
     pub dropped: Vec<Artifact>,
 }
 
-/// A pushed component, or a part of one.
+/// The result of pushing a component or a part of a component.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Pushed {
     /// The component's digest.
@@ -79,9 +78,9 @@ pub struct Pushed {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u64")]
     pub component_bytes: Option<u64>,
-    /// Why no second host stores the component; null if one does, or if the host is in no lattice.
+    /// Name of a second host that stores the component; null if there is none.
     pub also_on: Option<String>,
-    /// Why no second host stores the component; null if one does or none has to.
+    /// Why the component was not copied to a second host; null if it was copied, or if this host is not in a lattice.
     pub warning: Option<String>,
     /// Whether more parts have to follow; missing if the component is complete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -14,7 +14,7 @@ pub struct BeginBackup {
     pub store: bool,
 }
 
-/// Starts to replace the data of a provider by a backup.
+/// Starts restoring the data of a provider from a backup, which replaces the current data.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BeginRestore {
@@ -25,12 +25,13 @@ pub struct BeginRestore {
     pub host: Option<String>,
     /// Name of a scheduled backup to read. Without it, the client uploads the backup.
     pub backup: Option<String>,
-    /// Accept the backup of another provider, and another host although the host with the data is running.
+    /// Accept a backup of a different provider, and accept a different `host` even though the host with the data is
+    /// running.
     #[serde(default)]
     pub force: bool,
 }
 
-/// What a transfer is doing.
+/// The current step of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum TransferStep {
@@ -50,12 +51,12 @@ pub enum TransferStep {
     Failed,
 }
 
-/// A backup, restore or move of a provider's files that a host works on.
+/// A backup, restore or move of a provider's files.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Transfer {
-    /// Name of the host that works on it.
+    /// Name of the host that runs the transfer.
     pub host: String,
-    /// Its id on that host.
+    /// Id of the transfer on that host.
     pub id: String,
     /// Full name of the provider.
     pub provider: String,
@@ -65,7 +66,7 @@ pub struct Transfer {
     pub bytes: u64,
     /// Approximate size of the store in bytes; 0 while it is unknown.
     pub total: u64,
-    /// Why it failed; null if it has not.
+    /// Why the transfer failed; null if it has not failed.
     pub error: Option<String>,
     /// After a restore, the path on the host where the replaced data is kept; null if there was none.
     pub kept: Option<String>,
@@ -74,11 +75,11 @@ pub struct Transfer {
 /// Names a transfer.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TransferQuery {
-    /// Name of the host that works on it.
+    /// Name of the host that runs the transfer.
     pub host: String,
-    /// Its id on that host.
+    /// Id of the transfer on that host.
     pub id: String,
-    /// For its data: the number of bytes before this part.
+    /// For `/v1/transfer/data`: the offset of the part, in bytes.
     #[serde(default)]
     pub offset: u64,
 }
@@ -100,9 +101,9 @@ pub struct StoredBackups {
 /// A scheduled backup.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StoredBackup {
-    /// Its name, which is the time at which it began, such as `20260301T120000Z`.
+    /// Name of the backup, which is its start time, such as `20260301T120000Z`.
     pub name: String,
-    /// Its size in bytes.
+    /// Size of the backup in bytes.
     pub bytes: u64,
 }
 
@@ -126,7 +127,7 @@ pub struct BackupStatus {
 /// The files of providers in a host's data folder.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StoreFiles {
-    /// The files and folders that a provider would open. Those that were set aside are left out.
+    /// The files and folders that providers would open. Old data that was set aside is not listed.
     pub files: Vec<StoreFile>,
 }
 
@@ -143,17 +144,18 @@ pub struct StoreFile {
     pub has_room_for_copy: bool,
 }
 
-/// Has the host that a provider moves to fetch the provider's file. Only the leader sends this.
+/// Tells the destination host of a move to fetch the provider's file. Only the leader sends this request.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FetchFile {
     /// Full name of the provider.
     pub provider: String,
-    /// When the migration was started, as its record says.
+    /// Start time of the migration, from its record.
     pub at: String,
     /// The pass of the migration.
     pub pass: u64,
-    /// Whether the file then replaces the new store. Otherwise it is kept, so that the next fetch needs only the changes.
+    /// Whether to install the fetched file as the new store. Otherwise the host keeps the file, so that the next fetch
+    /// transfers only the changes.
     pub install: bool,
 }
 

@@ -21,7 +21,7 @@ pub struct Call {
     #[serde(default)]
     #[schemars(extend("examples" = ["\"tea\", 3"]))]
     pub args: String,
-    /// Deadline of the call in milliseconds. It can only shorten the actor's own timeout, which applies without it.
+    /// Timeout of the call in milliseconds. The default is the actor's `timeout`, which is also the upper limit.
     pub timeout_ms: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Changes of what is deployed, and their results.
+//! Requests that change the deployed state, and their results.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,32 +14,32 @@ use crate::text;
 pub struct Deploy {
     /// The manifest's text; `weft schema` prints its schema.
     pub manifest: String,
-    /// File name of the manifest, for the texts of faults.
+    /// File name of the manifest, for error messages.
     #[serde(default = "crate::default_file")]
     pub file: String,
-    /// Digests of the components that the manifest names by path, by name of the actor. They must have been pushed
-    /// before.
+    /// Digests of the components that the manifest refers to by path, keyed by actor name. Push the components first.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, text::Digest>")]
     pub digests: BTreeMap<String, String>,
-    /// The files of each provider that has `migrations`, by its name in the app, in the order in which they run.
+    /// The schema migration files of each provider with `migrations`, keyed by its name in the app, in execution order.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub migrations: BTreeMap<String, Vec<crate::SchemaFile>>,
-    /// What happens to schema migrations that an earlier version of Weft skipped. Without it, they stay skipped.
+    /// How to handle schema migrations that an earlier version of Weft skipped. By default they stay skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped_migrations: Option<crate::SkippedFiles>,
-    /// Name that the client gives itself. It is recorded after the authenticated sender, `uid:N` or `token`.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender, such as `uid:N` or
+    /// `token`.
     pub by: Option<String>,
     /// Only report what would change.
     #[serde(default)]
     pub dry_run: bool,
-    /// The `app_index` of a plan: the manifest is refused if the app was changed since.
+    /// The `app_index` from an earlier dry run. The deploy is rejected if the app has changed since then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<u64>,
     /// Replace the current revision at once, without probes and steps.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub immediate: bool,
-    /// Begin a rollout that is paused: the new revision is probed, and gets no share of the calls.
+    /// Start the rollout paused: the new revision is probed, but receives no calls.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
 }
@@ -55,7 +55,7 @@ pub struct PutLink {
     pub interface: LinkKey,
     /// The link's target.
     pub to: LinkTo,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }
 
@@ -95,7 +95,7 @@ pub struct DeleteLink {
     /// The import whose link is deleted.
     #[schemars(with = "text::LinkKey")]
     pub interface: LinkKey,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }
 
@@ -108,7 +108,7 @@ pub struct Placement {
     /// Name of the host, which may be offline or not exist yet.
     #[schemars(with = "String")]
     pub host: HostName,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }
 
@@ -119,20 +119,21 @@ pub struct Changed {
     pub index: u64,
     /// Whether anything had to be written.
     pub changed: bool,
-    /// What was written, as text, one line for each item.
+    /// A summary of the change, with one line for each item.
     pub summary: Vec<String>,
-    /// What this host failed to apply. It retries by itself.
+    /// The parts of the desired state that this host failed to apply. The host retries automatically.
     pub conditions: Vec<Condition>,
     /// Side effects of the change that need attention, as text. Missing if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// With `dry_run`: index of the last change of the app, 0 if it is not deployed. A deploy takes it as `expect`.
+    /// With `dry_run`: index of the app's last change, or 0 if it is not deployed. Pass it to the real deploy as
+    /// `expect`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub app_index: Option<u64>,
-    /// With `dry_run`: what changes in the manifest of what is deployed, as `git diff` shows it. Empty if nothing does.
+    /// With `dry_run`: the difference from the deployed manifest, in the format of `git diff`. Empty if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub difference: Option<String>,
-    /// The rollout by which the new revision takes over; `/v1/rollouts` has its result. Missing if there is none.
+    /// The rollout of the new revision; missing if there is none. `/v1/rollouts` reports its result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<crate::StartedRollout>,
 }
@@ -149,7 +150,7 @@ pub struct Condition {
     pub reason: String,
     /// When the condition began, in seconds since 1970.
     pub since: u64,
-    /// How often the host has tried since then; absent if it only waits.
+    /// Number of attempts since the condition began; absent if the host is waiting instead of retrying.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attempts: Option<u64>,
     /// With `hosts`: names of the hosts that have the condition.
@@ -179,15 +180,15 @@ pub struct Conditions {
     pub unanswered: Vec<String>,
 }
 
-/// Replaces the records of the control store with those of another host.
+/// Replaces the records of the control store with another host's copy.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Restore {
-    /// Name of the host whose records are taken; without it, the host with the newest records.
+    /// Name of the host to copy the records from. The default is the host with the newest records.
     pub from: Option<String>,
 }
 
-/// Replaces the records of all hosts with those of the controller.
+/// Replaces the records on all hosts with the controller's records.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Reset {}

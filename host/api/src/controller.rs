@@ -8,31 +8,32 @@ use serde::{Deserialize, Serialize};
 pub struct Controllers {
     /// The controllers, by name.
     pub controllers: Vec<Controller>,
-    /// Name of the leader, which decides the order of changes; null if no majority can be reached, so that nothing can be
-    /// changed.
+    /// Name of the leader, which orders all changes. Null if no majority is reachable, in which case changes are
+    /// blocked.
     pub leader: Option<String>,
-    /// How many more voters may fail before nothing can be changed. 0 if no majority can be reached.
+    /// Number of additional voters that can fail without blocking changes. 0 if no majority is reachable.
     pub may_fail: usize,
 }
 
-/// A host with the control store.
+/// A host that stores the control store.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Controller {
     /// Name of the host.
     pub name: String,
-    /// Id of its copy of the store. A host whose copy was lost gets another one.
+    /// Id of the controller's copy of the store. A host that loses its copy gets a new id.
     pub id: String,
-    /// `leader`, `voter`, or `learner`: a learner has a copy, and votes once there are enough of them for an odd number.
+    /// `leader`, `voter` or `learner`. A learner replicates the store without voting. Learners are promoted when that
+    /// results in an odd number of voters.
     pub role: String,
     /// Version of Weft that it runs; null while it can't be reached.
     pub version: Option<String>,
-    /// Whether the leader has heard from it lately; null if that is not known.
+    /// Whether the leader has heard from the controller recently; null if unknown.
     pub active: Option<bool>,
-    /// Number of log entries that it is behind the leader; null if that is not known.
+    /// Number of log entries by which the controller lags behind the leader; null if unknown.
     pub behind: Option<u64>,
-    /// Why it should not be stopped at the moment; null if it may be.
+    /// Why the controller should not be stopped now; null if there is no such reason.
     pub needed: Option<String>,
-    /// What to do about a controller that the leader does not hear; null for others.
+    /// Advice for a controller that the leader cannot reach; null for other controllers.
     #[serde(default)]
     pub fault: Option<String>,
 }
@@ -49,8 +50,8 @@ pub struct ControllerName {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReplaceController {
-    /// Name of the host that leaves: one that is gone for good.
+    /// Name of the controller to remove, usually a host that is permanently lost.
     pub name: String,
-    /// Name of the host that takes its place, a learner.
+    /// Name of the learner that replaces it.
     pub by: String,
 }

@@ -1,4 +1,4 @@
-//! What is deployed: apps, actors, links, routes, subscriptions and watches.
+//! Deployed objects: apps, actors, links, routes, subscriptions and watches.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub struct App {
     pub used: Option<u64>,
     /// The sha256 of the manifest in canonical form.
     pub manifest: String,
-    /// Who deployed the app.
+    /// The sender that deployed the app.
     pub by: String,
     /// When the app was deployed, as in RFC 3339.
     #[schemars(extend("format" = "date-time"))]
@@ -51,9 +51,9 @@ pub struct Route {
     pub actor: String,
     /// Host name that a request must have; null for any.
     pub host: Option<String>,
-    /// Path that a request must have; it also covers all paths below, unless `exact`.
+    /// Path that a request must match. Paths below it also match, unless `exact` is set.
     pub path: String,
-    /// Whether paths below `path` are not covered.
+    /// Whether only `path` itself matches, and not the paths below it.
     #[serde(default)]
     pub exact: bool,
     /// Methods that the route accepts; empty for all.
@@ -72,7 +72,7 @@ pub struct Actor {
     pub name: String,
     /// Deployed revision of the actor.
     pub revision: u64,
-    /// Names of the hosts that the actor is placed on; null if it runs on every host.
+    /// The sender that deployed the app.
     pub placed_on: Option<Vec<String>>,
     /// Whether the planner chose these hosts, and not an operator.
     #[serde(default)]
@@ -104,7 +104,7 @@ pub struct Actor {
     pub allow_from: Vec<String>,
     /// Keys of the actor's configuration. Values are not shown.
     pub config: Vec<String>,
-    /// The actor's secrets: by the name that the actor uses, the source of the value.
+    /// The source of each secret of the actor, keyed by the name that the actor uses.
     pub secrets: BTreeMap<String, String>,
     /// The links of the actor's imports.
     pub links: Vec<ActorLink>,
@@ -144,7 +144,7 @@ pub struct Link {
     /// Why calls through the link fail at present: the target no longer allows it, or the provider does not answer.
     /// Null if there is no such reason.
     pub condition: Option<String>,
-    /// Who created the link or changed it last.
+    /// The sender that created the link or changed it last.
     pub by: String,
 }
 
@@ -172,7 +172,7 @@ pub enum Target {
         /// Origins that requests may go to.
         allow: Vec<String>,
     },
-    /// None: the manifest declares the link, and it was deleted at run time.
+    /// No target: the manifest declares the link, but it was deleted at run time.
     Removed,
 }
 
@@ -191,7 +191,7 @@ pub struct Subscription {
     pub shared: bool,
     /// Whether this host receives the messages.
     pub served: bool,
-    /// Why this host should receive the messages and does not; null if there is no such reason.
+    /// Why this host cannot receive the messages; null if there is no problem.
     pub reason: Option<String>,
 }
 
@@ -210,7 +210,7 @@ pub struct Watch {
     pub shared: bool,
     /// Whether this host watches the keys.
     pub served: bool,
-    /// Why this host should watch the keys and does not; null if there is no such reason.
+    /// Why this host cannot watch the keys; null if there is no problem.
     pub reason: Option<String>,
 }
 

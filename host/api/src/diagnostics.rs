@@ -1,4 +1,4 @@
-//! What is about to break in a lattice.
+//! Diagnostics: problems in the environment of a lattice that can lead to failures.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Which hosts to check.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DiagnosticsQuery {
-    /// Only what the host that answers has, as hosts ask each other.
+    /// Check only the host that receives the request. Hosts set this when they query each other.
     #[serde(default)]
     pub local: bool,
 }
@@ -14,59 +14,59 @@ pub struct DiagnosticsQuery {
 /// The result of checking all hosts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Diagnostics {
-    /// What each host that answered says.
+    /// The report of each host that responded.
     pub hosts: Vec<HostFacts>,
-    /// What an operator should change.
+    /// Problems that an operator should fix.
     pub findings: Vec<Finding>,
 }
 
-/// What a host knows about its environment.
+/// A host's report about its environment.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct HostFacts {
-    /// Its name.
+    /// Name of the host.
     pub host: String,
-    /// Its clock, in milliseconds since 1970.
+    /// The host's clock, in milliseconds since 1970.
     pub time_ms: i64,
-    /// How far that is at least ahead of the clock of the host that answers.
+    /// Lower bound on how far the host's clock differs from the responding host's clock. Positive if it is ahead.
     pub clock_skew_ms: i64,
-    /// Size of the file system with its data folder.
+    /// Size of the file system that contains the data folder.
     pub disk_bytes: Option<u64>,
-    /// What it can still write there.
+    /// Available space on the file system that contains the data folder.
     pub disk_available_bytes: Option<u64>,
     /// Whether its memory may be swapped out.
     pub may_swap: Option<bool>,
-    /// When the certificate of each server name ends, in seconds since 1970.
+    /// Expiry time of the certificate for each server name, in seconds since 1970.
     pub certificates: std::collections::BTreeMap<String, u64>,
-    /// Its NATS servers, if it is in a lattice.
+    /// The state of the host's NATS servers, if the host is in a lattice.
     pub nats: Option<NatsFacts>,
 }
 
-/// What a host knows about NATS.
+/// A host's report about its NATS servers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct NatsFacts {
     /// Version of the server that it is connected to.
     pub version: String,
-    /// Longest message that this server takes, in bytes.
+    /// Maximum message size of the connected server, in bytes.
     pub max_payload: usize,
-    /// Servers that the host was given.
+    /// Number of servers that the host is configured with.
     pub servers: usize,
-    /// Those that accepted a connection when they were last tried.
+    /// Number of servers that accepted a connection at the last check.
     pub servers_heard: Option<usize>,
     /// Times that the host has dropped messages in the last 15 minutes.
     pub slow_consumers: u64,
-    /// Errors that servers have reported in that time, such as exceeded limits and missing permissions.
+    /// Number of errors that servers reported in the last 15 minutes, such as exceeded limits and missing permissions.
     pub errors: u64,
 }
 
-/// Something to change.
+/// A problem that a check found.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     /// `nats`, `clock`, `disk`, `swap`, `builds`, `certificate` or `host`.
     pub check: String,
-    /// The hosts that it is about.
+    /// The affected hosts.
     pub hosts: Vec<String>,
-    /// What is wrong.
+    /// A description of the problem.
     pub problem: String,
-    /// What to do.
+    /// How to fix the problem.
     pub remedy: String,
 }

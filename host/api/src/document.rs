@@ -10,7 +10,7 @@ use crate::operation::{Content, Operation, operations};
 
 /// Generates the document.
 pub fn document() -> Value {
-    // Two generators: a request may leave out fields with a default, a response always has them.
+    // Requests and responses need separate generators, because only requests can omit fields that have a default.
     let (mut request_schemas, mut response_schemas) = (generator(), response_generator());
     let mut paths = Map::new();
     for operation in operations() {
@@ -160,7 +160,7 @@ fn content(content: Content, generator: &mut SchemaGenerator) -> Option<Value> {
     }
 }
 
-/// The description that all methods of a path share: its parameters, which stand in braces.
+/// Builds the OpenAPI path item that all methods of `path` share. It lists the parameters that appear in braces.
 fn path_object(path: &str) -> Value {
     let names = path.split('{').skip(1).filter_map(|rest| rest.split('}').next());
     let parameters: Vec<_> = names

@@ -1,30 +1,30 @@
-//! Events: who changed what, and what the lattice did by itself.
+//! Events: the log of changes by operators and of automatic actions of the lattice.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Something that was changed.
+/// A recorded change or action.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
     /// Index of the control store at which it happened.
     pub index: u64,
-    /// When, in seconds since 1970.
+    /// Time of the event, in seconds since 1970.
     pub at: u64,
-    /// Who did it; `weft` for the lattice itself.
+    /// The sender that caused the event; `weft` for an automatic action.
     pub by: String,
-    /// What kind of thing it is about.
+    /// The kind of object that the event concerns.
     #[schemars(extend("examples" = ["app", "rollout", "placement", "host", "schedule", "link", "token"]))]
     pub kind: String,
     /// Full name of the app; null if it is not about one.
     pub app: Option<String>,
-    /// What was changed, and why.
+    /// A description of the change and its reason.
     pub message: String,
 }
 
 /// Events, oldest first.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Events {
-    /// Index up to which events were read. As `after`, it gives the next ones.
+    /// Index up to which events were read. Pass it as `after` to get later events.
     pub index: u64,
     /// The events.
     pub events: Vec<Event>,
@@ -33,33 +33,33 @@ pub struct Events {
 /// Which events to list.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct EventQuery {
-    /// Only those of the app with this name, short or full. It may have been deleted.
+    /// Only events of the app with this short or full name. This also works for a deleted app.
     pub name: Option<String>,
-    /// Only those after this index.
+    /// Only events after this index.
     pub after: Option<u64>,
-    /// Only this many, the newest ones.
+    /// Return only this many of the newest events.
     pub tail: Option<usize>,
 }
 
-/// The event that somebody uses the data of an app, which a host has the leader record.
+/// An access to an app's data. A host sends this to the leader, which records it as an event.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DataAccess {
-    /// Which data.
+    /// The kind of data.
     pub kind: DataKind,
     /// Full name of the app.
     #[schemars(with = "String")]
     pub app: weft_compose::AppName,
-    /// What is done.
+    /// A description of the access.
     pub message: String,
 }
 
-/// Data that takes a right of its own.
+/// A kind of data that requires a separate permission.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DataKind {
     /// The payloads of calls and messages.
     Payloads,
-    /// What providers store.
+    /// The data that providers store.
     Stores,
 }

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A host. Fields that only the host itself knows are missing or null where another host describes it.
+/// A host. When one host describes another, fields that only the described host knows are missing or null.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Host {
     /// Name of the host in the lattice. It stays the same over restarts.
@@ -72,7 +72,7 @@ pub struct Seen {
     pub address: Option<String>,
     /// Only in `/v1/hosts`: labels that the operator gave the host.
     pub labels: Option<BTreeMap<String, String>>,
-    /// Only in `/v1/hosts`: whether the host has the control store; null if it is in no lattice.
+    /// Only in `/v1/hosts`: whether the host is a controller; null if it is not in a lattice.
     #[schemars(with = "bool")]
     pub controller: Option<bool>,
     /// Only in `/v1/hosts`: index of the control store up to which the host has applied changes.
@@ -81,10 +81,10 @@ pub struct Seen {
     pub conditions: u64,
     /// Only in `/v1/hosts`, for other hosts: id of the control store that the host's records come from.
     pub store: Option<String>,
-    /// Only in `/v1/hosts`, for other hosts: id of the controller's store if the host refuses its records and keeps
-    /// those of another store.
+    /// Only in `/v1/hosts`, for other hosts: id of the controller's store, if the host rejects that store's records and
+    /// keeps its records from a different store.
     pub refuses_store: Option<String>,
-    /// Only in `/v1/hosts`: whether the planner gives the host no more actors.
+    /// Only in `/v1/hosts`: whether the host is cordoned, so that the planner places no more actors on it.
     #[serde(default)]
     pub cordoned: bool,
 }
@@ -99,7 +99,7 @@ pub struct Lattice {
     pub address: Option<String>,
     /// Labels that the operator gave the host.
     pub labels: BTreeMap<String, String>,
-    /// Whether the host has the control store.
+    /// Whether the host is a controller.
     pub controller: bool,
     /// Why the host has no connection to the lattice; null if it has one.
     pub fault: Option<String>,
@@ -110,7 +110,7 @@ pub struct Lattice {
 pub struct Hosts {
     /// The hosts, sorted by name.
     pub hosts: Vec<Host>,
-    /// Hosts that are gone, for a day or until they are forgotten. Missing if there are none.
+    /// Hosts that have left or died. Each is listed for a day, or until it is deleted. Missing if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gone: Vec<GoneHost>,
 }
@@ -123,7 +123,8 @@ pub struct LogQuery {
     pub follow: bool,
     /// Only lines of this actor. A short name works if it is unique.
     pub actor: Option<String>,
-    /// Only lines of one request or trace: by its id, that of any of its invocations, or at least the first 8 digits.
+    /// Only lines of one request or trace. Give its id or the id of any of its invocations; the first 8 digits are
+    /// enough.
     pub invocation: Option<String>,
     /// Maximum number of past lines from each host.
     pub tail: Option<usize>,
@@ -137,15 +138,15 @@ pub struct LogQuery {
 /// A host that has left the lattice, or died.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct GoneHost {
-    /// Its name.
+    /// Name of the host.
     pub host: String,
     /// Version of Weft that it ran.
     pub version: String,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// When it was missed, in seconds since 1970.
+    /// When the host was found to be gone, in seconds since 1970.
     pub since: u64,
-    /// Up to 200 actors that were placed on it. It also ran those without a placement.
+    /// Up to 200 actors that were placed on the host. Actors without a placement, which it also ran, are not listed.
     pub actors: Vec<String>,
 }
 
@@ -156,10 +157,10 @@ pub struct Cordon {
     /// Name of the host.
     #[schemars(with = "String")]
     pub host: weft_compose::HostName,
-    /// Also give other hosts to the actors that the planner has placed there.
+    /// Also move the actors that the planner placed on this host to other hosts.
     #[serde(default)]
     pub drain: bool,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }
 
@@ -170,6 +171,6 @@ pub struct NamedHost {
     /// Name of the host.
     #[schemars(with = "String")]
     pub host: weft_compose::HostName,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }

@@ -1,11 +1,11 @@
 //! The request and response types of a host's admin API.
 //!
-//! Owns the names of all fields and the list of operations ([`operations`]); `docs/openapi.json` is generated from
-//! both. Hosts, other hosts and commands all use these types, so a renamed field fails to compile; a released field
-//! must stay. This crate must not know how an operation is carried out.
+//! This crate defines all field names and the list of operations ([`operations`]); `docs/openapi.json` is generated
+//! from both. The server and all clients use these types, so a renamed field fails to compile. A released field must
+//! stay. This crate must not depend on how an operation is implemented.
 //!
-//! In responses, a value that the host does not know is `null`; a field that may be missing is an `Option` that is
-//! skipped. Requests with unknown fields are refused.
+//! In responses, a value that the host does not know is `null`, and a field that may be missing is an `Option` that is
+//! skipped. Requests with unknown fields are rejected.
 
 mod archive;
 mod artifact;
@@ -91,7 +91,7 @@ pub struct ByName {
     pub name: Option<String>,
 }
 
-/// The file name that faults show for a manifest that was sent without one.
+/// The file name that errors show for a manifest that was sent without one.
 fn default_file() -> String {
     "manifest".to_owned()
 }
@@ -138,7 +138,7 @@ mod tests {
         }
     }
 
-    /// Answers that the files of 73a01f6 lack, with the fields that it sent.
+    /// Covers responses that the recorded files of 73a01f6 lack, using only the fields that this version sent.
     #[test]
     fn reads_answers_without_fields_that_are_newer() {
         let changed = json!({ "index": 1, "changed": true, "summary": ["+ app a/b"], "conditions": [] });

@@ -1,4 +1,4 @@
-//! Messages that their handlers have failed at too often.
+//! Dead messages: messages that are no longer delivered because their handler failed too often.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,32 +6,32 @@ use serde::{Deserialize, Serialize};
 /// Which dead messages to list.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DeadMessageQuery {
-    /// Only those of this actor. A short name works if it is unique.
+    /// Only messages of this actor. A short name works if it is unique.
     pub name: Option<String>,
-    /// Only those with a higher id.
+    /// Only messages with an id greater than this.
     pub after: Option<u64>,
-    /// The most that are listed, up to 1000; 50 by default.
+    /// Maximum number of messages to list, up to 1000; 50 by default.
     pub limit: Option<usize>,
-    /// With `name`: add their bodies. Needs the right to see payloads, and is recorded as an event.
+    /// Include the message bodies. Requires `name` and the permission to see payloads, and is recorded as an event.
     #[serde(default)]
     pub payloads: bool,
 }
 
-/// Dead messages, by their ids.
+/// Dead messages, sorted by id.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DeadMessages {
     /// The messages.
     pub messages: Vec<DeadMessage>,
-    /// Whether there are more.
+    /// Whether more messages exist than are listed.
     pub is_truncated: bool,
-    /// Why those of some subscriptions can't be read.
+    /// Errors of subscriptions whose dead messages could not be read.
     pub errors: Vec<String>,
 }
 
 /// A message that is not delivered any more.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DeadMessage {
-    /// Its number at its provider.
+    /// Id of the message, which is unique within its provider.
     pub id: u64,
     /// Full name of the actor that failed to handle it.
     pub actor: String,
@@ -39,7 +39,7 @@ pub struct DeadMessage {
     pub provider: String,
     /// Its subject.
     pub subject: String,
-    /// When it was given up, as in RFC 3339.
+    /// When delivery was abandoned, as in RFC 3339.
     pub at: String,
     /// How often it was delivered.
     pub attempts: u32,
@@ -60,17 +60,18 @@ pub struct DeadMessage {
 pub struct RetryMessages {
     /// The actor. A short name works if it is unique.
     pub actor: String,
-    /// Their provider, if the actor has several with dead letters: each has its own ids.
+    /// The provider of the messages. Required if the actor has several providers with dead letters, because ids are per
+    /// provider.
     pub provider: Option<String>,
     /// Ids of the messages, at most 1000.
     pub ids: Vec<u64>,
 }
 
-/// What was delivered again.
+/// The result of retrying dead messages.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Retried {
     /// Ids of messages that were delivered again.
     pub retried: Vec<u64>,
-    /// Ids that no dead message of the actor has.
+    /// Ids that match no dead message of the actor.
     pub unknown: Vec<u64>,
 }

@@ -21,11 +21,11 @@ pub struct Problem {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<String>")]
     pub candidates: Option<Vec<String>>,
-    /// The faults of a manifest, for `manifest` only.
+    /// The errors in the manifest. Only for the code `manifest`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<Fault>")]
     pub faults: Option<Vec<Fault>>,
-    /// Number of faults that are not listed, for `manifest` only.
+    /// Number of further errors that are not listed. Only for the code `manifest`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u64")]
     pub more: Option<u64>,
@@ -39,17 +39,17 @@ pub struct Problem {
     pub invocation: Option<String>,
 }
 
-/// A fault of a manifest.
+/// An error in a manifest.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Fault {
     /// Stable code for programs.
     pub code: String,
     /// Explanation for people.
     pub text: String,
-    /// Line where the fault begins, counted from 1.
+    /// Line where the error begins, counted from 1.
     pub line: u64,
-    /// Column where the fault begins, counted from 1.
+    /// Column where the error begins, counted from 1.
     pub column: u64,
-    /// Length of the faulty text in characters.
+    /// Length of the erroneous text in characters.
     pub len: u64,
 }

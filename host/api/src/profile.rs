@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What to sample.
+/// Selects the actor to profile.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ProfileQuery {
     /// Name of the actor. A short name works if it is unique.
     pub actor: String,
-    /// Only on the host that answers, as hosts ask each other.
+    /// Sample only on the host that receives the request. Hosts set this when they query each other.
     #[serde(default)]
     pub local: bool,
 }
@@ -18,8 +18,8 @@ pub struct ProfileQuery {
 /// The samples of one second.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Profile {
-    /// The number of samples by stack, about one for each millisecond. A stack has a line for each function, outermost first,
-    /// with the names that the component has.
+    /// The number of samples for each stack; about one sample is taken per millisecond. A stack lists one function per
+    /// line, outermost first, using the function names in the component.
     pub stacks: BTreeMap<String, u64>,
     /// Hosts that did not answer: their samples are missing.
     pub unanswered: Vec<String>,

@@ -25,11 +25,11 @@ pub struct Provider {
     pub host: Option<String>,
     /// Other apps that may link to the provider: `namespace/app`, or `namespace/*`.
     pub allow_from: Vec<String>,
-    /// The process that hosts start for an outside provider: its arguments, its environment as in the manifest, and
-    /// the host or the host labels it runs on. Null if hosts start none.
+    /// The process that hosts start for an external provider: its arguments, its environment as written in the
+    /// manifest, and the host or host labels that it runs on. Null if hosts start no process.
     #[schemars(with = "Option<BTreeMap<String, Value>>")]
     pub command: Option<CommandRecord>,
-    /// State of that process; null on hosts that don't start it.
+    /// State of the provider's process; null on hosts that do not start it.
     pub process: Option<Process>,
     /// Configuration from the manifest, without passwords in addresses.
     pub config: BTreeMap<String, String>,
@@ -61,7 +61,7 @@ fn one_of(schema: &mut Schema) {
     }
 }
 
-/// The process of an outside provider.
+/// The process of an external provider.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct Process {
@@ -71,7 +71,7 @@ pub struct Process {
     pub ends: u64,
 }
 
-/// The migration of a provider's data to another backend. Progress is known only to the host with the control store.
+/// The migration of a provider's data to another backend. Only the controller that runs it reports progress.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Move {
     /// The current step.
@@ -83,9 +83,9 @@ pub struct Move {
     pub to_host: Option<String>,
     /// How many times copying has started.
     pub pass: u64,
-    /// Why the migration was given up; null if it was not.
+    /// Why the migration failed; null if it has not failed.
     pub reason: Option<String>,
-    /// What the migration waits for; null if it waits for nothing.
+    /// The reason that the migration is waiting; null if it is not waiting.
     pub waiting: Option<String>,
     /// Number of keys, rows or objects compared.
     pub keys: Option<u64>,
@@ -93,7 +93,7 @@ pub struct Move {
     pub changed: Option<u64>,
     /// Number of bytes written.
     pub bytes: Option<u64>,
-    /// Who started the migration.
+    /// The sender that started the migration.
     pub by: String,
     /// When the migration was started, as in RFC 3339.
     pub at: String,
@@ -114,34 +114,34 @@ pub struct Providers {
 pub struct BeginMoves {
     /// The manifest's text, which names the new backends of its providers. Nothing in it is deployed.
     pub manifest: String,
-    /// File name of the manifest, for the texts of faults.
+    /// File name of the manifest, for error messages.
     #[serde(default = "crate::default_file")]
     pub file: String,
     /// Overwrite and delete the data that the new backends already have.
     #[serde(default)]
     pub replace: bool,
-    /// Don't wait for hosts that took part and can't be reached. Writes that they acknowledge are lost.
+    /// Do not wait for participating hosts that are unreachable. Writes that those hosts acknowledge are lost.
     #[serde(default)]
     pub force: bool,
     /// Copy the tables of a Postgres schema even though other parts of the database stay behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leave_behind: bool,
-    /// The deploy that will follow. No migration begins if it would be refused.
+    /// The deploy that will follow the migration. If that deploy would be rejected, no migration starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deploy: Option<PlannedDeploy>,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }
 
-/// The fields of a later request to `/v1/deploy` that decide whether it is refused.
+/// The fields of a later request to `/v1/deploy` that determine whether it is accepted.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PlannedDeploy {
-    /// Digests of the components that the manifest names by path, by name of the actor.
+    /// Digests of the components that the manifest refers to by path, keyed by actor name.
     pub digests: std::collections::BTreeMap<String, String>,
-    /// The files of each provider that has `migrations`, by its name in the app.
+    /// The schema migration files of each provider with `migrations`, keyed by its name in the app.
     pub migrations: std::collections::BTreeMap<String, Vec<crate::SchemaFile>>,
-    /// What happens to schema migrations that an earlier version of Weft skipped.
+    /// How to handle schema migrations that an earlier version of Weft skipped.
     pub skipped_migrations: Option<crate::SkippedFiles>,
     /// Whether the new revision takes over at once.
     pub immediate: bool,
@@ -155,18 +155,18 @@ pub struct PlannedDeploy {
 pub struct MoveToHost {
     /// Name of the provider. A short name works if it is unique.
     pub provider: String,
-    /// Name of the host.
+    /// Name of the destination host.
     pub to: String,
-    /// Use what the host has of the data, or an empty store, instead of copying anything.
+    /// Copy nothing. The provider uses the data that is already on the destination host, or starts empty.
     #[serde(default)]
     pub no_copy: bool,
     /// Overwrite and delete the data that the host already has.
     #[serde(default)]
     pub replace: bool,
-    /// With `no_copy`: leave data behind on a host that is there.
+    /// With `no_copy`: move the provider even though its current host is running. The data stays behind on that host.
     #[serde(default)]
     pub force: bool,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }
 
@@ -178,7 +178,7 @@ pub struct Moves {
     /// Full names of the providers whose new settings name the store that they already use. Nothing is copied for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unchanged: Vec<String>,
-    /// What was done to the new stores before the migrations began.
+    /// Notes about how the new stores were prepared before the migrations began.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
@@ -202,7 +202,7 @@ pub struct BegunMove {
 pub struct CancelMove {
     /// Name of the provider. A short name works if it is unique.
     pub provider: String,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Quotas: what each namespace may use of each host.
+//! Quotas, which limit the resources that a namespace can use on each host.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ pub struct Quota {
     pub connections: Option<u64>,
     /// Operations that this host has refused since the quota was set.
     pub refused: Refused,
-    /// Who set the quota.
+    /// The sender that set the quota.
     pub by: String,
 }
 
@@ -50,7 +50,7 @@ pub struct PutQuota {
     pub object_bytes_per_s: Option<u64>,
     /// Connections to servers that its providers may have open in total on each host, at least 1. No limit without it.
     pub connections: Option<u64>,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }
 
@@ -60,6 +60,6 @@ pub struct PutQuota {
 pub struct DeleteQuota {
     /// Name of the namespace.
     pub namespace: String,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }

@@ -18,13 +18,13 @@ pub struct Revision {
     /// Full name of the app.
     #[schemars(extend("examples" = ["default/shop"]))]
     pub app: String,
-    /// Its number.
+    /// Number of the revision.
     pub revision: u64,
-    /// Whether it is deployed.
+    /// Whether this is the current revision.
     pub current: bool,
     /// Version of the app, from the manifest; null if it has none.
     pub version: Option<String>,
-    /// Who deployed it.
+    /// The sender that deployed the revision.
     pub by: String,
     /// When it was deployed, as in RFC 3339.
     #[schemars(extend("format" = "date-time"))]
@@ -45,7 +45,7 @@ pub struct ManifestQuery {
 pub struct DeployedManifest {
     /// Full name of the app.
     pub app: String,
-    /// Its text, with components by their digests and `***` for secrets.
+    /// The manifest's text. Components are given by digest, and secret values are replaced with `***`.
     pub manifest: String,
 }
 
@@ -57,7 +57,7 @@ pub struct RollBack {
     pub app: String,
     /// Number of the revision. By default the one before the current one.
     pub to: Option<u64>,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
     /// Only report what would change.
     #[serde(default)]

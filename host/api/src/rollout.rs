@@ -11,44 +11,44 @@ pub struct Rollout {
     pub app: String,
     /// Number of the new revision.
     pub revision: u64,
-    /// How far the rollout is. After `failed` and `aborted`, the previous revision has all calls.
+    /// The phase of the rollout. After `failed` and `aborted`, the previous revision receives all calls.
     #[schemars(with = "String", extend("enum" = ["probing", "progressing", "promoted", "failed", "aborted"]))]
     pub phase: Phase,
     /// Whether it stays at its step until it is resumed.
     pub paused: bool,
     /// The new revision's share of the calls, in percent.
     pub percent: f64,
-    /// Why it was undone; null if it was not.
+    /// Why the rollout was rolled back; null if it was not.
     pub reason: Option<String>,
-    /// Who deployed the revision.
+    /// The sender that deployed the revision.
     pub by: String,
-    /// When, as in RFC 3339.
+    /// When the revision was deployed, as in RFC 3339.
     pub at: String,
-    /// While it is in progress: its state on the host that answers, or with `hosts` on all.
+    /// The state of a running rollout on the responding host, or with `hosts` on all hosts.
     pub hosts: Vec<RolloutHost>,
 }
 
-/// A new revision on one host.
+/// The state of a rollout on one host.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct RolloutHost {
     /// Name of the host.
     pub host: String,
-    /// What the revision waits for before it gets calls; null if nothing.
+    /// Why the new revision cannot receive calls yet; null if it is not waiting.
     pub waiting: Option<String>,
-    /// Which probe it failed; null if none.
+    /// The probe that the new revision failed; null if none failed.
     pub failed: Option<String>,
-    /// Calls that this host gave to it, and that have ended.
+    /// Number of completed calls that this host sent to the new revision.
     pub calls: u64,
-    /// Those of them that failed.
+    /// Number of completed calls that failed.
     pub errors: u64,
-    /// Those of them that took longer than `maxP99`.
+    /// Number of completed calls that took longer than `maxP99`.
     pub slow: u64,
     /// Calls that have not ended.
     pub running: u64,
 }
 
 impl RolloutHost {
-    /// Why the revision can't serve on this host, if so, with the host's name.
+    /// Returns why the new revision cannot serve on this host, prefixed with the host's name. `None` if it can serve.
     #[must_use]
     pub fn obstacle(&self) -> Option<String> {
         let reason = self.failed.as_ref().or(self.waiting.as_ref())?;
@@ -68,12 +68,12 @@ pub struct Rollouts {
 /// Which rollouts to list.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct RolloutQuery {
-    /// Only that of this app. A short name works if it is unique.
+    /// Only the rollout of this app. A short name works if it is unique.
     pub name: Option<String>,
     /// Ask all hosts for their state.
     #[serde(default)]
     pub hosts: bool,
-    /// Only those in progress.
+    /// Only rollouts in progress.
     #[serde(default)]
     pub active: bool,
 }
@@ -96,17 +96,17 @@ pub struct ChangeRollout {
     /// If set, the change is refused unless this revision is being rolled out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// What to do.
+    /// The action to take.
     pub action: RolloutAction,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }
 
-/// What an operator does with a rollout.
+/// An operator's action on a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RolloutAction {
-    /// Stay at the current step. The bounds still hold.
+    /// Stay at the current step. The limits on errors and latency still apply.
     Pause,
     /// Begin the current step again.
     Resume,

@@ -14,7 +14,7 @@ pub struct Schedule {
     pub every: String,
     /// The time zone of the expression.
     pub timezone: String,
-    /// What it calls.
+    /// The request or function that the schedule calls.
     pub call: String,
     /// Time of its next tick, in seconds since 1970; null if there is none.
     pub next: Option<i64>,
@@ -27,7 +27,7 @@ pub struct Schedule {
 pub struct ScheduleRun {
     /// When it was due, in seconds since 1970.
     pub at: i64,
-    /// How it ended. It stays `started` if the leader died before it had the result.
+    /// The outcome of the run. It stays `started` if the leader died before it received the result.
     #[schemars(extend("enum" = ["started", "ok", "failed", "missed"]))]
     pub outcome: String,
     /// Status of the response, or why it failed.
@@ -43,12 +43,12 @@ pub struct Schedules {
     pub schedules: Vec<Schedule>,
 }
 
-/// Runs a schedule once, besides its ticks.
+/// Runs a schedule once, in addition to its scheduled runs.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RunSchedule {
     /// Name of the schedule. A short name works if it is unique.
     pub name: String,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }

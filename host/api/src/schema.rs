@@ -11,18 +11,20 @@ pub struct SchemaFile {
     pub name: String,
     /// Its statements.
     pub sql: String,
-    /// The digest that versions up to 0.2 recorded for this file, if they read it differently. It is accepted too.
+    /// The digest that versions up to 0.2 recorded for this file, if they parsed it differently. Both digests are
+    /// accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_digest: Option<String>,
-    /// Whether versions up to 0.2 skipped this file. In a database of such a version, it runs only after a confirmation.
+    /// Whether versions up to 0.2 skipped this file. In a database that such a version set up, the file runs only after
+    /// confirmation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_skipped: bool,
-    /// Why the file was not understood. The deploy is refused with this text if the file would have to run.
+    /// Why the file could not be parsed. If the file needs to run, the deploy is rejected with this message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
 
-/// What happens to files that an earlier version of Weft skipped in a database.
+/// How to handle files that an earlier version of Weft skipped in a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum SkippedFiles {
@@ -42,19 +44,19 @@ pub struct MigrateSchema {
     pub is_new: bool,
     /// The files, in their order.
     pub files: Vec<SchemaFile>,
-    /// Only report which would run.
+    /// Only report which files would run.
     pub dry_run: bool,
-    /// What happens to files that an earlier version skipped. Without it, they stay skipped.
+    /// How to handle files that an earlier version skipped. By default they stay skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<SkippedFiles>,
 }
 
-/// What became of schema migrations.
+/// The result of running schema migrations.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MigratedSchema {
     /// The files that ran.
     pub ran: Vec<String>,
-    /// Why the others did not.
+    /// The error that prevented the remaining files from running.
     pub error: Option<String>,
     /// Whether a new database had no tables before the files ran.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

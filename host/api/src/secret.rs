@@ -16,7 +16,7 @@ pub struct Secret {
     pub key: String,
     /// Full names of the actors and providers that use the secret.
     pub used_by: Vec<String>,
-    /// Who stored this version.
+    /// The sender that stored this version.
     pub by: String,
     /// When this version was stored, as in RFC 3339.
     pub at: String,
@@ -58,7 +58,7 @@ pub struct PutSecret {
     /// HKDF-SHA256 and ChaCha20-Poly1305. The info is `weft secret v1`; the associated data is the name, a line feed
     /// and the version in decimal digits.
     pub sealed: String,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }
 
@@ -68,6 +68,6 @@ pub struct PutSecret {
 pub struct DeleteSecret {
     /// Name of the secret. A short name works if it is unique.
     pub name: String,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }

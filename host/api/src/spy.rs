@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 pub struct SpyQuery {
     /// The actor. A short name works if it is unique.
     pub actor: String,
-    /// The most invocations per second and host, from 1 to 100; 10 by default.
+    /// Maximum number of invocations per second and host, from 1 to 100; 10 by default.
     pub rate: Option<u64>,
-    /// Words with commas between. Fields whose name has one are hidden, besides those that look like credentials.
+    /// Comma-separated words. A field is hidden if its name contains one of them. Fields that look like credentials are
+    /// always hidden.
     pub hide: Option<String>,
     /// Seconds after which the response ends, from 1 to 3600; 600 by default.
     pub duration_s: Option<u64>,
@@ -21,13 +22,13 @@ pub struct SpyQuery {
 pub struct SpiedCall {
     /// When it ended, as in RFC 3339.
     pub timestamp: String,
-    /// Where it ran.
+    /// The host on which the invocation ran.
     pub host: String,
     /// Id of the request that led to it.
     pub root_id: String,
-    /// Who called.
+    /// The caller.
     pub caller: Option<String>,
-    /// The function, or method and path. Empty if it ended before it had an instance.
+    /// The function, or the HTTP method and path. Empty if the invocation ended before it got an instance.
     pub function: String,
     /// Its arguments by name.
     pub arguments: serde_json::Map<String, serde_json::Value>,

@@ -13,22 +13,22 @@ pub struct StatsQuery {
     pub until: Option<u64>,
     /// Only the app, actor or provider with this full name, and calls from and to it.
     pub name: Option<String>,
-    /// The most rows of each list: those with most errors, then most calls. 20 by default.
+    /// Maximum number of rows in each list; 20 by default. Rows are sorted by most errors, then by most calls.
     pub limit: Option<usize>,
     /// Add the counts of each sample.
     #[serde(default)]
     pub history: bool,
-    /// Only what the host that answers has, as hosts ask each other.
+    /// Count only on the host that receives the request. Hosts set this when they query each other.
     #[serde(default)]
     pub local: bool,
 }
 
-/// What all hosts counted in a window.
+/// The counts of all hosts in a time window.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Stats {
     /// Start of the window, in seconds since 1970.
     pub start: u64,
-    /// Its end.
+    /// End of the window, in seconds since 1970.
     pub end: u64,
     /// Invocations by app.
     pub apps: Vec<StatsRow>,
@@ -36,7 +36,7 @@ pub struct Stats {
     pub actors: Vec<StatsRow>,
     /// Invocations by host.
     pub hosts: Vec<StatsRow>,
-    /// HTTP requests by actor and route. A status from 500 is an error.
+    /// HTTP requests by actor and route. A status of 500 or higher counts as an error.
     pub routes: Vec<StatsRow>,
     /// Calls between actors by caller and callee, as the caller saw them.
     pub calls: Vec<StatsRow>,
@@ -45,13 +45,13 @@ pub struct Stats {
     /// Invocations over time, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<StatsSample>,
-    /// Rows beyond the limit.
+    /// Number of rows that were omitted because of `limit`.
     pub omitted: usize,
-    /// Hosts that did not answer: what they have is missing.
+    /// Hosts that did not respond. Their data is missing from the result.
     pub unanswered: Vec<String>,
 }
 
-/// The counts of one thing.
+/// The counts of one app, actor, host, route, link or provider.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StatsRow {
     /// Full name of the app, actor, caller or provider, or name of the host.
@@ -61,22 +61,22 @@ pub struct StatsRow {
     pub target: Option<String>,
     /// Calls that ended in the window.
     pub calls: u64,
-    /// Those that failed.
+    /// Calls that failed.
     pub errors: u64,
-    /// Those that failed because they were refused for overload.
+    /// Failed calls that were rejected because of overload.
     pub shed: u64,
     /// Calls per second.
     pub rate: f64,
     /// Median duration, interpolated in the buckets of the metrics; null if none was measured.
     pub p50_ms: Option<f64>,
-    /// Duration that 95 % stayed below.
+    /// 95th percentile of the duration.
     pub p95_ms: Option<f64>,
-    /// Duration that 99 % stayed below.
+    /// 99th percentile of the duration.
     pub p99_ms: Option<f64>,
-    /// What an app, actor or host is doing at present.
+    /// The current load of an app, actor or host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<Load>,
-    /// With `local`: calls by duration.
+    /// With `local`: the number of calls in each duration bucket.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub buckets: Vec<u64>,
 }
@@ -92,14 +92,14 @@ pub struct Load {
     pub instances: u64,
 }
 
-/// The invocations of 10 seconds. They are estimates where a busy host has merged older samples.
+/// The invocations in a 10-second interval. The counts are estimates if a busy host has merged older samples.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StatsSample {
-    /// When the 10 seconds end, in seconds since 1970.
+    /// End of the interval, in seconds since 1970.
     pub end: u64,
     /// Invocations.
     pub calls: u64,
-    /// Those that failed.
+    /// Invocations that failed.
     pub errors: u64,
     /// HTTP requests that were answered with a status of 500 or more.
     pub failed_requests: u64,

@@ -1,4 +1,4 @@
-//! Looking into the stores of an app.
+//! Operator access to the stores of an app.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,15 +9,15 @@ use serde::{Deserialize, Serialize};
 pub struct StoreRequest {
     /// Name of the app. A short name works if it is unique.
     pub app: String,
-    /// Name of the provider, if the app uses several of the capability.
+    /// Name of the provider. Required if the app uses several providers of the capability.
     pub provider: Option<String>,
-    /// The bucket or container. By default the only one; for a write to an empty store, `default`.
+    /// The bucket or container. It can be omitted if there is only one. A write to an empty store uses `default`.
     pub bucket: Option<String>,
-    /// What to do.
+    /// The operation to run.
     pub operation: StoreOperation,
 }
 
-/// What to do with a store.
+/// An operation on a store.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum StoreOperation {
@@ -43,14 +43,14 @@ pub enum StoreOperation {
         /// The `cursor` of the previous page.
         cursor: Option<String>,
     },
-    /// Runs a statement that actors may run.
+    /// Runs an SQL statement, with the same restrictions as for actors.
     Sql {
         /// The statement.
         statement: String,
     },
     /// Lists up to 1000 objects.
     ListObjects {
-        /// Only those whose names begin with it.
+        /// Only objects whose names start with this prefix.
         #[serde(default)]
         prefix: String,
         /// The `cursor` of the previous page.
@@ -65,17 +65,17 @@ pub enum StoreOperation {
     },
 }
 
-/// The result of an operation on a store. Fields that it does not have are null or empty.
+/// The result of an operation on a store. Fields that do not apply to the operation are null or empty.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StoreResult {
     /// The value in base64, if the key exists.
     pub value: Option<String>,
     /// The keys or objects.
     pub names: Vec<String>,
-    /// Continues the list, if there may be more.
+    /// The cursor for the next page, if there may be more entries.
     pub cursor: Option<String>,
     /// The columns of a statement's result.
     pub columns: Vec<String>,
-    /// Its rows. Bytes are `\x` and hexadecimal digits.
+    /// The rows of a statement's result. Binary values are written as `\x` followed by hexadecimal digits.
     pub rows: Vec<Vec<serde_json::Value>>,
 }

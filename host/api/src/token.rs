@@ -6,19 +6,19 @@ use serde::{Deserialize, Serialize};
 /// A token, without its secret.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Token {
-    /// Its name, which events carry.
+    /// Name of the token. Events show it as the sender.
     pub name: String,
     /// `reader`, `deployer:NAMESPACE`, `deployer:NAMESPACE/APP` or `admin`.
     pub role: String,
     /// Whether it may see the payloads of calls and messages.
     #[serde(default)]
     pub payloads: bool,
-    /// Whether it may use what providers store.
+    /// Whether the token may access the data that providers store.
     #[serde(default)]
     pub stores: bool,
-    /// Who created it.
+    /// The sender that created the token.
     pub by: String,
-    /// When, as in RFC 3339.
+    /// When the token was created, as in RFC 3339.
     pub at: String,
 }
 
@@ -39,7 +39,7 @@ pub struct PutToken {
     pub name: String,
     /// `reader`, `deployer:NAMESPACE`, `deployer:NAMESPACE/APP` or `admin`.
     pub role: String,
-    /// Whether it may see the payloads of calls and messages where its role may read. An admin always may.
+    /// Whether the token may see the payloads of calls and messages, wherever its role may read. An admin always may.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub payloads: bool,
     /// Whether it may read stores where its role may read, and change them where it may deploy. An admin always may.
@@ -48,7 +48,7 @@ pub struct PutToken {
     /// Digest of its secret.
     #[schemars(with = "crate::text::Digest")]
     pub digest: String,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }
 
@@ -58,6 +58,6 @@ pub struct PutToken {
 pub struct DeleteToken {
     /// Its name.
     pub name: String,
-    /// Name that the client gives itself; recorded after the authenticated sender.
+    /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }

@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 pub struct TracesQuery {
     /// List the invocations of this actor instead of requests and events. A short name works if it is unique.
     pub actor: Option<String>,
-    /// Only those that failed.
+    /// Only requests that failed.
     #[serde(default)]
     pub failed: bool,
-    /// Only those that took longer than this many microseconds.
+    /// Only requests that took longer than this many microseconds.
     pub over_us: Option<u64>,
-    /// The most that are listed, up to 1000; 50 by default.
+    /// Maximum number of requests to list, up to 1000; 50 by default.
     pub limit: Option<usize>,
-    /// Only what the host that answers has, as hosts ask each other.
+    /// Search only the host that receives the request. Hosts set this when they query each other.
     #[serde(default)]
     pub local: bool,
 }
@@ -23,9 +23,9 @@ pub struct TracesQuery {
 /// Requests, newest first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Traces {
-    /// The span of each that matches.
+    /// The span of each matching request.
     pub traces: Vec<Span>,
-    /// Hosts that did not answer: what they have is missing.
+    /// Hosts that did not respond. Their data is missing from the result.
     pub unanswered: Vec<String>,
 }
 
@@ -34,7 +34,7 @@ pub struct Traces {
 pub struct TraceQuery {
     /// Id of a trace, a request or any of its invocations, or at least its first 8 digits.
     pub id: String,
-    /// Only what the host that answers has, as hosts ask each other.
+    /// Search only the host that receives the request. Hosts set this when they query each other.
     #[serde(default)]
     pub local: bool,
 }
@@ -42,13 +42,13 @@ pub struct TraceQuery {
 /// The spans of a trace.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Trace {
-    /// Each span after its parent, and siblings by their start.
+    /// The spans in tree order: each span follows its parent, and siblings are sorted by start time.
     pub spans: Vec<Span>,
     /// Whether it has more spans than the 2000 that are listed.
     pub is_truncated: bool,
-    /// Hosts whose times were shifted, as their spans were outside of the calls that led to them.
+    /// Hosts whose timestamps were shifted because their spans lay outside the parent span, which indicates clock skew.
     pub corrections: Vec<ClockCorrection>,
-    /// Hosts that did not answer: what they have is missing.
+    /// Hosts that did not respond. Their data is missing from the result.
     pub unanswered: Vec<String>,
 }
 
@@ -59,17 +59,17 @@ pub struct Span {
     pub trace_id: String,
     /// Id of the request that started its call tree, as in errors and log lines.
     pub root_id: String,
-    /// Its own id.
+    /// Id of the span.
     pub span_id: String,
-    /// Id of the span that it is part of.
+    /// Id of the parent span.
     pub parent_id: Option<String>,
-    /// In a trace: the number of its ancestors there.
+    /// Number of the span's ancestors, when the span is returned as part of a trace.
     pub depth: usize,
     /// `server`, `client`, `producer`, `consumer` or `internal`.
     pub kind: String,
     /// The host that recorded it.
     pub host: String,
-    /// Full name of its actor; of a call, the caller.
+    /// Full name of the span's actor. For a call between actors, this is the caller.
     pub actor: String,
     /// The method, function, operation or event.
     pub name: String,
@@ -83,14 +83,14 @@ pub struct Span {
     pub is_error: bool,
     /// Why it failed.
     pub cause: Option<String>,
-    /// Its attributes, as in OTLP. It has few unless it was sampled, failed or slow.
+    /// The span's attributes, as in OTLP. Most are recorded only for spans that were sampled, failed or were slow.
     pub attributes: std::collections::BTreeMap<String, String>,
 }
 
 /// A shift of a host's times.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ClockCorrection {
-    /// The host.
+    /// Name of the host.
     pub host: String,
     /// Microseconds that were added.
     pub shift_us: i64,

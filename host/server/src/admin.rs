@@ -1,9 +1,12 @@
 //! HTTP servers for operators, probes and metrics scrapers.
 //!
-//! Owns two small servers. The monitor (`/metrics`, `/live`, `/ready`) is read-only and open to every client that
-//! reaches its address. The admin API (docs/api.md, docs/openapi.json) is a unix socket that only this user can open;
-//! over TCP it needs a token. It reads what the reconciler applied last ([`views`]), writes records and nothing else
-//! ([`changes`]), and calls functions ([`invoke`]). It must not know how the desired state is applied.
+//! The monitor (`/metrics`, `/live`, `/ready`) is read-only and open to every client that reaches its address. The
+//! admin API (docs/api.md, docs/openapi.json) listens on a unix socket that only the host's user can open, and
+//! optionally on TCP, where it requires a token.
+//!
+//! An admin request is authenticated ([`access`]), checked against the sender's scope ([`scope`]), and forwarded to the
+//! leader if necessary ([`lattice`]). Handlers read the state that the reconciler applied last ([`views`]), write
+//! records ([`changes`]) or call functions ([`invoke`]). They must not depend on how the desired state is applied.
 
 mod access;
 pub mod archive;
@@ -96,19 +99,19 @@ pub(crate) struct Services {
     pub(crate) migrator: Migrator,
     /// Backs up and restores providers' files.
     pub(crate) backups: crate::backup::Backups,
-    /// Knows rollouts, and runs schedules.
+    /// Reports on rollouts and runs schedules.
     pub(crate) leader: Leader,
     /// Has the key that secrets are sealed to.
     pub(crate) vault: Arc<Vault>,
-    /// Starts spans, and has the recent ones.
+    /// Starts spans and retains the recent ones.
     pub(crate) tracer: Tracer,
-    /// What is measured from time to time.
+    /// The host's periodic measurements.
     pub(crate) monitoring: Arc<Monitoring>,
     /// The processes of external providers, in a lattice.
     pub(crate) commands: Option<Arc<ProviderProcesses>>,
 }
 
-/// The admin API can't be served. The text names the file.
+/// The admin API could not be started. The message names the file that caused the failure.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to {act} {}", path.display())]
 pub struct AdminError {
@@ -185,7 +188,7 @@ pub(crate) fn serve_admin(
         let path = socket.clone();
         move |source| AdminError { act, path, source }
     };
-    // A host that was killed leaves its socket. No other host uses it: this one holds the folder's lock.
+    // A killed host leaves its socket behind. Removing it is safe because this host holds the data folder's lock.
     let _ = std::fs::remove_file(&socket);
     let (_folder, address) = socket_address(&socket).map_err(failed("listen on"))?;
     let unix = UnixListener::bind(&address).map_err(failed("listen on"))?;
@@ -208,7 +211,7 @@ pub(crate) fn serve_admin(
     Ok(lattice::served(router))
 }
 
-/// What the handlers of the admin API share.
+/// The state that the handlers of the admin API share.
 #[derive(Clone)]
 struct Admin {
     status: Arc<HostStatus>,
@@ -237,7 +240,7 @@ pub struct ServedRoute {
     pub method: Method,
     /// Its path, in the document's notation.
     pub path: &'static str,
-    /// Whether a sender with rights for one namespace may use it.
+    /// Whether a sender that is restricted to one namespace may use the route.
     pub is_of_namespace: bool,
 }
 

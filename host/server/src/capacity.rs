@@ -1,4 +1,4 @@
-//! How many hosts each region needs. Starting and stopping them is the platform's work.
+//! Computes how many hosts each region needs. Weft does not start or stop hosts; an autoscaler does.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use weft_compose::placement::Placement;
 use crate::desired::Desired;
 use crate::status::HostStatus;
 
-/// A host, as far as capacity is concerned.
+/// The properties of a host that affect capacity.
 struct Host {
     region: String,
     utilization: u8,
@@ -31,7 +31,7 @@ pub(crate) fn of_regions(
     };
     let hosts = mesh.serving_hosts()?.into_values().map(|member| Host {
         region: member.host.place.region,
-        // A host whose version does not report it counts as needed.
+        // An older host does not report its utilization. Assume the target, so that it counts as needed.
         utilization: member.details.utilization.unwrap_or(target),
         is_controller: member.host.controller,
     });
@@ -59,7 +59,7 @@ fn wanted<'a>(
     }
     let present: Vec<String> = regions.keys().cloned().collect();
     for placement in placements {
-        // Hosts that may be anywhere are shared out evenly.
+        // A placement without a region is divided evenly among the regions.
         let names = placement
             .host_labels
             .get("region")

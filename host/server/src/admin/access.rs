@@ -22,11 +22,11 @@ use super::problem::Problem;
 use super::rights::Rights;
 use super::scope;
 
-/// Characters that are recorded of what a sender says about itself.
+/// Maximum number of characters that are recorded from a sender's description of itself.
 const NOTE_LEN_MAX: usize = 64;
 
-/// The sender of a request, as records and logs name it: `uid:1000`, `token` or `token:NAME`. Never only text that it
-/// chose itself.
+/// The sender of a request, as it appears in records and logs: `uid:1000`, `token` or `token:NAME`. The name always
+/// starts with a part that the sender cannot choose.
 #[derive(Debug, Clone)]
 pub(super) struct Sender(Arc<str>);
 
@@ -36,9 +36,10 @@ impl Sender {
         Self(format!("uid:{}", credentials.uid()).into())
     }
 
-    /// The sender of a request that another host passed on, as that host names it: hosts of a lattice trust each other.
+    /// The sender of a forwarded request. The name from the forwarding host is accepted, because hosts trust each
+    /// other.
     pub(super) fn of_lattice(caller: &str) -> Self {
-        // Several hosts may have passed it on.
+        // Avoid repeating the prefix if several hosts have forwarded the request.
         let caller: String = caller
             .strip_prefix("lattice:")
             .unwrap_or(caller)
@@ -91,9 +92,9 @@ impl<S: Sync> FromRequestParts<S> for Sender {
 
 /// Checks requests that arrive over TCP.
 pub(super) struct Guard {
-    /// The token in the data folder, which is an admin.
+    /// The token in the data folder, which has the role `admin`.
     pub(super) token: String,
-    /// Has the named tokens. The reconciler's view of them is old while it compiles.
+    /// The source of named tokens. The reconciler's view is not used, because it is stale while components compile.
     pub(super) control: Arc<dyn ControlStore>,
 }
 
@@ -151,7 +152,7 @@ impl Guard {
         let name = token::name_of(given)?;
         let entry = self.control.get(&key::token(name)).await.ok()??;
         let token: TokenRecord = decode(&entry.key, &entry.value).ok()?;
-        // The time that digests take to compare says nothing about secrets.
+        // This need not take constant time, because comparing digests reveals nothing about the secret.
         let is_valid = token.digest == Digest::of(given.as_bytes()).to_string();
         let rights = Rights::of(&token);
         is_valid.then(|| (Sender(format!("token:{name}").into()), token.role, rights))

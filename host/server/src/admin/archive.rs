@@ -1,7 +1,8 @@
-//! Archives of a lattice: returns all records and components, and replaces the records by those of an archive.
+//! Export and import of a whole lattice.
 //!
-//! Owns how records are shown as they are stored, and which records an import may replace. The client has the archive: it
-//! pushes the components, and then sends the records.
+//! This module returns raw records and components for an export, and decides which existing records an import may
+//! replace. The client reads and writes the archive file. To import, it pushes the components and then sends the
+//! records.
 
 pub(super) mod homes;
 
@@ -42,15 +43,15 @@ use crate::desired::read_all;
 use crate::mesh::{Details, FetchFromHosts, Member, Mesh};
 use crate::secret::Vault;
 
-/// The longest list of records in an archive, in bytes: more than a thousand for each of 100,000 records.
+/// Maximum size of an archive's records, in bytes. This allows more than 1,000 bytes for each of 100,000 records.
 pub const RECORDS_LEN_MAX: u64 = 128 << 20;
-/// The longest request to import, in bytes: the records, and a line about them.
+/// Maximum size of an import request, in bytes: the records plus the request's other fields.
 const IMPORT_LEN_MAX: u64 = RECORDS_LEN_MAX + (64 << 10);
-/// The highest index that an archive may have. The store continues from it, and can count to twice as many.
+/// Maximum index of an archive. The store continues counting from it, and supports indexes twice as large.
 const INDEX_MAX: u64 = 1 << 47;
 /// Bytes of keys and values in one response, unless its first record is longer.
 const PAGE_LEN_MAX: usize = 4 << 20;
-/// How long a majority of the controllers may take to tell what the last change is.
+/// How long to wait for a majority of the controllers to confirm the latest commit.
 const SYNC_WAIT: Duration = Duration::from_secs(5);
 /// Bytes of a component that are read from disk at once.
 const PIECE_LEN: usize = 1 << 20;
@@ -69,10 +70,10 @@ fn record_of(entry: &Entry) -> StoredRecord {
     }
 }
 
-/// The entries that `records` show, all of the control store `store` at `index`.
+/// Decodes the archived `records` of the control store `store` at `index`.
 ///
 /// # Errors
-/// What no control store can have, as text for people.
+/// Returns a message for the operator if the records cannot have come from a valid control store.
 pub fn entries_of(store: &str, index: u64, records: &[StoredRecord]) -> Result<Vec<Entry>, String> {
     if !(1..=KEY_LEN_MAX).contains(&store.len()) || !(1..=INDEX_MAX).contains(&index) {
         return Err("no control store has this id and this index".to_owned());
@@ -115,7 +116,7 @@ pub(super) async fn records(
 ) -> Result<Json<StoredRecords>, Problem> {
     let control = admin.services.deployer.control();
     if after.is_none() {
-        // An archive has every change that was acknowledged before. Without a majority, it has what this host has.
+        // Sync so that the archive includes every acknowledged change. Without a majority, export this host's copy.
         let _ = tokio::time::timeout(SYNC_WAIT, control.sync()).await;
     }
     let read = control.range("", after.as_deref(), RANGE_LEN_MAX).await;
@@ -155,7 +156,7 @@ pub(super) async fn component(
         admin.services.deployer.components().clone(),
         ArtifactDigest::from(digest),
     );
-    // A damaged one is deleted by this, and fetched as if it had been missing.
+    // `verify` deletes a damaged component, which is then fetched like a missing one.
     if !ArtifactStore::verify(&*components, artifact).await {
         fetch(&admin, digest).await?;
     }
@@ -171,7 +172,7 @@ pub(super) async fn component(
     Ok(([(CONTENT_TYPE, "application/wasm")], Body::from_stream(pieces)).into_response())
 }
 
-/// Stores a component here that another host has.
+/// Fetches a component from another host and stores it locally.
 async fn fetch(admin: &Admin, digest: Digest) -> Result<(), Problem> {
     let missing = |reason: &str| {
         let detail = format!("no host that answers has the component {digest}{reason}: `weft push` it again");
@@ -200,7 +201,7 @@ pub(super) async fn import(
     admin.refuse_when_draining()?;
     let bytes = body::read(body, IMPORT_LEN_MAX).await?;
     let vault = admin.services.vault.clone();
-    // Reading many records takes long.
+    // Parsing a large archive would block the async runtime.
     let parsed = tokio::task::spawn_blocking(move || {
         let (import, entries) = parse(&bytes)?;
         let missing_keys = missing_keys(&vault, &entries);
@@ -241,7 +242,7 @@ pub(super) async fn import(
 fn parse(body: &[u8]) -> Result<(Import, Vec<Entry>), Problem> {
     let wrong = |detail: String| Problem::new(StatusCode::BAD_REQUEST, "request", detail);
     let import: Import = serde_json::from_slice(body).map_err(|error| {
-        // Without the error's text, which may quote a record.
+        // The parser's message is omitted because it may quote a record.
         let (line, column) = (error.line(), error.column());
         wrong(format!(
             "the body does not match what this route accepts, at line {line}, column {column}: /v1/openapi.json describes it"
@@ -272,7 +273,7 @@ fn missing_keys(vault: &Vault, entries: &[Entry]) -> Vec<MissingKey> {
     missing.collect()
 }
 
-/// The control store, if this host may replace its records: it is the only controller.
+/// Returns the control store if this host is the only controller, which an import requires.
 async fn store_of(admin: &Admin) -> Result<(&Mesh, &Store), Problem> {
     let refused = |code, detail: String| Err(Problem::new(StatusCode::CONFLICT, code, detail));
     let Some(mesh) = admin.status.mesh.as_deref() else {
@@ -305,14 +306,15 @@ async fn store_of(admin: &Admin) -> Result<(&Mesh, &Store), Problem> {
     Ok((mesh, store))
 }
 
-/// The hosts besides that called `own`: one with its name may be its previous run, whose end was not detected yet.
+/// Returns the other hosts that are not leaving. A member named `own` is skipped, because it may be a previous run of
+/// this host whose exit has not been detected yet.
 fn others_of<'m>(members: &'m [Member], own: &HostName) -> impl Iterator<Item = &'m Member> + Clone {
     members
         .iter()
         .filter(move |member| member.host.name != own.as_str() && member.standing != Standing::Leaving)
 }
 
-/// How many records the store has, and how it replaces others. Refuses to lose records that the sender has not given up.
+/// Returns the current number of records and the takeover to perform. Fails if records would be lost without `replace`.
 async fn plan(mesh: &Mesh, store: &Store, import: &Import) -> Result<(u64, TakeOver), Problem> {
     let refused = |detail: String| Err(Problem::new(StatusCode::CONFLICT, "records", detail));
     let (present, _) = read_all(store, &[""]).await.map_err(unreadable)?;
@@ -343,16 +345,17 @@ async fn plan(mesh: &Mesh, store: &Store, import: &Import) -> Result<(u64, TakeO
     Ok((present.len() as u64, wanted))
 }
 
-/// Whether a host has records that are neither in the archive nor those of the store `own`.
+/// Whether a host has records that come neither from the archive nor from the store `own`.
 fn has_others(host: &Details, own: &str, import: &Import) -> bool {
     let store = host.store.as_deref();
     let is_archived = store == Some(import.store.as_str()) && host.applied <= import.index;
     host.applied > 0 && !is_archived && store != Some(own)
 }
 
-/// How the store replaces that of the archive, so that its copies follow. With `replace`, all that `others` have follow.
+/// Builds a takeover that makes hosts with a copy of the archived store adopt the imported records. With `replace`, all
+/// `others` adopt them, whichever store their records come from.
 fn take_over<'h>(import: &Import, others: impl Iterator<Item = &'h Details> + Clone) -> TakeOver {
-    // Copies that are newer than the archive only follow if they are given up.
+    // Copies that are newer than the archive are discarded only with `replace`.
     let last = if import.replace { u64::MAX } else { import.index };
     let archived = (import.store.clone(), Index(last));
     let applied = others.clone().map(|host| host.applied).max();

@@ -18,7 +18,7 @@ use super::{Admin, other_hosts};
 /// How long another host may take to list its components: it reads one folder.
 const HOST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Lists all components on this host's disk, or on those of all hosts.
+/// Lists the components on this host's disk, or on the disks of all hosts.
 pub(super) async fn list(
     State(admin): State<Admin>,
     scope: Scope,

@@ -101,7 +101,8 @@ fn post(path: &str, headers: HeaderMap, body: &impl Serialize) -> Result<Request
     request.map_err(|error| refused(error.to_string()))
 }
 
-/// Records that an operator reads or replaces a store. As with `weft kv`, a host that only its owner reaches records none.
+/// Records an event when an operator backs up or restores a store. As with `weft kv`, no event is recorded on a host
+/// that is reachable only through its unix socket.
 async fn report(admin: &Admin, sender: &Sender, record: &ProviderRecord, act: &str) -> Result<(), Problem> {
     if admin.status.mesh.is_none() && admin.status.admin_tcp.is_none() {
         return Ok(());
@@ -221,7 +222,7 @@ pub(super) async fn transfer(
     Ok(Json(status).into_response())
 }
 
-/// Returns a part of a transfer's data, or with `PUT` takes one.
+/// Returns a part of a transfer's data, or accepts a part if the method is `PUT`.
 pub(super) async fn data(
     State(admin): State<Admin>,
     sender: Sender,

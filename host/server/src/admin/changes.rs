@@ -1,7 +1,7 @@
 //! Requests that change what is deployed.
 //!
-//! Owns the step from a request to a change: completes names, identifies the sender, and logs the outcome. The rules
-//! are [`crate::deploy`]'s.
+//! The handlers complete short names, identify the sender, and log the outcome. [`crate::deploy`] validates and writes
+//! the change.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,13 +25,13 @@ use super::{Admin, body};
 use crate::deploy::{DeployOptions, Deployed};
 use crate::desired::Desired;
 
-/// Pushes that are handled at once: each component is held in memory, and compiled by its own process.
+/// Maximum number of concurrent pushes. Each push holds a component in memory and starts a compiler process.
 pub(super) const PUSHES_MAX: usize = 2;
 /// How long a push waits for its turn: compiling a large component takes a minute.
 const PUSH_WAIT_MAX: Duration = Duration::from_secs(120);
 /// Longest piece of a component, in bytes: one that fits into a message.
 const PIECE_LEN_MAX: u64 = 1 << 20;
-/// Longest file name of a manifest, in bytes: faults repeat it.
+/// Maximum length of a manifest's file name in bytes, because each error repeats the name.
 const FILE_LEN_MAX: usize = 255;
 /// Longest bucket name, in bytes, as in a manifest.
 const BUCKET_LEN_MAX: usize = 255;
@@ -102,9 +102,9 @@ pub(super) async fn put_artifact(
 /// A stored component.
 struct Pushed {
     len: usize,
-    /// The second host that has it.
+    /// The second host that stores the component.
     also_on: Option<String>,
-    /// Why no other host has it.
+    /// Why no second host stores the component.
     warning: Option<String>,
 }
 
@@ -142,7 +142,7 @@ async fn push(
         return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "digest", detail));
     }
     let component = ComponentBytes {
-        // The name that errors give it.
+        // Error messages identify the component by this path.
         path: PathBuf::from(digest.to_string()),
         digest,
         bytes,
@@ -201,7 +201,7 @@ async fn deploy_manifest(
         ..
     } = request;
     file.truncate(file.floor_char_boundary(FILE_LEN_MAX));
-    // Parsing a large manifest takes long.
+    // Parsing a large manifest would block the async runtime.
     let parsed = tokio::task::spawn_blocking(move || {
         let parsed = parse(&file, &text);
         (text, parsed)
@@ -252,7 +252,7 @@ async fn deploy_manifest(
     Ok(deployed)
 }
 
-/// Runs the schema migrations that the leader has for a database of this host.
+/// Runs the schema migrations that the leader sent for a database on this host.
 pub(super) async fn migrate_schema(
     State(admin): State<Admin>,
     JsonBody(request): JsonBody<api::MigrateSchema>,
@@ -404,7 +404,7 @@ fn provider_named(
         Some(own) => own,
         None => scope.complete("provider", name, desired.providers.keys())?,
     };
-    // The plan reads only the actor's own app, so it does not check providers of others.
+    // Planning reads only the actor's own app, so a provider of another app must be checked here.
     if let Some(record) = desired.providers.get(&name) {
         check_provider(interface, name.as_str(), record.capability, &record.backend)
             .map_err(|kind| Problem::refused(&kind))?;
@@ -439,7 +439,7 @@ pub(super) fn finish(
 }
 
 fn log_refusal(by: &str, what: &str, problem: &Problem) {
-    // The faults of a manifest quote its lines, which may contain passwords. The sender gets them in the response.
+    // Manifest errors are not logged, because they quote lines that may contain passwords. The response includes them.
     let detail = match problem.code {
         "manifest" => "the response has the faults",
         _ => &problem.detail,

@@ -52,7 +52,7 @@ pub(super) async fn list(
     Ok(Json(listed))
 }
 
-/// Each condition once, with the hosts that have it, in the order in which they began.
+/// Merges the conditions of several hosts. Each condition is listed once with its hosts, sorted by start time.
 fn merged(of_hosts: Vec<(String, Vec<Condition>)>) -> Vec<Condition> {
     let mut all = BTreeMap::<(String, String), Condition>::new();
     for (host, conditions) in of_hosts {

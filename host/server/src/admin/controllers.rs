@@ -1,6 +1,7 @@
-//! The hosts that share the control store: who they are, and changes by an operator.
+//! Lists, removes and replaces controllers, and transfers leadership.
 //!
-//! Owns which changes are refused because they would leave no majority. The leader handles all of this; see `lattice`.
+//! Changes that would leave no reachable majority are rejected. These requests are forwarded to the leader; see
+//! `lattice`.
 
 use axum::Json;
 use axum::extract::State;
@@ -50,7 +51,7 @@ pub(super) async fn replace(
     })?;
     let removed = match find(&status, &request.name) {
         Ok(removed) => removed,
-        // A repeat of a command that was carried out.
+        // The request is a repeat of a replacement that has already completed.
         Err(_) if added.role == Role::Voter => return list(State(admin)).await,
         Err(unknown) => return Err(unknown),
     };
@@ -113,7 +114,7 @@ fn status_of(admin: &Admin) -> Result<(&Mesh, Status), Problem> {
     let mut status = mesh.controllers().status().ok_or_else(no_controller)?;
     let others = mesh.members();
     for member in &mut status.members {
-        // A host that leaves says so, before the controllers miss it.
+        // A stopping host announces its departure before Raft marks it as inactive.
         let mut named = others.iter().filter(|other| other.host.name == member.name);
         let is_there = named.any(|other| matches!(other.standing, Standing::Alive | Standing::Suspect))
             || member.name == mesh.name.as_str();
@@ -123,7 +124,7 @@ fn status_of(admin: &Admin) -> Result<(&Mesh, Status), Problem> {
 }
 
 fn find<'s>(status: &'s Status, name: &str) -> Result<&'s Member, Problem> {
-    // Of two with one name, one is the copy that a host has lost.
+    // If two members share a name, prefer the inactive member, which is the copy that the host has lost.
     let mut found = status.members.iter().filter(|member| member.name == name);
     let first = found.next();
     let other = found.find(|member| member.is_active == Some(false));
@@ -138,7 +139,7 @@ fn voters(status: &Status) -> impl Iterator<Item = &Member> {
     status.members.iter().filter(|member| member.role == Role::Voter)
 }
 
-/// How many voters are left to fail, if `others` are gone.
+/// Returns how many more voters can fail if `gone` stops, or `None` if the remaining voters are not a majority.
 fn spare(status: &Status, gone: Option<NodeId>) -> Option<usize> {
     let active = voters(status).filter(|member| member.is_active == Some(true) && Some(member.id) != gone);
     active.count().checked_sub(voters(status).count() / 2 + 1)
@@ -178,7 +179,7 @@ async fn change(admin: &Admin, sender: &Sender, removed: &[NodeId], added: &[Nod
     }
     let mut status = store.status();
     let is_done = |status: &Status| !status.members.iter().any(|member| removed.contains(&member.id));
-    // The result holds a lock of the status, which the controller needs to go on.
+    // Drop the result at once, because it holds a lock on the status that would block the controller.
     let is_late = tokio::time::timeout(
         std::time::Duration::from_secs(10),
         status.wait_for(|now| is_done(now)),

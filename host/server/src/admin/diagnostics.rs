@@ -12,14 +12,14 @@ use super::problem::Checked;
 
 /// Hosts that are asked at once.
 const HOSTS_AT_ONCE: usize = 32;
-/// Schedules, logs and samples are confusing from this difference between clocks on.
+/// Clock skew above this value makes schedules, logs and samples misleading.
 const SKEW_MAX_MS: u64 = 500;
-/// These two are also those of the alerts.
+/// The thresholds for disk space and certificate expiry match the alert rules.
 const DISK_MIN_PERCENT: u64 = 15;
 const CERTIFICATE_MIN_DAYS: u64 = 14;
-/// Watches of keys on JetStream need it.
+/// Key watches on JetStream require this version.
 const NATS_VERSION_MIN: [u32; 2] = [2, 11];
-/// The default of NATS, which the limits of records, messages and values are made for.
+/// The default `max_payload` of NATS. The size limits of records, messages and values assume it.
 const NATS_PAYLOAD_MIN: usize = 1 << 20;
 
 /// A check, its problem and its remedy.

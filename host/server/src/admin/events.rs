@@ -13,7 +13,8 @@ use super::scope::Scope;
 use crate::deploy::DeployError;
 use crate::events;
 
-/// How long a majority of the controllers may take to tell what the last event is. Without one, this host lists its own.
+/// How long to wait for a majority of the controllers to confirm the latest event. After that, this host lists the
+/// events in its local copy.
 const SYNC_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
 
 pub(super) async fn list(

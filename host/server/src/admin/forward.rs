@@ -1,7 +1,7 @@
-//! Changes that another controller makes.
+//! Forwards changes to the leader.
 //!
-//! Owns how a change reaches the leader of the controllers once, whichever of them falls silent meanwhile: the first host
-//! that has it sends it again, to the next leader, with the same id.
+//! The first host that receives a change gives it a request id, unless it has one. If the leader stops responding, that
+//! host resends the change to the next leader with the same id. The leader uses the id to apply the change only once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,12 +30,12 @@ use crate::lattice_http::send;
 use crate::mesh::service::HOST_TARGET;
 use crate::mesh::{Mesh, api_call, reach_soon};
 
-/// How long a change is sent again after its controller fell silent: several times the duration of an election.
+/// How long a change is retried after the leader stops responding. This covers several elections.
 const REPEAT_MAX: Duration = Duration::from_secs(15);
-/// The pause before it is sent again.
+/// The pause between retries.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Whether a change is made once, however often it arrives with one id.
+/// Whether requests to this route are deduplicated by request id, so that they are safe to resend.
 #[must_use]
 pub fn is_made_once(method: &Method, path: &str) -> bool {
     let is_plain = [
@@ -54,7 +54,7 @@ pub fn is_made_once(method: &Method, path: &str) -> bool {
     is_plain || *method == Method::DELETE && path.starts_with("/v1/apps/")
 }
 
-/// Makes a change on this host, which leads, unless that was done before.
+/// Handles a change on this host, which is the leader or a single host. A duplicate gets the result of the original.
 pub(super) async fn make_here(admin: &Admin, request: Request, next: Next) -> Response {
     let id = RequestId::of(request.headers());
     let Some(id) = id.filter(|_| is_made_once(request.method(), request.uri().path())) else {
@@ -72,7 +72,7 @@ pub(super) async fn make_here(admin: &Admin, request: Request, next: Next) -> Re
     with_id(id, next.run(request)).await
 }
 
-/// Passes a change on to `leader`, and to the next one if it falls silent.
+/// Forwards a change to `leader`, and retries with the next leader if there is no response.
 pub(super) async fn to_leader(
     admin: &Admin,
     mesh: &Mesh,
@@ -92,7 +92,7 @@ pub(super) async fn to_leader(
     }
     let sender = request.extensions().get::<Option<Sender>>().cloned().flatten();
     let caller = format!("{} at {}", sender.as_ref().map_or("?", Sender::as_str), mesh.name);
-    // Components and archives are passed on as they arrive: whoever sends them begins again.
+    // Components and archives are streamed instead of buffered, so only the client can retry them.
     let path = request.uri().path();
     let is_streamed = path.starts_with("/v1/artifacts/") || path.starts_with("/v1/controller/");
     if passed > 0 || is_streamed {

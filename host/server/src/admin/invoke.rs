@@ -188,7 +188,7 @@ fn find<'a>(
     Err(unknown(format!("{interface} has no `{function}`{remedy}")))
 }
 
-/// The function's type, which only the component itself has.
+/// Returns the function's type. This loads the component, because its stored description lacks the type.
 async fn export(
     component: &Arc<LazyComponent>,
     interface: &str,
@@ -270,7 +270,7 @@ fn failed(error: &CallError, call: &Call) -> Problem {
         ErrorKind::Overloaded(_) | ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         ErrorKind::Deadline => StatusCode::GATEWAY_TIMEOUT,
         ErrorKind::RefusedByGuest => StatusCode::BAD_GATEWAY,
-        // `not-found` is about what the actor calls: the request itself named nothing unknown.
+        // This includes `not-found`, which refers to a target that the actor called and not to a name in this request.
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     let detail = match error.detail() {

@@ -1,7 +1,7 @@
-//! The admin API between hosts.
+//! Decides which host handles a request to the admin API.
 //!
-//! Owns which host handles a request. Any host handles reads, as each has all records; the controller handles changes,
-//! and other hosts pass them on to it, so that an operator may use any host.
+//! Any host handles reads, because every host has a copy of the records. Changes are forwarded to the leader, so an
+//! operator can use any host.
 
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ use crate::lattice_http::{HostBody, send};
 use crate::mesh::service::{Api, HOST_TARGET};
 use crate::mesh::{Mesh, api_call};
 
-/// The header that counts how often a request was passed on, by its length: while a leader is elected, controllers may
-/// take each other for it.
+/// The length of this header's value counts how often a request was forwarded. The count stops loops during an
+/// election, when two controllers may each believe that the other is the leader.
 pub(super) const FORWARDED: &str = "weft-forwarded";
 pub(super) const FORWARDS_MAX: usize = 3;
 
@@ -48,7 +48,7 @@ pub(super) fn served(router: Router) -> Api {
     })
 }
 
-/// Passes requests on that only the leader of the controllers may handle.
+/// Middleware that forwards a request to the leader or another controller if this host cannot handle it.
 pub(super) async fn forward_to_controller(
     State(admin): State<Admin>,
     request: Request,
@@ -66,7 +66,7 @@ pub(super) async fn forward_to_controller(
     if (is_component || is_stored) && *request.method() == Method::GET {
         return of_a_controller(&mesh, request, next).await;
     }
-    // Components are pushed to the controller, which deploys them. What is on this host's disk is handled here.
+    // Components are pushed to the leader, which deploys them. Requests about this host's disk are handled locally.
     let of_controller = match path.strip_prefix("/v1/artifacts/") {
         Some(rest) => rest != "gc",
         None => {
@@ -79,10 +79,10 @@ pub(super) async fn forward_to_controller(
         return next.run(request).await;
     }
     let is_of_records = path.starts_with("/v1/controller/");
-    // The components of an archive are pushed before its records, so also to a controller that waits for records.
+    // An import pushes components before records, so a controller that is waiting for records must accept components.
     let restores = mesh.controllers().status().is_some()
         && (is_of_records || is_component && mesh.records().empty_store_fault().is_some());
-    // Asked first, as this controller may become the leader meanwhile.
+    // Look up the leader before the check below, because this controller may be elected during the lookup.
     let leader = match mesh.controllers().leads() || restores {
         true => None,
         false => match mesh.controllers().leader().await {
@@ -93,7 +93,7 @@ pub(super) async fn forward_to_controller(
         },
     };
     if mesh.controllers().leads() || restores {
-        // Requests by which an operator resolves this are let through.
+        // An empty control store blocks changes, except for the requests that an operator uses to restore it.
         if !restores && let Some(reason) = mesh.records().settled_empty_store_fault().await {
             return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "records", reason).into_response();
         }
@@ -102,7 +102,7 @@ pub(super) async fn forward_to_controller(
     forward::to_leader(&admin, &mesh, leader, request, next).await
 }
 
-/// Answers who the controllers are: as the leader sees them, else as this host does.
+/// Lists the controllers as the leader sees them. Falls back to this host's view if the leader does not respond.
 async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
     let leader = match mesh.controllers().status() {
         Some(_) if mesh.controllers().leads() => None,
@@ -117,7 +117,8 @@ async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
         let mut asked = Request::builder()
             .uri("/v1/controllers")
             .header("host", "localhost");
-        // A controller passes it on to the leader, and the leader does not.
+        // A plain host may reach a follower, which must forward once more. A controller's request is not forwarded
+        // again.
         if mesh.controllers().status().is_some() {
             asked = asked.header(FORWARDED, "+");
         }
@@ -132,8 +133,8 @@ async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
     next.run(request).await
 }
 
-/// Answers what each controller knows, and what other hosts may lack: components, the newest records, the journal.
-/// Without a controller, or if one has just gone, this host answers with what it has.
+/// Forwards a read of data that only controllers are sure to have: components, the newest records and the journal. If
+/// no controller responds, this host answers from its local data.
 async fn of_a_controller(mesh: &Mesh, request: Request, next: Next) -> Response {
     let is_passed_on = request.headers().contains_key(FORWARDED);
     let controller = match mesh.controllers().status() {
@@ -166,7 +167,7 @@ pub(super) async fn forward_to_host(
     forward_to("the other host", reach, api_call(target, caller), request).await
 }
 
-/// The same for a host that an error calls `whom`.
+/// Like [`forward_to_host`], but sends the given `call`. Error messages refer to the host as `whom`.
 pub(super) async fn forward_to(whom: &str, reach: &GroupClient, call: Call, request: Request) -> Response {
     let request = request.map(|body| Box::pin(body.map_err(|_| Error::HttpRequestDenied)));
     match send(reach, call, false, request).await {

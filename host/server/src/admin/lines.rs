@@ -27,13 +27,13 @@ const HOST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const HOSTS_MAX: usize = 64;
 /// Longest line that is accepted from another host, in bytes. Hosts cut guests' lines far below this.
 const LINE_LEN_MAX: usize = 1 << 20;
-/// Between hosts, an empty line is sent after this time without lines: only a write shows that a reader has gone.
+/// After this idle time, an empty line is sent as a keep-alive, because only a write reveals a disconnected reader.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
 /// Lines, each with its line break.
 pub(super) type Lines = BoxStream<'static, Bytes>;
 
-/// The response with `lines`. One that `follows` new lines ends when this host drains.
+/// Builds a response that streams `lines`. If `follows` is set, the stream ends when this host drains.
 pub(super) fn respond(admin: &Admin, follows: bool, lines: Lines) -> Response {
     let lines = lines.map(Ok::<_, Infallible>);
     let body = match follows {
@@ -46,7 +46,7 @@ pub(super) fn respond(admin: &Admin, follows: bool, lines: Lines) -> Response {
 /// How lines are read from other hosts.
 #[derive(Clone)]
 pub(super) struct Remote {
-    /// What is read, for warnings.
+    /// The name of the stream in warnings, such as `log`.
     pub(super) what: &'static str,
     pub(super) follows: bool,
     pub(super) scope: Scope,

@@ -111,7 +111,7 @@ impl LogFilter {
     }
 }
 
-/// Finds an actor by name. Only a full name finds one that was deleted.
+/// Finds an actor by name. A deleted actor can be found only by its full name.
 pub(super) fn actor_of(admin: &Admin, scope: &Scope, name: &str) -> Result<ActorName, Problem> {
     match name.parse::<ActorName>() {
         Ok(actor) if name.split('/').count() == 3 => {

@@ -1,4 +1,4 @@
-//! Lists the dead messages of subscriptions, and has them delivered again.
+//! Lists and retries the dead messages of subscriptions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use super::rights::Rights;
 use super::scope::Scope;
 use crate::events;
 
-/// The most messages of a request: each takes requests to the provider.
+/// Maximum number of messages per request, because each message requires requests to the provider.
 const MESSAGES_MAX: usize = 1_000;
-/// How long a list may take: less than commands wait.
+/// Time limit for a listing. It is shorter than the CLI's timeout.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Subscriptions that are read at once, so that a slow one does not take the time of all.
 const SOURCES_AT_ONCE: usize = 16;
@@ -40,7 +40,7 @@ struct Source {
     listen: Listen,
 }
 
-/// The subscriptions of one actor or of all, or why one can't be read.
+/// Returns the subscriptions of `actor`, or of all actors. A subscription whose provider is not open yields an error.
 fn sources(
     admin: &Admin,
     scope: &Scope,

@@ -10,7 +10,7 @@ use super::problem::Problem;
 /// Candidates that an error lists.
 const CANDIDATES_MAX: usize = 10;
 
-/// Finds the one of `known` that `text` abbreviates. `kind` says what they are, for errors.
+/// Finds the name in `known` that `text` abbreviates. Error messages use `kind`, such as `actor`.
 pub fn complete<'a, N>(
     kind: &str,
     text: &str,

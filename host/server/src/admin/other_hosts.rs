@@ -1,4 +1,4 @@
-//! Asks the other hosts of the lattice for a list that each has for itself.
+//! Queries the other hosts of the lattice for their local data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use crate::mesh::{Mesh, NAMESPACE};
 
 /// Hosts that are asked at once, each with a response in memory.
 const HOSTS_AT_ONCE: usize = 16;
-/// Longest response of one host, in bytes: some hundred for each of 40,000 items.
+/// Maximum size of one host's response, in bytes. This allows about 400 bytes for each of 40,000 items.
 const RESPONSE_LEN_MAX: usize = 16 << 20;
 
-/// How long a host may take for what it has in memory.
+/// Timeout for a query that a host answers from memory.
 const FROM_MEMORY: Duration = Duration::from_secs(2);
 
 /// A path with the fields of `query` that are set.
@@ -40,7 +40,7 @@ pub fn with_query(path: &str, query: &impl Serialize) -> String {
     format!("{path}?{}", text.finish())
 }
 
-/// The responses of the other hosts, if there are any, and the names of those that gave none.
+/// Sends a `GET` to all other hosts. Returns their responses, and the names of the hosts that did not respond.
 pub(super) async fn gather<T: DeserializeOwned>(
     admin: &Admin,
     scope: &Scope,

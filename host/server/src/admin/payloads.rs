@@ -1,8 +1,8 @@
-//! Which fields of the payloads of calls and messages stay hidden.
+//! Redacts sensitive fields in the payloads of calls and messages.
 
 use serde_json::{Map, Value, json};
 
-/// A field whose name has one of these is always hidden.
+/// A field whose name contains one of these words is always hidden.
 const CREDENTIALS: [&str; 16] = [
     "accesskey",
     "apikey",
@@ -24,7 +24,7 @@ const CREDENTIALS: [&str; 16] = [
 const HIDDEN: &str = "***";
 /// The longest text that is shown, in bytes.
 const TEXT_LEN_MAX: usize = 1_024;
-/// How deep values are shown, well within what readers of JSON accept.
+/// Maximum nesting depth that is shown. It is well below the limits of JSON parsers.
 const DEPTH_MAX: usize = 32;
 
 /// Hides fields by words in their names, whatever their case and separators.
@@ -38,7 +38,7 @@ fn letters(name: &str) -> String {
 }
 
 impl Redactor {
-    /// Hides credentials, and `words`, which have commas between them.
+    /// Creates a redactor that hides credentials and the comma-separated `words`.
     pub(super) fn new(words: &str) -> Self {
         Self(
             words
@@ -55,7 +55,7 @@ impl Redactor {
         self.0.iter().any(|word| name.contains(word))
     }
 
-    /// What is shown of the field `name`.
+    /// Returns `value`, the content of the field `name`, with its sensitive parts hidden.
     pub(super) fn field(&self, name: &str, value: Value, depth: usize) -> Value {
         match value {
             _ if depth > DEPTH_MAX || self.hides(name) => HIDDEN.into(),
@@ -73,7 +73,8 @@ impl Redactor {
         }
     }
 
-    /// The hidden name that `fields` give to a value, as in `set(key: "password", value: …)` or `get(key: "password")`.
+    /// Returns the value of a `key` or `name` field if it is a sensitive word, as in `set(key: "password", value: …)`
+    /// or `get(key: "password")`.
     pub(super) fn label(&self, fields: &Map<String, Value>) -> Option<String> {
         let labels = fields
             .iter()
@@ -97,7 +98,7 @@ impl Redactor {
     fn text(&self, text: &str, depth: usize) -> Value {
         match serde_json::from_str(text) {
             Ok(document @ (Value::Object(_) | Value::Array(_))) => self.field("", document, depth + 1),
-            // It may be a URL or a document of another format, with such a field.
+            // The string may be a URL or a non-JSON document that contains a sensitive field.
             _ if text.contains([':', '=', '>']) && self.hides(text) => HIDDEN.into(),
             _ if text.len() > TEXT_LEN_MAX => format!(
                 "{}… ({} bytes)",

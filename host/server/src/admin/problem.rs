@@ -1,7 +1,7 @@
 //! Error responses of the admin API.
 //!
-//! Owns their format: problem documents (RFC 9457) with a `code` for programs. Unlike responses of the ingress, they
-//! name causes, as clients of this API are operators.
+//! Errors are problem documents (RFC 9457) with a `code` for programs. Unlike the responses of the ingress, they
+//! include the cause, because the clients of this API are operators.
 
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -64,7 +64,7 @@ impl Problem {
         Self::new(status, kind.code(), kind.to_string())
     }
 
-    /// The faults of a manifest, each with its line of `text` and a caret.
+    /// Reports the errors in a manifest, each with its line from `text` and a caret.
     pub(super) fn faults(faults: &Faults, text: &str) -> Self {
         let listed = faults
             .listed
@@ -117,7 +117,7 @@ impl Problem {
     }
 }
 
-/// The number that the parameter `name` has, from 1 to `max`.
+/// Checks that the parameter `name` is between 1 and `max`, and returns its value.
 pub(super) fn up_to<N: Copy + PartialOrd + From<u8> + std::fmt::Display>(
     name: &str,
     number: N,

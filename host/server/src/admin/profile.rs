@@ -13,7 +13,8 @@ use super::problem::{Checked, Problem};
 use super::scope::Scope;
 use super::{Admin, other_hosts, with_query};
 
-/// Clients add up several of these, so that sampling ends when they go. Other hosts are given twice as long.
+/// Length of one sampling period. Clients add up several short periods, so sampling stops soon after a client exits.
+/// The timeout for other hosts is twice as long.
 const DURATION: Duration = Duration::from_secs(1);
 
 pub(super) async fn sample(

@@ -1,4 +1,4 @@
-//! Quotas: what each namespace may use of each host.
+//! Lists, sets and deletes the quotas of namespaces.
 
 use axum::Json;
 use axum::extract::{Query, State};

@@ -84,7 +84,7 @@ pub(super) async fn roll_back(
         admin.refuse_when_draining()?;
         let app = named(&admin, &scope, &request.app)?;
         if request.to.is_none() {
-            // It would skip the current revision, which is the one to go back to.
+            // During a rollout, the operator wants the current revision back, and a default rollback would skip it.
             super::rollouts::refuse_during_rollout(&admin, &app)?;
         }
         let deployer = &admin.services.deployer;
@@ -108,7 +108,7 @@ pub(super) async fn roll_back(
     finish(&scope, &by, "rollback", deployed)
 }
 
-/// Refuses to go back to a revision without a provider that another app uses.
+/// Rejects a rollback that would remove a provider that another app uses.
 fn keep_shared_providers(desired: &Desired, earlier: &Manifest) -> Result<(), DeployError> {
     let own = desired
         .providers

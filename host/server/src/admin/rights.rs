@@ -1,4 +1,5 @@
-//! The rights to an app's data, which no role but `admin` includes, and the events of their use.
+//! Permissions to access an app's payloads and stores, and the events that record each access. Only the role `admin`
+//! includes these permissions.
 
 use axum::Json;
 use axum::extract::{FromRequestParts, State};
@@ -18,7 +19,8 @@ use crate::events::with_event;
 use crate::mesh::NAMESPACE;
 use crate::mesh::service::HOST_TARGET;
 
-/// What the sender may do with data. A token says so; without one, only a sender with all rights may do anything.
+/// The sender's permissions for app data. They come from the token. A sender without a token gets all of them, unless
+/// it is restricted to a namespace, in which case it gets none.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Rights {
     pub(super) sees_payloads: bool,
@@ -58,7 +60,7 @@ impl Rights {
         }
     }
 
-    /// Checks the right to see payloads, and records its use.
+    /// Checks the permission to see payloads, and records the access as an event.
     pub(super) async fn see_payloads(
         self,
         admin: &Admin,
@@ -80,7 +82,7 @@ impl Rights {
     }
 }
 
-/// Has the leader record an access. Without the event, it must not take place.
+/// Records an access as an event on the leader. If this fails, the caller must not access the data.
 pub(super) async fn report(admin: &Admin, sender: &Sender, access: &DataAccess) -> Result<(), Problem> {
     let Some(mesh) = admin
         .status

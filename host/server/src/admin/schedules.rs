@@ -14,7 +14,7 @@ use super::problem::{Checked, JsonBody, Problem};
 use super::scope::Scope;
 use crate::desired::Desired;
 
-/// How long the result of a run is waited for: less than a host waits for a request that it has passed on.
+/// How long to wait for the result of a run. It is shorter than the timeout of a forwarded request.
 const RESULT_WAIT: std::time::Duration = std::time::Duration::from_secs(150);
 
 pub(super) async fn list(
@@ -62,7 +62,7 @@ pub(super) async fn run(
         sender.with_note(request.by.as_deref()),
     );
     let now = Timestamp::now();
-    // As a tick does, it runs to its end and is recorded, even if the client leaves.
+    // Like a scheduled run, this run completes and is recorded even if the client disconnects.
     let run = async move { leader.run_schedule(&schedule, now, &by, |_| true).await };
     let run = admin
         .shutdown

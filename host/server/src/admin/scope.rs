@@ -23,7 +23,7 @@ use crate::progress::{Condition, Progress};
 /// The header that names the only app that may be changed.
 const APP: &str = "weft-app";
 
-/// What a request is restricted to.
+/// The namespace and app that a request is restricted to, if any.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Scope {
     namespace: Option<Arc<str>>,
@@ -60,10 +60,10 @@ pub(super) async fn check(request: Request, next: Next) -> Response {
 /// Restricts a request to what a token's role allows.
 ///
 /// # Errors
-/// If that is nothing of what it asks for.
+/// If the role does not allow the request at all.
 pub(super) fn restrict(request: &mut Request, role: &Role, rights: Rights) -> Result<(), Problem> {
     let (reads, path) = (request.method() == Method::GET, request.uri().path());
-    // Not the stored records, which have passwords, nor components and tokens.
+    // Lattice-wide routes for readers. Raw records (which contain passwords), components and tokens are excluded.
     let of_lattice = [
         "/v1/host",
         "/v1/hosts",
@@ -76,7 +76,7 @@ pub(super) fn restrict(request: &mut Request, role: &Role, rights: Rights) -> Re
     let (namespace, app) = match role {
         Role::Admin => return Ok(()),
         Role::Reader if reads && (is_open(&Method::GET, path) || of_lattice.contains(&path)) => return Ok(()),
-        // Its handler tells reads from writes.
+        // The handler of this route distinguishes reads from writes.
         Role::Reader if path == "/v1/stores" && rights.reads_stores => return Ok(()),
         Role::Reader => {
             return Err(denied(
@@ -110,7 +110,7 @@ pub(super) fn is_open(method: &Method, path: &str) -> bool {
             "POST",
             "/v1/deploy" | "/v1/rollback" | "/v1/call" | "/v1/moves" | "/v1/rollouts" | "/v1/schedules/run",
         ) => true,
-        // Their handlers check the rights to data.
+        // The handlers of these routes check the permissions for app data.
         ("GET", "/v1/spy" | "/v1/messages/dead") | ("POST", "/v1/stores") => true,
         ("GET", "/v1/stats" | "/v1/traces" | "/v1/trace" | "/v1/profile")
         | ("POST", "/v1/messages/retry") => true,
@@ -138,7 +138,8 @@ impl Scope {
         })
     }
 
-    /// The same for what an app may be linked to: anything in its namespace that allows it.
+    /// Returns the scope for link targets. It drops the app restriction, because an app may link to anything in its
+    /// namespace that allows the link.
     pub(super) fn of_targets(&self) -> Self {
         Self {
             app: None,
@@ -239,7 +240,7 @@ impl Scope {
         Ok(name)
     }
 
-    /// The visible ones of `conditions`.
+    /// Filters `conditions` to those that the sender may see.
     pub(super) fn conditions(&self, mut conditions: Vec<Condition>) -> Vec<Condition> {
         conditions.retain(|condition| match &condition.app {
             Some(app) => self.has(app.namespace()),

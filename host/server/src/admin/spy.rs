@@ -20,11 +20,11 @@ use super::rights::Rights;
 use super::scope::Scope;
 use super::{Admin, with_query};
 
-/// More invocations per second than anybody reads.
+/// Maximum invocations per second. Nobody can read more than this.
 const RATE_MAX: u64 = 100;
-/// Rights are only checked at the start, so a revoked token has them at most this long.
+/// Permissions are checked only at the start, so this limits how long a revoked token can keep watching.
 const DURATION_MAX_S: u64 = 3_600;
-/// The longest line in bytes, half of what hosts and commands read.
+/// Maximum length of a line in bytes. It is half of the limit that hosts and the CLI accept.
 const LINE_LEN_MAX: usize = 512 << 10;
 
 pub(super) async fn follow(
@@ -46,7 +46,7 @@ pub(super) async fn follow(
         query.duration_s.unwrap_or(600),
         DURATION_MAX_S,
     )?);
-    // The host that asks has recorded the event.
+    // If another host forwarded the request, that host has already recorded the event.
     let is_of_host = rights.sees_payloads && sender.is_of_lattice() && headers.contains_key(FORWARDED);
     if !is_of_host {
         rights.see_payloads(&admin, &sender, &actor, "calls").await?;
@@ -99,7 +99,7 @@ fn shown(call: Captured, skipped: u64, host: &str, redactor: &Redactor) -> Strin
         root_id: call.root.to_string(),
         caller: call.caller,
         arguments: redactor.fields(call.arguments, 0),
-        // A result is named by its function, as in `issue-token`.
+        // A result has no field name, so the function's name, such as `issue-token`, decides whether it is hidden.
         result: call
             .result
             .map(|result| redactor.field(label.as_ref().unwrap_or(&call.function), result, 0)),

@@ -54,7 +54,7 @@ type Rows = BTreeMap<(String, Option<String>), Sum>;
 #[derive(Default)]
 struct Sum {
     counts: Counts,
-    /// Hosts that started within the window have counted for less of it, so their rates are added.
+    /// Calls per second. Rates are summed per host, because a host that started during the window covers less of it.
     rate: f64,
     load: Option<Load>,
 }
@@ -183,7 +183,8 @@ impl Sums {
         sum.failed_requests = sum.failed_requests.saturating_add(sample.failed_requests);
     }
 
-    /// Without a limit, all rows with their buckets, for another host.
+    /// Builds the response. Without `limit`, it includes all rows and their buckets, so that another host can merge
+    /// them.
     fn finish(self, limit: Option<usize>) -> Stats {
         let mut apps = Rows::new();
         for ((actor, _), sum) in &self.actors {

@@ -1,4 +1,4 @@
-//! `POST /v1/stores`: reads and changes what providers store for an app, by the same way as its actors.
+//! `POST /v1/stores`: reads and changes an app's stored data, through the same backends that its actors use.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -27,9 +27,9 @@ use super::scope::{Scope, denied};
 use super::{Admin, names};
 use crate::desired::Desired;
 
-/// As long as a statement of an actor may take.
+/// This equals the time limit for an actor's SQL statement.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Names in an error that asks for one of them.
+/// Maximum number of candidates that an error lists.
 const LISTED_MAX: usize = 20;
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -39,7 +39,7 @@ type Links<'a> = Vec<(Option<&'a str>, bool)>;
 
 /// The part of a provider that a request is about.
 struct Place<'a> {
-    /// Namespace and app, or `None` for what apps share.
+    /// The namespace and app, or `None` for data that apps share.
     scope: Option<(&'a str, &'a str)>,
     bucket: Option<&'a str>,
 }
@@ -51,7 +51,7 @@ pub(super) async fn operate(
     rights: Rights,
     JsonBody(request): JsonBody<StoreRequest>,
 ) -> Result<Json<StoreResult>, Problem> {
-    // Readers see events, so these name neither keys nor values.
+    // Readers can see events, so these descriptions contain neither keys nor values.
     let (capability, is_allowed, act) = match &request.operation {
         Operation::Get { .. } => (Capability::KeyValue, rights.reads_stores, "read a key".to_owned()),
         Operation::ListKeys { .. } => (
@@ -148,7 +148,7 @@ fn providers_of<'a>(
     used
 }
 
-/// The only one of `names`, if there is any.
+/// Returns the only element of `names`, or `None` if it is empty. Fails if there are several.
 fn only<N: ToString>(kind: &str, mut names: Vec<N>) -> Result<Option<N>, String> {
     if names.len() <= 1 {
         return Ok(names.pop());

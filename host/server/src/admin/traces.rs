@@ -16,7 +16,7 @@ use super::problem::{Checked, Problem, up_to};
 use super::scope::Scope;
 use super::{Admin, other_hosts, with_query};
 
-/// The most requests in a list, and spans of a trace: about a megabyte.
+/// Limits on the requests in a list and the spans in a trace, which keep a response to about a megabyte.
 const LISTED_MAX: usize = 1_000;
 const SPANS_MAX: usize = 2_000;
 /// Fewer digits would match several of the requests in memory.
@@ -30,7 +30,7 @@ pub(super) struct IdPattern {
 }
 
 impl IdPattern {
-    /// Also takes a whole `traceparent`, and an id with the dashes of a UUID.
+    /// Parses an id or its prefix. Also accepts a whole `traceparent` header, and an id with the dashes of a UUID.
     pub(super) fn parse(text: &str) -> Result<Self, Problem> {
         let text = text.trim();
         let digits = text
@@ -97,7 +97,7 @@ pub(super) async fn list(
         listed
             .traces
             .extend(others.into_iter().flat_map(|other| other.traces));
-        // A request that was passed on has a span of its actor on both hosts.
+        // A forwarded request has a span on both hosts. Keep only the parent.
         let ids: std::collections::HashSet<_> = listed
             .traces
             .iter()

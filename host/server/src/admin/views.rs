@@ -419,7 +419,7 @@ pub(super) async fn watches(
     }))
 }
 
-/// The triggers of the requested actor, or of all: whether each runs here, and if not, why.
+/// Returns the triggers of the requested actor or of all actors, each with whether it runs here and, if not, why.
 fn triggers<'a>(
     admin: &Admin,
     scope: &Scope,

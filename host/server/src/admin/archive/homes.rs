@@ -1,7 +1,7 @@
-//! Adapts the records of an archive to where the data of providers is now.
+//! Adapts the records of an archive to the current location of providers' data.
 //!
-//! An archive may be older than a `weft provider move`. Taken as it is, it would send actors back to a host that has an old
-//! file or none, so the hosts are asked which files they have.
+//! An archive may predate a `weft provider move`. Importing it unchanged would direct actors to a host with an outdated
+//! file or no file. The import therefore asks all hosts which files they have, and corrects the homes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,8 +39,8 @@ pub(in crate::admin) async fn ask_hosts(mesh: &Mesh, backups: &Backups) -> Files
     files
 }
 
-/// Returns `entries` with the present homes of providers, and notes for the operator. `own` is the controller's name, `now`
-/// has its records, and `index` is that of the archive.
+/// Returns `entries` with the current homes of providers, and notes for the operator. `own` is the controller's name,
+/// `now` is its current desired state, and `index` is the archive's index.
 ///
 /// # Errors
 /// If the home of a provider cannot be decided.
@@ -60,7 +60,7 @@ pub(super) fn adapt(
     let mut adapted = BTreeMap::new();
     for entry in entries {
         match key::parse(&entry.key) {
-            // If it went on, it would overwrite a store that may have been in use since.
+            // Resuming the migration would overwrite a store that may have been in use since the export.
             Some(Key::Migration(name)) => {
                 notes.push(format!("the archive's migration of {name} is not continued"));
                 continue;
@@ -78,7 +78,7 @@ pub(super) fn adapt(
         };
         adapted.insert(key, entry);
     };
-    // A provider that the archive lacks finds its files again when it is deployed.
+    // Keep the homes of providers that the archive lacks, so that they find their files when they are deployed again.
     let archived: BTreeSet<_> = providers.iter().map(|record| record.name.clone()).collect();
     let current = files.iter().flat_map(|(host, files)| {
         let current = files.iter().filter(|file| file.is_current);
@@ -136,7 +136,8 @@ pub(super) fn adapt(
 /// Checks that no host serves a store for which `records` name another host. `own` is the controller's name.
 ///
 /// # Errors
-/// What the operator can do, if giving these records to all hosts would send actors to an older file or to none.
+/// Returns advice for the operator if applying `records` on all hosts would direct actors to an outdated or missing
+/// file.
 pub(in crate::admin) fn check_homes_agree(
     records: &Desired,
     own: &HostName,
@@ -162,7 +163,8 @@ pub(in crate::admin) fn check_homes_agree(
     Ok(())
 }
 
-/// The host with the newest data of a provider. `was` is its home in the archive, and `recorded` in the controller's records.
+/// Chooses the host with the newest data of a provider. `was` is the provider's home according to the archive, and
+/// `recorded` is its home according to the controller's current records.
 fn home_of(
     record: &ProviderRecord,
     was: &HostName,
@@ -182,7 +184,7 @@ fn home_of(
     let (current, all) = (holders(&|file| file.is_current), holders(&|_| true));
     let candidates = match recorded {
         _ if !current.is_empty() => current,
-        // Such a host may be stopped for a moment, or keep the data in memory.
+        // The recorded home may be temporarily offline, or may keep the data in memory.
         Some(recorded) if !files.contains_key(recorded) || all.is_empty() => vec![recorded],
         _ if all.is_empty() || all.contains(&was) || !files.contains_key(was) => vec![was],
         _ => all,

@@ -7,9 +7,9 @@ use weft_api::{ClockCorrection, Span};
 /// A smaller difference between clocks is left alone, in microseconds.
 const TOLERANCE_US: i64 = 100;
 
-/// Each span after its parent. One whose parent is missing is a root.
+/// Sorts spans into tree order and corrects clock skew between hosts. A span whose parent is missing becomes a root.
 pub(super) fn arrange(mut spans: Vec<Span>) -> (Vec<Span>, Vec<ClockCorrection>) {
-    // Last first, as they are taken from a stack.
+    // Sort in reverse, because the spans are popped from a stack.
     spans.sort_by_key(|span| std::cmp::Reverse(span.start_us));
     let ids: HashSet<_> = spans.iter().map(|span| span.span_id.clone()).collect();
     let (mut stack, mut children) = (Vec::new(), HashMap::<_, Vec<_>>::new());
@@ -40,7 +40,8 @@ pub(super) fn arrange(mut spans: Vec<Span>) -> (Vec<Span>, Vec<ClockCorrection>)
     )
 }
 
-/// What to add to the times of a span that can't have started when it says. It is put into the middle of its parent.
+/// Returns the clock correction for `span`, or 0 if its start time is plausible. The correction centers the span in its
+/// parent.
 fn shift_into(span: &Span, parent: &Span) -> i64 {
     let offset = span.start_us.saturating_sub(parent.start_us);
     // A message may be handled at any later time, and so may a call whose caller gave up.
