@@ -299,7 +299,8 @@ impl Backups {
         })
     }
 
-    /// Has the reconciler replace a store by the one in `staging`. Returns where the previous store is kept.
+    /// Asks the reconciler to replace a store with the store in `staging`. Returns the path where the previous store is
+    /// kept.
     async fn install(
         &self,
         job: &Job,

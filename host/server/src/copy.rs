@@ -8,8 +8,8 @@ pub(crate) mod objects;
 
 use std::time::Duration;
 
-/// How long writes are paused in one try: less than a write waits for the end of a pause, so that none has to fail.
+/// The longest pause of writes. It is shorter than the time for which a paused write waits, so that no write fails.
 pub(crate) const PAUSE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Rounds of copying what was written meanwhile, before writes are paused however much is left.
+/// The maximum number of rounds that copy tracked writes. After that, writes are paused regardless of how much is left.
 pub(crate) const ROUNDS_MAX: usize = 20;

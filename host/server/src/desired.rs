@@ -46,7 +46,7 @@ pub struct Desired {
     pub triggers: BTreeMap<String, Arc<Trigger>>,
     /// The hosts on which an actor is placed; an actor without an entry runs on every host.
     pub placements: BTreeMap<ActorName, Arc<BTreeSet<HostName>>>,
-    /// Those of them that an operator has made.
+    /// The placements that an operator made.
     pub manual_placements: BTreeMap<ActorName, Arc<BTreeSet<HostName>>>,
     /// The hosts that the planner has chosen, which hold for actors that no operator has placed.
     pub plans: BTreeMap<ActorName, Arc<PlanRecord>>,
@@ -58,7 +58,7 @@ pub struct Desired {
     pub rollouts: BTreeMap<AppName, Arc<RolloutRecord>>,
     /// The revisions that are being rolled out.
     pub canaries: BTreeMap<AppName, Arc<Canary>>,
-    /// The records that they are read from, by the number of the part.
+    /// The records from which `canaries` are read, by app and part number.
     pub canary_parts: BTreeMap<(AppName, u32), Arc<RevisionRecord>>,
     /// Named tokens of the admin API.
     pub tokens: BTreeMap<String, Arc<TokenRecord>>,
@@ -96,7 +96,8 @@ impl Desired {
         Ok(desired)
     }
 
-    /// The current records: these, with all changes since. `None` if the store's history does not reach back that far.
+    /// Returns a copy of this state with all later changes applied, or `None` if the store's history does not reach
+    /// back that far.
     pub(crate) fn follow(&self, control: &dyn ControlStore) -> Option<Self> {
         let mut watch = control.watch(self.index).ok()?;
         let mut now = self.clone();
@@ -215,7 +216,7 @@ impl Desired {
         };
     }
 
-    /// The planner's choices that hold: those for actors that no operator has placed.
+    /// The plans that are in effect, because no operator has placed their actors.
     pub(crate) fn plans_in_effect(&self) -> impl Iterator<Item = (&ActorName, &Arc<PlanRecord>)> {
         self.plans
             .iter()
@@ -326,7 +327,8 @@ fn put<N: Ord, R: DeserializeOwned>(
     Ok(())
 }
 
-/// Whether records may have changed between two indexes. A burst of ticks must not keep them from being read.
+/// Whether records may have changed between two indexes. Journal commits are ignored, so that a burst of ticks cannot
+/// starve a read.
 fn has_changed(control: &dyn ControlStore, from: Index, to: Index) -> bool {
     let Ok(mut watch) = control.watch(from) else {
         return from != to;

@@ -100,7 +100,7 @@ impl Host {
             mesh,
         };
 
-        // Ports come first, so that one that is in use is reported at once.
+        // Bind the ports first, so that a port conflict is reported immediately.
         let clients = ClientListeners::bind(&setup).await?;
         let operators = OperatorListeners::bind(&setup).await?;
         let guests = Guests::start(&setup)?;
@@ -206,8 +206,8 @@ impl Host {
                 deploy::below_name(&mut manifest);
                 let name = manifest.app.value.app();
                 tracing::warn!(
-                    "{name} is served at /{name}, as {holder} has its route: delete that app with `weft delete app \
-                     {holder}`, or use another data folder with --data"
+                    "{name} is served at /{name}, because {holder} has its route: delete that app with `weft delete \
+                     app {holder}`, or use another data folder with --data"
                 );
             }
             let app = &manifest.app.value;

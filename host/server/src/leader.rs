@@ -1,7 +1,8 @@
-//! What is done once per lattice, by the controller that leads or by a host that is in no lattice.
+//! Runs the tasks that run once per lattice, on the leader or on a standalone host.
 //!
-//! Each duty is a loop that runs on every controller, and acts only while that leads. What it has to remember is in the
-//! control store, and each write compares what it read: so another controller can take over at any moment.
+//! Each duty is a loop that runs on every controller, but acts only while that controller is the leader. A duty keeps
+//! its durable state in the control store, and each write is conditional on the values that it read. Another controller
+//! can therefore take over at any moment.
 
 mod backups;
 mod hosts;
@@ -25,11 +26,11 @@ use crate::ingress::invoker::Invoker;
 use crate::mesh::Mesh;
 use crate::progress::Progress;
 
-/// How often a duty looks at what notifies nobody: the lead, other hosts, and the clock.
+/// How often a duty polls for changes that send no notification: leadership, other hosts, and the clock.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often old events are deleted, at most.
 const TRIM_INTERVAL: Duration = Duration::from_secs(60);
-/// Requests to other hosts, and commits, that one duty makes at once. Commits share their sync.
+/// The number of requests or commits that one duty makes concurrently. Concurrent commits share one disk sync.
 const AT_ONCE: usize = 32;
 
 /// The duties of the leader.
@@ -89,7 +90,7 @@ impl Leader {
     }
 }
 
-/// Logs the failure of what is tried again.
+/// Logs the failure of an action that will be retried.
 fn logged<T>(act: &str, result: Result<T, impl std::error::Error>) -> Option<T> {
     result
         .inspect_err(|error| tracing::warn!(error = error_chain(error), "failed to {act}: retrying"))

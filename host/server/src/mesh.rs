@@ -1,13 +1,16 @@
 //! This host as a member of its lattice.
 //!
-//! Owns the connections, the list of the other hosts, and how they are called. A host without a connection continues
-//! with what it has: local HTTP, local calls, the records that it received last. It must not know what actors do.
-//! [`service`] handles requests of other hosts, [`crate::lattice_http`] transfers HTTP requests, [`weft_runtime::group`] knows which
-//! hosts run what, `clients` serves clients that are not hosts, and [`continuation`] sends them responses that are longer
-//! than a message.
+//! [`Mesh`] holds the NATS connections and the list of members. [`Mesh::join`] connects and announces this host, and
+//! [`Mesh::run`] then updates the list from heartbeats until the host stops. A disconnected host keeps serving local
+//! HTTP requests and local calls with the records that it received last. This module must not know what actors do.
 //!
-//! [`Mesh`] holds the connections and the list of members. Each other task has a type of its own that borrows the mesh,
-//! such as [`Mesh::controllers`] and [`Mesh::homes`].
+//! Each other task has a separate type that borrows the mesh, such as [`Mesh::controllers`] and [`Mesh::homes`].
+//! [`service`] handles requests from other hosts, [`crate::lattice_http`] transfers HTTP requests, and
+//! [`weft_runtime::group`] tracks which hosts run which actors. `clients` serves clients that are not hosts, and
+//! [`continuation`] sends them responses that are longer than one message.
+//!
+//! In these modules, a *run* is one process of a host. A host keeps its name across restarts, but each run has a new
+//! address. A *tool* is a client, such as the CLI, that uses the admin API of one namespace over NATS.
 
 mod artifacts;
 mod ask;
@@ -69,7 +72,8 @@ pub(crate) use self::providers::{ProviderLocation, store_name};
 pub use self::records::{FollowedReplica, follow};
 pub use self::settings::LatticeSettings;
 
-/// How long after joining a host knows the others: by then each has reported, and this host's previous run is gone.
+/// How long after joining a host trusts its member list. By then, every other host has reported, and this host's
+/// previous run has been declared gone.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
 /// How long a silent host is suspect before its own region reports it gone.
 const LOST_AFTER: Duration = Duration::from_secs(3);
@@ -83,21 +87,21 @@ pub struct Member {
     pub host: RemoteHost,
     /// Its membership state.
     pub standing: Standing,
-    /// What it reports about itself.
+    /// The details that it reports about itself.
     pub details: Details,
     /// Since when it is suspect, while this host is not isolated.
     suspect_since: Option<Instant>,
 }
 
 impl Member {
-    /// Whether it has been silent for as long as a host that is gone. Membership leaves the hosts of a lost region suspect,
-    /// as only a host of their own region can report them gone.
+    /// Whether the member has been suspect for long enough to count as gone. Membership leaves the hosts of a lost
+    /// region suspect, because only a host in that region can report them gone.
     pub(crate) fn is_lost(&self) -> bool {
         self.suspect_since
             .is_some_and(|since| since.elapsed() >= LOST_AFTER)
     }
 
-    /// Whether it neither leaves nor is lost.
+    /// Whether the member is neither leaving nor lost.
     fn is_there(&self) -> bool {
         self.standing != Standing::Leaving && !self.is_lost()
     }
@@ -111,7 +115,7 @@ pub struct Mesh {
     pub name: HostName,
     /// The connections, while this host is in the lattice.
     joined: ArcSwapOption<Joined>,
-    /// The task that takes part in the lattice, after joining and before it runs.
+    /// The membership task, stored between [`Mesh::join`] and [`Mesh::run`].
     participant: Mutex<Option<Participant>>,
     roster: Roster,
     identity: IdentityState,
@@ -119,7 +123,7 @@ pub struct Mesh {
     providers: Providers,
     clients: ClientTraffic,
     faults: Faults,
-    /// Deployed components that no second host has, as far as this one knows.
+    /// The number of deployed components that have no known copy on a second host.
     single_copies: AtomicU64,
 }
 
@@ -152,9 +156,9 @@ struct Faults {
     join: Mutex<Option<String>>,
     /// The fault that is reported as a condition, and since when it holds.
     last: Mutex<Option<(String, u64)>>,
-    /// Actors for which no host was there.
+    /// Actors whose hosts are all unavailable.
     unplaced: FirstSeen<ActorName>,
-    /// Providers whose data was on a host that was not there.
+    /// Providers whose home is unavailable.
     unreachable_homes: FirstSeen<(ProviderName, HostName)>,
     /// When a message to another controller was last too large, its length, and the limit.
     oversized: ArcSwapOption<(tokio::time::Instant, usize, usize)>,
@@ -193,7 +197,7 @@ impl Mesh {
         Records { mesh: self }
     }
 
-    /// This host among the controllers that share the control store.
+    /// Returns this host's view of the controllers that share the control store.
     pub fn controllers(&self) -> Controllers<'_> {
         Controllers { mesh: self }
     }
@@ -223,7 +227,7 @@ impl Mesh {
         locality_of(&self.settings.labels)
     }
 
-    /// The hosts that run what is placed on `hosts`, or on all hosts if that is `None`.
+    /// Returns the group of the named `hosts`, or of all hosts if `hosts` is `None`.
     pub fn group(&self, namespace: &str, hosts: Option<Arc<BTreeSet<HostName>>>) -> Arc<HostGroup> {
         self.roster.groups.of(namespace, hosts)
     }
@@ -252,7 +256,8 @@ impl Mesh {
         self.roster.members.load_full()
     }
 
-    /// The hosts that serve, by name. `None` while this host can't know: absence means nothing then.
+    /// The serving hosts, by name. Returns `None` while this host is isolated or has just joined, because a host that
+    /// is missing from the list may then still be running.
     pub(crate) fn serving_hosts(&self) -> Option<BTreeMap<HostName, Member>> {
         let joined = self.joined.load_full()?;
         if joined.is_isolated() || self.is_new() && !self.was_first() {
@@ -260,10 +265,10 @@ impl Mesh {
         }
         let mut members = Vec::clone(&self.members());
         members.retain(|member| {
-            // Without an address for HTTP, its details have not arrived yet.
+            // An empty HTTP address means that the member's details have not arrived yet.
             member.is_there() && member.details.refuses.is_none() && !member.details.http.is_empty()
         });
-        // Of two runs of a host that was restarted, the live one counts.
+        // If a restarted host is listed twice, the live run sorts last and replaces the other run in the map.
         members.sort_by_key(|member| member.standing == Standing::Alive);
         let named = members
             .into_iter()
@@ -271,19 +276,19 @@ impl Mesh {
         Some(named.collect::<BTreeMap<_, _>>()).filter(|hosts| !hosts.is_empty())
     }
 
-    /// Checks that all hosts know rollouts, and what came with them.
+    /// Checks that all hosts support rollouts and the other features of that level.
     ///
     /// # Errors
-    /// If not; the text says that a host does not know `feature`.
+    /// Returns a message that names an older host and `feature`.
     pub(crate) fn check_level(&self, feature: &str) -> Result<(), String> {
         self.check_level_from(details::KNOWS_ROLLOUTS, feature)
     }
 
-    /// The same for a feature of another `level`.
+    /// Checks that all hosts support `feature`, which requires the feature level `level`.
     pub(crate) fn check_level_from(&self, level: u32, feature: &str) -> Result<(), String> {
         match self.controllers().older_host(level) {
             Some(old) => Err(format!(
-                "{old} runs a version that knows no {feature}: update it first"
+                "{old} runs a version that does not support {feature}: update it first"
             )),
             None => Ok(()),
         }
@@ -298,7 +303,8 @@ impl Mesh {
         runs.clone().next().is_some() && runs.all(|run| run.details.level < level)
     }
 
-    /// Waits until other hosts have reported, or would have if there were any: each reports once a second.
+    /// Waits until other hosts have reported, or until they would have if there were any. Each host reports once a
+    /// second.
     pub(crate) async fn wait_for_hosts(&self) {
         while !self.knows_others() {
             tokio::time::sleep(KNOWN_LOOK).await;
@@ -309,13 +315,13 @@ impl Mesh {
         !self.is_new() || self.roster.was_first.load(Relaxed) || !self.artifacts().sources().is_empty()
     }
 
-    /// Whether this host has had the newest records since it started. Before, it must not conclude from them that
-    /// something is new.
+    /// Whether this host has caught up with the control store since it started. Until then, a missing record does not
+    /// prove that something is new.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.records.has_caught_up.load(Relaxed)
     }
 
-    /// Waits until this host has had the newest records.
+    /// Waits until this host has caught up with the control store.
     pub(crate) async fn wait_until_caught_up(&self) {
         while !self.has_caught_up() {
             tokio::time::sleep(KNOWN_LOOK).await;
@@ -334,7 +340,7 @@ impl Mesh {
         since.is_some_and(|since| since.elapsed() < JOIN_WAIT)
     }
 
-    /// What is wrong with the control store.
+    /// Describes the current problem with the control store, if there is one.
     fn control_fault(&self) -> Option<String> {
         if self.settings.controller {
             return self
@@ -353,19 +359,20 @@ impl Mesh {
         match controllers.next() {
             _ if self.is_new() => None,
             Some(empty) => Some(format!(
-                "the control store of {} is empty: this host serves its copy of the records, and nothing can be changed; \
-                 `weft controller restore` gives it the newest copy that a host has",
+                "the control store of {} is empty: this host serves its copy of the records, and nothing can be \
+                 changed; run `weft controller restore` to restore the store from the newest copy on a host",
                 empty.host.name
             )),
             None => Some(
-                "no host with the control store is seen: this host serves its copy of the records, and nothing can be \
-                 changed; start the controller again"
+                "no controller can be reached: this host serves its copy of the records, and nothing can be changed; \
+                 start the controller again"
                     .to_owned(),
             ),
         }
     }
 
-    /// Says whether another live host has this one's name. Only a process of an older version keeps running then.
+    /// Describes a conflict with another live host that has this host's name. A conflict lasts only if one of the
+    /// processes runs an older version, because a newer version stops itself.
     fn name_conflict(&self, joined: &Joined) -> Option<String> {
         if joined.since.elapsed() < SETTLED_AFTER {
             return None;
@@ -377,14 +384,14 @@ impl Mesh {
                 && member.standing == Standing::Alive
         })?;
         Some(format!(
-            "another host is called {} too, {} which serves {}: what is placed on that name runs on both; stop one of them, \
-             and start it with a data folder and a --name of its own",
+            "another host is called {} too (lattice address {}, serving {}), so actors placed on that name run on both \
+             hosts; stop one of them, and start it with a separate data folder and a different --name",
             self.name, other.host.address, other.details.http
         ))
     }
 
-    /// Actors that run nowhere because none of the hosts is there that they are placed on, and since when, in seconds
-    /// since 1970. Empty while this host can't know.
+    /// Returns the actors that run nowhere because all hosts of their placement are unavailable, each with the Unix
+    /// time in seconds at which that was first seen. Empty while this host cannot trust its member list.
     pub(crate) fn unplaced(
         &self,
         placements: &BTreeMap<ActorName, Arc<BTreeSet<HostName>>>,
@@ -399,7 +406,7 @@ impl Mesh {
         self.faults.unplaced.update(nowhere)
     }
 
-    /// Why this host does not take part as it should, if so.
+    /// Describes why this host is not a fully working member of the lattice, if it is not.
     pub fn fault(&self) -> Option<String> {
         match self.joined.load_full() {
             Some(joined) if joined.is_connected() => {
@@ -416,7 +423,8 @@ impl Mesh {
         }
     }
 
-    /// The [`fault`](Self::fault), or a controller that is away, and since when, in seconds since 1970.
+    /// Returns the [`fault`](Self::fault), or else a lesser problem such as an unreachable controller, with the Unix
+    /// time in seconds at which it was first seen.
     pub(crate) fn last_error(&self) -> Option<(String, u64)> {
         let fault = self
             .fault()
@@ -452,7 +460,7 @@ impl Mesh {
     }
 }
 
-/// What was found at the last check, and since when, in seconds since 1970.
+/// The keys that the last check found, each with the Unix time in seconds at which it was first found.
 struct FirstSeen<K>(Mutex<BTreeMap<K, u64>>);
 
 impl<K> Default for FirstSeen<K> {
@@ -462,7 +470,7 @@ impl<K> Default for FirstSeen<K> {
 }
 
 impl<K: Ord + Clone> FirstSeen<K> {
-    /// Replaces it by what is found `now`.
+    /// Replaces the keys with `now`. A key that was already present keeps its time.
     fn update(&self, now: impl Iterator<Item = K>) -> BTreeMap<K, u64> {
         let mut known = self.0.lock();
         let before = std::mem::take(&mut *known);

@@ -1,9 +1,17 @@
-//! Drives migrations of providers' data to other backends.
+//! Drives migrations, which copy a provider's data to another backend or host while the provider is in use.
 //!
-//! Owns a task for each migration, on the host that has the control store. It checks how far every host is, gets the
-//! next step from the rules (weft_compose::migration), and executes it: copies data, or writes the record. What each
-//! host does by that record is [`crate::reconcile`]'s. The state in memory is only what a new pass recreates, so that
-//! the host may be killed at any moment: its next run continues.
+//! The leader runs one task for each migration. The task observes how far every host is, gets the next action from the
+//! state machine in [`weft_compose::migration`], and either copies data or writes the next step to the migration's
+//! record. Each host applies that step in [`crate::reconcile`], and the task waits for the hosts before it continues:
+//!
+//! 1. `Checking`: the new store must respond, and must be empty unless its data may be replaced.
+//! 2. `Copying`: the leader copies all data, while the hosts track the keys and objects that they write.
+//! 3. `Holding`: the hosts pause writes.
+//! 4. `Draining`: the hosts copy their tracked writes. SQL writes are not tracked, so the leader compares all rows.
+//! 5. `Switched`: the provider's record names the new store, and the hosts switch to it.
+//!
+//! A *pass* is one attempt from `Copying` on. A new pass begins if tracked writes may have been lost, or if the pause
+//! takes too long. A new pass also recreates the state in memory, so the leader may be killed at any moment.
 
 mod begin;
 mod data;
@@ -52,15 +60,15 @@ const LEADER_LOOK: Duration = Duration::from_secs(1);
 /// The pause after a failure. It doubles with each one, up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
-/// Pauses in which tables could not be compared completely, until the migration fails: each makes statements wait.
+/// How many pauses may time out before the migration fails. The limit is low, because each pause delays statements.
 const TIMED_OUT_PAUSES_MAX: u32 = 3;
-/// The reason that is reported then.
-const TOO_LARGE: &str = "all rows must be compared while statements wait, and there are too many for the time that such a wait may \
-                         take: copy them by the databases' own tools while nobody writes, then deploy without --copy";
-/// The same for a file that moves to another host.
-const FILE_TOO_LARGE: &str = "the file must be compared while statements wait, and it is too large for the time that such a wait \
-                              may take: while nobody writes, use `weft provider backup`, and then `weft provider restore` with \
-                              --to HOST and --force";
+/// The reason that is reported when comparing the tables has timed out [`TIMED_OUT_PAUSES_MAX`] times.
+const TOO_LARGE: &str = "all rows must be compared while statements are paused, and there are too many rows to finish \
+    within the pause: stop writes, copy the rows with the databases' own tools, then deploy without --copy";
+/// The reason that is reported when copying a file to another host has timed out [`TIMED_OUT_PAUSES_MAX`] times.
+const FILE_TOO_LARGE: &str = "the file must be compared while statements are paused, and it is too large to finish \
+    within the pause: stop writes, run `weft provider backup`, and then `weft provider restore` with --to HOST and \
+    --force";
 
 /// The state of the migrations that this host drives, for the admin API and metrics.
 #[derive(Debug, Default)]
@@ -73,7 +81,7 @@ pub(crate) struct Migrations {
 /// The state of one migration.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Report {
-    /// What it waits for, if anything.
+    /// The reason why the migration is waiting, if it is.
     pub waiting: Option<String>,
     /// How much was copied.
     pub copied: Arc<Copied>,
@@ -124,7 +132,7 @@ impl Migrations {
 pub(crate) struct Migrator {
     /// Stores the records of migrations.
     pub control: Arc<dyn ControlStore>,
-    /// What this host has applied.
+    /// The state that this host has applied.
     pub progress: watch::Receiver<Progress>,
     /// The other hosts, if this one is in a lattice.
     pub mesh: Option<Arc<Mesh>>,
@@ -173,17 +181,17 @@ impl DriveError {
     }
 }
 
-/// What the driver knows of a migration's current pass.
+/// The driver's in-memory state for the current pass of a migration.
 #[derive(Default)]
 struct Pass {
     /// When the migration was started, which distinguishes it from others of the same provider.
     started_at: String,
-    /// The number of the pass, and the runs of hosts that it began with.
+    /// The number of the pass, and the host processes that were writing to the old backend when it began.
     began: Option<(u64, Runs)>,
     copied: bool,
     /// Whether the store is copied as a file.
     copies_file: bool,
-    /// Whether all was compared while writes were paused.
+    /// Whether all data was compared while writes were paused.
     drained: bool,
     /// Whether the pause has to end without a switch.
     pause_ended: bool,
@@ -193,9 +201,10 @@ struct Pass {
     refused: Option<String>,
     checked: Option<Result<(), String>>,
     paused_since: Option<Instant>,
-    /// The run of the host that gets the data, if it is another one: without files, a restart loses what was copied.
+    /// The address of the target host, if that is another host. A restart changes the address, and loses the copied
+    /// data if the backend has no files.
     target: Option<String>,
-    /// Hosts that have left regularly: a pass that ended for that reason tracked the writes that they acknowledged.
+    /// Hosts that shut down cleanly. The migration does not wait for them, because the next pass copies their writes.
     left: BTreeSet<HostName>,
 }
 
@@ -227,7 +236,8 @@ impl Migrator {
                                 sleep(POLL_INTERVAL).await;
                             }
                         };
-                        // Another controller drives it then, and two would undo each other's copies.
+                        // Stop when this host loses leadership, because two drivers would overwrite each other's
+                        // copies.
                         tokio::select! {
                             () = migrator.drive(&name) => {}
                             () = lost => {}
@@ -265,7 +275,7 @@ impl Migrator {
             match self.drive_once(name, &mut pass).await {
                 Ok(false) => return,
                 Ok(true) => backoff.reset(),
-                // Another change came between.
+                // A concurrent change was committed first, so retry immediately.
                 Err(DriveError::Commit(CommitError::Conflict { .. })) => {}
                 Err(error) => {
                     self.migrations.set_waiting(name, Some(error_chain(&error)));
@@ -286,7 +296,7 @@ impl Migrator {
             return Ok(false);
         }
         if pass.started_at != record.at {
-            // Another migration of the same provider, started since then: nothing that was observed is about it.
+            // A new migration of this provider has started, so the observations of the previous migration do not apply.
             *pass = Pass {
                 started_at: record.at.clone(),
                 ..Pass::default()
@@ -392,7 +402,8 @@ impl Migrator {
                     backup: provider.backup.clone().filter(|_| has_files(&put.to.backend)),
                     ..provider
                 };
-                // As each change of an app does: of two concurrent ones, only one succeeds.
+                // Rewrite the app's record, like every change of an app, so that only one of two concurrent changes
+                // succeeds.
                 let app_key = key::app(&name.app_name());
                 let app = self
                     .control
@@ -413,7 +424,7 @@ impl Migrator {
         };
         let begins = put.pass != record.pass;
         if begins && record.step != Step::Checking {
-            // Waits first, as the reason for the new pass may last.
+            // Wait first, because the cause of the new pass may persist.
             sleep(BACKOFF_MIN).await;
         }
         if matches!(put.step, Step::Switched | Step::Failed) && put.step != record.step {
@@ -451,8 +462,8 @@ impl Migrator {
         Ok(true)
     }
 
-    /// Holds back a step until the migrations that the same deploy began are as far. None of them copies before all are
-    /// checked, and none switches before all are copied, so that one that is refused stops the whole deploy.
+    /// Delays a step until the other migrations of the same deploy have caught up. No migration copies before all are
+    /// checked, and none switches before all are copied, so that one rejected migration stops the whole deploy.
     fn with_companions(&self, record: &MigrationRecord, action: Action) -> Action {
         let pauses = matches!(&action, Action::Put(put) if put.step == Step::Holding);
         if !pauses && action != Action::Copy {
@@ -487,7 +498,7 @@ impl Migrator {
         awaited.map_or(action, Action::Wait)
     }
 
-    /// The host with the data of a backend, if it is another one.
+    /// The home of the backend `of`, unless that is this host.
     fn other_home(&self, of: &BackendConfig) -> Option<HostName> {
         let mesh = self.mesh.as_ref().filter(|_| is_single_host(&of.backend))?;
         mesh.homes()
@@ -495,7 +506,7 @@ impl Migrator {
             .filter(|home| *home != mesh.name)
     }
 
-    /// The address of the host that gets the data, if it is another one that is there.
+    /// The address of the target host, if that is another host and is running.
     fn run_of_target(&self, record: &MigrationRecord) -> Option<String> {
         let home = self.other_home(&record.to)?;
         let members = self.mesh.as_ref()?.members();
@@ -504,8 +515,8 @@ impl Migrator {
         Some(target.host.address.to_string())
     }
 
-    /// The other hosts that write to the old backend directly. This one drives the migration, and so lives as long as
-    /// the pass. Adds hosts to `left` that report that they leave.
+    /// Returns the other hosts that write to the old backend directly. This host is omitted, because the pass ends if
+    /// this host stops. Adds hosts that are shutting down to `left`.
     fn runs(&self, record: &MigrationRecord, left: &mut BTreeSet<HostName>) -> Runs {
         let home = self.other_home(&record.from);
         let Some(mesh) = self

@@ -55,11 +55,12 @@ impl fmt::Display for Condition {
 pub struct Progress {
     /// The number of completed rounds.
     pub(crate) rounds: u64,
-    /// The index of the control store that the last round has reconciled, counted as the store does. What could not be
-    /// applied is a condition, and does not hold it back: a host is ready once it serves everything else.
+    /// The index of the control store that the last round reconciled (see [`Index::of_store`]). A failure becomes a
+    /// condition and does not hold this index back, so a host is ready once it serves everything else.
     pub(crate) reconciled: Index,
-    /// The index up to which this host has applied every step of migrations, counted as the store does. It stays behind
-    /// `reconciled` while a step fails here, since migrations continue when each host has reported the step as applied.
+    /// The index of the control store up to which this host has applied every migration step. It stays behind
+    /// `reconciled` while a step fails here, because a migration advances when every host has reported the step as
+    /// applied.
     pub(crate) applied: Index,
     /// Parts of the desired state that could not be applied.
     pub(crate) conditions: Vec<Condition>,
@@ -67,13 +68,13 @@ pub struct Progress {
     pub(crate) desired: Arc<Desired>,
     /// Health and write control of each provider that is open here.
     pub(crate) guards: Arc<BTreeMap<ProviderName, Guard>>,
-    /// The same for the targets of migrations.
+    /// Health and write control of each migration target that is open here.
     pub(crate) targets: Arc<BTreeMap<ProviderName, Guard>>,
     /// The quotas of namespaces, with their use.
     pub(crate) quotas: Arc<Quotas>,
     /// Actors that do not run yet on all hosts on which they are placed.
     pub(crate) pending_hosts: Arc<BTreeMap<ActorName, PendingHosts>>,
-    /// How the revisions that are being rolled out do here.
+    /// The status on this host of each revision that is being rolled out.
     pub(crate) canaries: Arc<BTreeMap<AppName, Arc<CanaryStatus>>>,
     /// Finds the conditions that change between two rounds. `None` before the first round.
     pub(crate) live: Option<Arc<dyn ConditionSource>>,
@@ -84,7 +85,7 @@ pub(crate) trait ConditionSource: Send + Sync {
     /// The conditions that hold at the moment, besides those in `progress`.
     fn current(&self, progress: &Progress) -> Vec<Condition>;
 
-    /// Those of them that say that an actor has too few hosts.
+    /// The conditions that report an actor with too few hosts.
     fn unplaced(&self, progress: &Progress) -> Vec<Condition>;
 }
 
@@ -95,7 +96,7 @@ impl Progress {
         self.conditions.iter().cloned().chain(live).collect()
     }
 
-    /// Actors with fewer hosts than wanted, and those that run nowhere because none of their hosts is there.
+    /// The conditions of actors that have fewer hosts than requested, or whose hosts are all unavailable.
     pub(crate) fn unplaced(&self) -> Vec<Condition> {
         self.live.iter().flat_map(|live| live.unplaced(self)).collect()
     }
@@ -117,7 +118,7 @@ impl Progress {
     }
 }
 
-/// Present hosts that do not run an actor yet which is placed on them.
+/// The running hosts that an actor is placed on, but that do not run it yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PendingHosts {
     /// Their names.
@@ -126,7 +127,7 @@ pub(crate) struct PendingHosts {
     pub since: u64,
 }
 
-/// How a new revision does on this host.
+/// The status of a new revision on this host.
 #[derive(Debug)]
 pub(crate) struct CanaryStatus {
     /// Its calls.
@@ -138,7 +139,8 @@ pub(crate) struct CanaryStatus {
 pub(crate) struct Probes {
     pub(crate) waiting: Option<String>,
     pub(crate) failed: Option<String>,
-    /// A secret or a provider that it lacks. Failed probes are not its fault then.
+    /// A secret or a provider that the revision lacks. While this is set, failed probes do not count against the
+    /// revision.
     pub(crate) missing: Option<String>,
 }
 

@@ -1,13 +1,16 @@
 //! The reconciler: applies the desired state in the control store to this host.
 //!
-//! Owns the open providers and the running actors, and is the only place that creates snapshots
-//! ([`weft_runtime::state`]). It compares states instead of processing events: each time the store has changed, it
-//! looks at the whole desired state, retains what matches, and creates the rest; from the store, it only reads the
-//! changes. What it can't create becomes a condition with its reason, and is retried; everything else is served.
-//! [`migrations`] is this host's part in migrating a provider's data, [`placing`] decides which hosts get an actor's
-//! calls, [`conditions`] reports conditions, [`scope`] checks links into other apps, [`connections`] limits the
-//! connections of a namespace, and [`triggers`] selects the subscriptions and watches that run here. [`rollouts`]
-//! loads new revisions beside the current ones, [`probes`] tries them, and [`snapshot`] links everything.
+//! The reconciler owns the open providers and the running actors, and is the only place that creates snapshots
+//! ([`weft_runtime::state`]). It compares states instead of processing events. After each change of the control store,
+//! it reads the changed records and runs a *round* over the whole desired state:
+//!
+//! 1. It opens providers within the quota on [`connections`], and applies the current step of [`migrations`].
+//! 2. It loads actors, and the new revisions of [`rollouts`]. [`placing`] decides which hosts get an actor's calls.
+//! 3. It links everything into a new [`snapshot`] and swaps that in. [`scope`] checks links into other apps.
+//! 4. It starts [`probes`] and [`triggers`], closes unused providers, and publishes its [`Progress`].
+//!
+//! Providers and actors that already match are kept. Anything that fails becomes a condition and is retried with
+//! backoff, while the rest is served. [`conditions`] adds the problems that arise between rounds.
 
 mod conditions;
 mod connections;
@@ -65,7 +68,8 @@ const RETRY_MIN: Duration = Duration::from_millis(250);
 /// The longest pause. After an operator has fixed a cause, the host recovers within half a minute.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-/// How long a host that starts waits for the newest records before it serves what it has: less than HTTP waits for it.
+/// How long a starting host waits for the newest records before it serves its stored records. This is shorter than the
+/// time for which the HTTP listeners wait for the reconciler.
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 
 /// A condition found in the current round, without its start time.
@@ -101,7 +105,8 @@ pub(crate) struct Reconciler {
     retiring: Vec<(ProviderRecord, Arc<Provider>)>,
     /// The targets of migrations.
     targets: BTreeMap<ProviderName, (ProviderRecord, Arc<Provider>)>,
-    /// Files whose data is also in another store: those that a migration has copied from, or is filling.
+    /// Files whose data is also in another store, because they are the source of a finished migration or the target of
+    /// a running migration.
     copied_files: BTreeSet<PathBuf>,
     /// The pass of each migration for which writes are tracked.
     passes: BTreeMap<ProviderName, u64>,
@@ -118,7 +123,7 @@ pub(crate) struct Reconciler {
 
 /// The dependencies of a reconciler.
 pub(crate) struct Parts {
-    /// The client of guests.
+    /// The HTTP client for guests' outgoing requests.
     pub(crate) http: HttpClient,
     /// The control store with the desired state.
     pub control: Arc<dyn ControlStore>,
@@ -363,7 +368,8 @@ impl Reconciler {
                 }
             };
             if let Some((open, provider)) = self.providers.get_mut(name) {
-                // New values are applied after a migration, as its tracked writes belong to the open provider.
+                // New secrets are applied after a migration ends, because the open provider holds the migration's
+                // tracked writes.
                 let unchanged = provider.secrets == used || migrations::is_migrating(desired, name);
                 let target = self.targets.get(name).map(|(target, _)| target);
                 if open == record && unchanged
@@ -417,7 +423,8 @@ impl Reconciler {
         self.retiring.push((record, provider));
     }
 
-    /// Takes the backend that data was migrated to, if `record` names it: this host has not written to the old one by itself.
+    /// Takes the open target of a migration if `record` now names it. That happens on a host that did not write to the
+    /// old backend directly.
     fn take_target(&mut self, record: &ProviderRecord) -> Option<Provider> {
         let (target, _) = self.targets.get(&record.name)?;
         if BackendConfig::of(target) != BackendConfig::of(record) {
@@ -445,8 +452,8 @@ impl Reconciler {
         })
     }
 
-    /// Opens a provider: its backend on this host, or a connection to where that is. With `is_target`, it is the store that
-    /// the provider's data is copied to.
+    /// Opens a provider's backend on this host, or connects to the provider remotely. With `is_target`, opens the
+    /// target store of the provider's migration.
     async fn open_provider(
         &self,
         record: &ProviderRecord,
@@ -461,7 +468,8 @@ impl Reconciler {
                 Ok(Ok(Provider::from_backend(record, messaging)))
             }
             Some(mesh) if pinned && mesh.homes().is_home(record).is_none() => {
-                let reason = "which host has its data is known once this controller has joined the others";
+                let reason = "waiting for this controller to join the others, to learn which host stores the \
+                    provider's data";
                 Ok(Err(ProviderError::refused(record, reason.to_owned())))
             }
             Some(mesh)
@@ -494,23 +502,24 @@ impl Reconciler {
         }
     }
 
-    /// Why no new files may be made for a provider, if so.
+    /// Returns the reason if a provider's files are missing and must not be created.
     fn missing_data(&self, record: &ProviderRecord) -> Option<String> {
         let path = data_path(record, &self.provider_folder).filter(|path| !path.exists())?;
         if !record.has_files {
-            // An older record does not know of the files that were made since.
+            // A stale record may not show that the files were already created.
             let is_known = self.mesh.as_ref().is_none_or(|mesh| mesh.has_caught_up());
             return (!is_known)
-                .then(|| "whether it is new is known once a controller has answered".to_owned());
+                .then(|| "waiting for a controller to confirm that this store is new".to_owned());
         }
         let (path, name) = (path.display(), &record.name);
         Some(match (&self.mesh, &record.host) {
             (Some(mesh), _) => format!(
-                "its data is missing on {host} ({path}), and no empty store takes its place: restore a backup with `weft provider \
-                 restore {name} --from FILE`, or, if no other host has the file, begin with an empty store by `weft provider move {name} --to {host} --no-copy`",
+                "its data is missing on {host} ({path}), and the host does not create an empty store automatically: \
+                 restore a backup with `weft provider restore {name} --from FILE`, or, if no other host has the file, \
+                 start with an empty store by running `weft provider move {name} --to {host} --no-copy`",
                 host = mesh.name
             ),
-            (None, Some(host)) => format!("its data is on the host {host}, and this one is in no lattice"),
+            (None, Some(host)) => format!("its data is on the host {host}, and this host is not in a lattice"),
             (None, None) => {
                 format!(
                     "its data is missing ({path}): restore a backup with `weft provider restore {name} --from FILE`; to \
@@ -537,7 +546,7 @@ impl Reconciler {
         };
         let mut all = HashMap::new();
         for (name, store, open) in self.providers.iter().filter_map(served) {
-            // Hosts that have switched to it go on to call it as they did before.
+            // Hosts that have switched to this store keep calling it by the name that it had as a migration target.
             all.insert(store, open.clone());
             all.insert(name, open);
         }
@@ -562,7 +571,8 @@ impl Reconciler {
 
     async fn load_actors(&mut self, desired: &Desired, found: &mut Vec<NewCondition>) {
         for (name, record) in &desired.actors {
-            // One that is placed elsewhere is called here until it runs there, with the links of the new revision.
+            // An actor that is moving away still runs here until its new hosts run it, so it needs the new revision
+            // too.
             if !self.is_placed(desired, name) && !self.actors.contains_key(name) {
                 continue;
             }
@@ -641,7 +651,7 @@ impl Reconciler {
         Ok(actor)
     }
 
-    /// The conditions of this round. One that existed before keeps its start time.
+    /// Returns the conditions of this round. A condition that already existed keeps its start time.
     fn conditions(&self, found: Vec<NewCondition>) -> Vec<Condition> {
         let before = self.progress.borrow();
         let now = seconds_now();

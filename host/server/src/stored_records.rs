@@ -136,7 +136,8 @@ impl Files {
         })
     }
 
-    /// Chooses the file for a start, and logs the choice. Of two unrelated files, the host takes the one for its role.
+    /// Chooses the file to start from, and logs the choice. If the files are unrelated, the host uses the file for its
+    /// role.
     fn choose(&self, of_role: Source) -> Source {
         let source = self.newer().unwrap_or(of_role);
         if let Some(taken) = self.take(source) {

@@ -83,7 +83,7 @@ impl Backups {
             let digests = blocks::apply(&staging.path().join(STAGED), digests, pipe)?;
             Ok::<_, io::Error>((staging, digests))
         });
-        // If the download fails, its error says more than that of the pipe which ended early.
+        // If the download fails, its error is more useful than the error of the pipe that ended early.
         self.download_blocks(&home, &wanted, parts).await?;
         let (staging, digests) = applied.await??;
         if request.install {

@@ -22,7 +22,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How long one part may take on its way between two hosts.
 const PART_WAIT: Duration = Duration::from_secs(60);
 
-/// A transfer that the leader has a host make.
+/// A transfer that the leader asks a host to run.
 pub(crate) enum PeerJob {
     /// A scheduled backup.
     Backup,
@@ -85,7 +85,7 @@ impl Backups {
         }
     }
 
-    /// Has `home` send blocks of a provider's file, and passes them on to `parts` until that is closed.
+    /// Asks `home` for blocks of a provider's file, and forwards them to `parts` until that channel is closed.
     pub(super) async fn download_blocks(
         &self,
         home: &HostName,
@@ -120,7 +120,7 @@ impl Backups {
             .0
             .mesh
             .as_deref()
-            .ok_or_else(|| refused("this host is in no lattice"))?;
+            .ok_or_else(|| refused("this host is not in a lattice"))?;
         let started = mesh.peers().post::<Transfer>(host, path, body).await;
         Ok(Started {
             backups: self,

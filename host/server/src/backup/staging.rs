@@ -46,7 +46,7 @@ pub(super) fn delete_leftovers(folder: &Path) {
     };
     for path in entries(folder).filter(is_staging) {
         if let Err(error) = fs::remove_dir_all(&path) {
-            tracing::warn!(path = %path.display(), %error, "failed to delete the rest of an interrupted backup or restore");
+            tracing::warn!(path = %path.display(), %error, "failed to delete the leftovers of an interrupted backup or restore");
         }
     }
 }

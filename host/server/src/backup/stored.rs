@@ -19,7 +19,8 @@ use super::refused;
 const EXTENSION: &str = ".tar";
 /// Backups whose sizes are looked up at once.
 const AT_ONCE: usize = 16;
-/// How long the backups of an earlier store are safe from those of a new one: long enough to notice that data is missing.
+/// How long the backups of an earlier store are protected from rotation, which gives an operator time to notice missing
+/// data.
 const INHERITED_FOR: jiff::SignedDuration = jiff::SignedDuration::from_hours(14 * 24);
 
 /// The namespace and the app name under which the backups of `provider`'s app are stored. No app's name contains a dot.

@@ -234,7 +234,7 @@ impl Job {
         writer
     }
 
-    /// Has the parts that a client uploads sent to `parts`.
+    /// Directs the parts that a client uploads to `parts`.
     pub(super) fn accept(&self, parts: mpsc::Sender<Bytes>) {
         *self.upload.lock() = Some((parts, 0));
     }
@@ -242,7 +242,7 @@ impl Job {
     /// Returns the part at `offset` to a client. It is empty if none is ready, or the transfer has ended.
     ///
     /// # Errors
-    /// If `offset` is neither that of the last part nor that of the next one.
+    /// If `offset` is not the offset of the last part or the next part.
     pub(crate) async fn read_part(&self, offset: u64) -> io::Result<Bytes> {
         let mut download = self.download.lock().await;
         let Some(download) = download.as_mut() else {

@@ -1,7 +1,7 @@
 //! Copies keys and values from one store to another.
 //!
-//! Owns the comparison of two stores, page by page: a repeated copy writes only what differs, and deletes what only the
-//! new store has. It must not know why anything is copied.
+//! The copy compares both stores page by page. It writes only keys that differ, and deletes keys that exist only in the
+//! new store. This module must not know why anything is copied.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -24,13 +24,13 @@ pub(crate) type Scope = Option<(String, String)>;
 pub(crate) struct Copied {
     /// Keys, rows or objects that were compared.
     pub keys: AtomicU64,
-    /// Those of them that were written or deleted.
+    /// How many of the compared items were written or deleted.
     pub changed: AtomicU64,
     /// Bytes that were written.
     pub bytes: AtomicU64,
 }
 
-/// Makes the buckets of `scopes` in `to` equal to those in `from`.
+/// Makes the buckets of `scopes` in `to` equal to the buckets in `from`.
 ///
 /// # Errors
 /// The first error of either store; what was copied stays.
@@ -56,7 +56,8 @@ async fn buckets(
     for scope in scopes {
         let scope = borrowed(scope);
         buckets.extend(from.buckets(scope).await?);
-        // A store that can't list them has only what was copied there from the old one.
+        // If the new store cannot list buckets, assume that it contains only buckets that were copied from the old
+        // store.
         match to.buckets(scope).await {
             Ok(found) => buckets.extend(found),
             Err(KeyValueError::Unavailable(why)) if why.starts_with(CANNOT_LIST_BUCKETS) => {}
@@ -111,7 +112,7 @@ async fn copy_bucket(
     }
 }
 
-/// Deletes the keys in a range that only the new store has. The old one has `known` there.
+/// Deletes the keys in a range that exist only in the new store. `known` lists the old store's keys in that range.
 async fn delete_stale(
     from: &dyn KeyValue,
     to: &dyn KeyValue,

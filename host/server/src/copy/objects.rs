@@ -1,11 +1,11 @@
 //! Copies containers and objects from one blob store to another.
 //!
-//! Owns the comparison of two stores, container by container and by the objects' bytes: a repeated copy writes only
-//! what differs, and deletes what only the new store has. For each object, one chunk of each store is in memory, and
-//! what a writer buffers. It must not know why anything is copied.
+//! The copy compares the bytes of the objects, container by container. It writes only objects that differ, and deletes
+//! objects that exist only in the new store. For each object, memory holds one chunk from each store and the writer's
+//! buffer. This module must not know why anything is copied.
 //!
-//! Every change of the new store is awaited: a commit that is not could take effect after the next copy, and restore
-//! old content.
+//! Every change to the new store is awaited, because an abandoned commit could take effect after the next copy and
+//! restore old content.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,7 +26,8 @@ use super::{PAUSE_TIMEOUT, ROUNDS_MAX};
 const OBJECTS_AT_ONCE: usize = 4;
 /// A round of at most this duration may be repeated while writes are paused.
 const SHORT_ROUND: Duration = Duration::from_millis(500);
-/// The longest round after which writes are paused although rounds don't get shorter: half of the time of a pause.
+/// If rounds stop getting shorter, writes are paused as long as a round takes at most this long, which is half of a
+/// pause.
 const STEADY_ROUND_MAX: Duration = Duration::from_secs(PAUSE_TIMEOUT.as_secs() / 2);
 
 /// Copying failed.
@@ -218,7 +219,7 @@ async fn containers(
         containers.extend(from.containers(borrowed(scope)).await.map_err(failed)?);
         match to.containers(borrowed(scope)).await {
             Ok(found) => containers.extend(found),
-            // It has only what was copied there from the old one.
+            // Assume that the new store contains only containers that were copied from the old store.
             Err(BlobError::Unavailable(why)) if why == CANNOT_LIST_CONTAINERS => {}
             Err(error) => return Err(failed(error)),
         }
@@ -226,7 +227,7 @@ async fn containers(
     Ok(containers)
 }
 
-/// What to do with each object.
+/// The operation to perform on each object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ObjectAction {
     /// Copy it if it differs.
@@ -316,8 +317,8 @@ impl Copy<'_> {
         }
     }
 
-    /// Copies objects or checks for them, and deletes those from the new store that the old one does not have. After a
-    /// failure, starts no more, and waits for those that run.
+    /// Copies or checks objects, and deletes from the new store any that the old store lacks. After a failure, it
+    /// starts no further objects and waits for the running operations.
     async fn process_objects(&self, objects: Vec<Object>, action: ObjectAction) -> Result<(), CopyError> {
         let (failure, stale) = (Mutex::new(None), Mutex::new(Vec::new()));
         let (failed, missing) = (&failure, &stale);

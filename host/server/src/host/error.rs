@@ -17,7 +17,7 @@ pub enum HostError {
     /// An address can't be listened on.
     #[error("failed to listen for {what} on {address}: {}", listen_remedy(.source, .flag))]
     Listen {
-        /// What the listener is for.
+        /// The purpose of the listener.
         what: &'static str,
         /// The address.
         address: SocketAddr,
@@ -39,7 +39,7 @@ pub enum HostError {
     #[error("what is deployed can't be served:\n{}", .0.iter().map(|line| format!("  - {line}")).collect::<Vec<_>>().join("\n"))]
     NotServed(Vec<String>),
     /// The folder of components can't be created.
-    #[error("failed to make the folder of components in the data folder; check its owner and rights")]
+    #[error("failed to create the folder for components in the data folder; check its owner and permissions")]
     Artifacts(#[source] io::Error),
     /// The control store can't be opened.
     #[error(transparent)]
@@ -86,7 +86,7 @@ fn listen_remedy(error: &io::Error, flag: &str) -> String {
             format!("this user may not use this port; name one above 1023 with {flag}")
         }
         io::ErrorKind::AddrNotAvailable => {
-            format!("this machine has no such address; name one of its own with {flag}")
+            format!("this machine has no such address; name a local address with {flag}")
         }
         _ => format!("{error}; name another with {flag}"),
     }

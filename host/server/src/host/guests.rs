@@ -29,7 +29,7 @@ use crate::ingress::invoker::Invoker;
 use crate::ingress::listener::Ingress;
 use crate::ingress::workers::Workers;
 
-/// Bytes of machine code on a host for development: that of ten actors in JavaScript or Python.
+/// Limit on the cached machine code of a development host, in bytes. It fits ten JavaScript or Python actors.
 const DEVELOPMENT_CODE_BYTES_MAX: u64 = 384 << 20;
 
 /// The parts that run guests.

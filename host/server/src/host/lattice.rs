@@ -20,7 +20,7 @@ use crate::status::HostStatus;
 /// How long a starting host waits for changes that it missed while it was stopped, if the controller does not answer.
 pub(super) const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 
-/// The parts that a starting host needs to take part in its lattice.
+/// The parts that a starting host needs to join its lattice.
 pub(super) struct Joining<'a> {
     pub(super) setup: &'a Setup<'a>,
     pub(super) mesh: &'a Arc<Mesh>,
@@ -117,7 +117,8 @@ impl Joining<'_> {
         let _ = timeout(CATCH_UP_MAX, serves).await;
     }
 
-    /// A controller may have missed that another host has the data of a provider.
+    /// Waits briefly for this controller to apply the newest records, because a provider's data may have moved to
+    /// another host while it was stopped.
     async fn catch_up(&self, store: &Store) {
         if !store.status().borrow().is_member() {
             return;

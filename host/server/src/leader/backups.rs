@@ -89,7 +89,7 @@ impl Leader {
                 self.wait_for(has_work).await;
             }
             let desired = self.progress.borrow().desired.clone();
-            // A new leader may not know the other hosts yet, and would take the homes for unreachable.
+            // A new leader may not know the other hosts yet, and would consider the homes unreachable.
             if self.leads()
                 && self
                     .mesh
@@ -182,8 +182,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Records that a provider has files, as a lattice does for all of them. The host then creates no empty store in the place
-    /// of a lost one, whose backups would push out the good ones.
+    /// Records that a provider has files on a standalone host. A lattice records that for every provider. If the files
+    /// are lost, the host then does not create an empty store, whose backups would displace the good backups.
     async fn with_files_recorded(
         &self,
         write: Transaction,
@@ -203,7 +203,7 @@ impl Leader {
             .put(&key, encode(&record)))
     }
 
-    /// Has the home of a provider make a backup, and returns its size.
+    /// Asks a provider's home to make a backup, and returns the backup's size.
     async fn run_backup(&self, provider: &ProviderRecord) -> Result<u64, String> {
         let (name, home) = (&provider.name, self.backups.other_home(provider));
         let done = timeout(

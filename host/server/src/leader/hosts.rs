@@ -1,6 +1,6 @@
 //! Notices hosts that have gone, and records them until they are back or forgotten.
 //!
-//! Each controller remembers the hosts that it saw, since the one that goes may be the leader.
+//! Every controller remembers the hosts that it has seen, because the host that disappears may be the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use weft_compose::{HostName, key};
 use crate::desired::Desired;
 use crate::mesh::{Details, Member, seconds_now};
 
-/// Hosts that go within this time have gone at once. One that is cut off for longer is taken for dead.
+/// Hosts that disappear within this time count as one failure. A host that is unreachable for longer is assumed dead.
 const RECENT: Duration = Duration::from_mins(5);
 /// How long a host that is gone is listed.
 const LISTED_FOR: Duration = Duration::from_hours(24);
@@ -26,21 +26,21 @@ const ACTORS_MAX: usize = 200;
 /// The hosts that this controller has seen.
 #[derive(Default)]
 pub(super) struct HostTracker {
-    /// `None` before the first look.
+    /// The serving hosts at the last observation, or `None` before the first.
     present: Option<BTreeMap<HostName, Member>>,
-    /// Those that have gone recently: since when, and their records until the control store has them.
+    /// Hosts that disappeared recently, each with the time and with its record until the control store contains that.
     missed: BTreeMap<HostName, (Instant, Option<GoneRecord>)>,
 }
 
 impl HostTracker {
-    /// Compares the hosts that are `serving` with those of the last look.
+    /// Compares the `serving` hosts with the previous observation.
     pub(super) fn observe(&mut self, serving: &BTreeMap<HostName, Member>, desired: &Desired) {
         let before: BTreeMap<HostName, Details> = match self.present.replace(serving.clone()) {
             Some(before) => before
                 .into_iter()
                 .map(|(name, member)| (name, member.details))
                 .collect(),
-            // Hosts that were chosen have been there.
+            // On the first observation, assume that every host in a plan was running before.
             None => desired
                 .plans
                 .values()
@@ -115,7 +115,7 @@ impl HostTracker {
             } else if seconds_now().saturating_sub(record.since) > LISTED_FOR.as_secs() {
                 add(
                     host,
-                    "forgotten, as it is gone for a day",
+                    "forgotten, because it has been gone for a day",
                     deleting(vec![key::gone(host), key::cordon(host)]),
                 );
             }

@@ -121,7 +121,7 @@ fn changes(desired: &Desired, hosts: &BTreeMap<HostName, Host>, only_add: bool) 
     changes
 }
 
-/// The last change if it is of `app` and has room for another record, or else a new one.
+/// Returns the last change if it belongs to `app` and has room for another record. Otherwise, appends a new change.
 fn with_room(changes: &mut Vec<(AppName, Change)>, app: AppName) -> &mut Change {
     let has_room = changes.last().is_some_and(|(last, change)| {
         let len: usize = change.puts.iter().map(|(_, value)| value.len()).sum();

@@ -1,6 +1,7 @@
-//! Drives rollouts: asks the hosts how a new revision does, and has it go on, take over or be undone.
+//! Drives rollouts. The leader polls every host for the new revision's probes and call counts, and then advances,
+//! promotes or rolls back the revision.
 //!
-//! The time of a step is the leader's own, so no clocks are compared. A new leader begins the step again.
+//! A step is timed on the leader's clock alone, so no clocks are compared. A new leader restarts the current step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use crate::progress::Progress;
 const WAIT_MAX: Duration = Duration::from_mins(10);
 /// The shortest pause before hosts are asked again. Most have probed a small revision by then.
 const POLL_MIN: Duration = Duration::from_millis(50);
-const LOADING: &str = "it fetches and compiles components";
+const LOADING: &str = "it is fetching and compiling components";
 
 impl Leader {
     pub(super) async fn drive_rollouts(&self) {
@@ -55,7 +56,7 @@ impl Leader {
                     decide(record, &rollout.hosts, since.elapsed()).map(|next| ((app, &**record), next)),
                 );
             }
-            // Only after all are decided, as counts get old while a change is applied.
+            // Apply the decisions only after all are made, because the counts become stale while a change is applied.
             for batch in decided.chunks(AT_ONCE) {
                 let advanced = batch
                     .iter()
@@ -92,8 +93,8 @@ impl Leader {
         }
     }
 
-    /// The rollouts in `progress`, in their order. Those in progress have the report of this host, or those of `all_hosts`.
-    /// Any host may call this.
+    /// Returns the rollouts in `progress`, in order. An active rollout includes this host's report or, with
+    /// `all_hosts`, every host's report. Any host may call this.
     pub(crate) async fn rollouts(&self, progress: &Progress, all_hosts: bool) -> Vec<Rollout> {
         let records = &progress.desired.rollouts;
         let others = match all_hosts && records.values().any(|record| record.is_active()) {
@@ -113,7 +114,7 @@ impl Leader {
             if others.is_none() {
                 own.waiting = Some("it does not see the other hosts".to_owned());
             } else if let Some(actor) = self.without_host(&progress.desired, app) {
-                own.waiting = Some(format!("no host is seen that could run {}", actor.name()));
+                own.waiting = Some(format!("no available host can run {}", actor.name()));
             }
             let others = others.iter().flatten().map(|(host, answer)| {
                 let Some(answer) = answer else {
@@ -151,7 +152,8 @@ impl Leader {
         rollouts.collect()
     }
 
-    /// An actor of a new revision that no host can probe. One with a new placement is left out, as that may be the remedy.
+    /// Returns an actor of a new revision that no host can probe. An actor whose placement changes is skipped, because
+    /// the new placement may fix the problem.
     fn without_host<'d>(&self, desired: &'d Desired, app: &AppName) -> Option<&'d ActorName> {
         let mesh = self.mesh.as_ref()?;
         let mut actors = desired.canaries.get(app)?.actors.iter();
@@ -168,7 +170,7 @@ impl Leader {
         Some(name)
     }
 
-    /// The answers of the other hosts; `None` while this one can't know which there are.
+    /// The other hosts' responses, or `None` while this host cannot trust its member list.
     async fn ask_others(&self) -> Option<Vec<(HostName, Option<Rollouts>)>> {
         let Some(mesh) = &self.mesh else {
             return Some(Vec::new());
@@ -183,7 +185,7 @@ impl Leader {
     }
 }
 
-/// What happens to a rollout that has been in its state for `elapsed`, and why.
+/// Decides the next transition of a rollout that has been in its current state for `elapsed`, and gives the reason.
 fn decide(record: &RolloutRecord, hosts: &[RolloutHost], elapsed: Duration) -> Option<(Transition, String)> {
     let fail = |reason| Some((Transition::Undo(Phase::Failed), reason));
     if let Some(reason) = hosts

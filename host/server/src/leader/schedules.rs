@@ -23,7 +23,8 @@ use crate::deploy::DeployError;
 use crate::desired::Desired;
 use crate::events::{self, BY_LATTICE, with_event};
 
-/// Bounds the runs that wait for a host or a slot; admission bounds those that have one. Further ticks are claimed later.
+/// Limits the runs that wait for a host or a slot. Admission limits the runs that have a slot. Further ticks are
+/// claimed later.
 static RUNNING: Semaphore = Semaphore::const_new(10_000);
 /// How long a call that has not started is sent again: longer than it takes to replace a dead host.
 const START_MAX: Duration = Duration::from_secs(20);
@@ -93,7 +94,7 @@ impl Leader {
         let control = self.deployer.control();
         for prefix in [TICKS, RUNS] {
             let (mut entries, _) = events::read(control, prefix).await?;
-            // Newer ones may be of a schedule that this host has not applied yet.
+            // A newer entry may belong to a schedule that this host has not applied yet.
             entries.retain(|entry| {
                 let name = entry.key[prefix.len()..].parse::<ScheduleName>();
                 entry.modified <= desired.index && name.is_ok_and(|name| !agenda.contains_key(&name))
@@ -150,7 +151,7 @@ impl Leader {
             .is_some_and(|run| run.outcome == Outcome::Failed);
         let (outcome, detail) = match tick.runs {
             true => (Outcome::Started, String::new()),
-            false => (Outcome::Missed, "no controller led at that time".to_owned()),
+            false => (Outcome::Missed, "there was no leader at that time".to_owned()),
         };
         let run = RunRecord {
             v: VERSION,

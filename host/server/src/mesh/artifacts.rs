@@ -1,7 +1,7 @@
 //! Transfer of components between hosts.
 //!
-//! Owns which hosts to ask: some near ones, then the controllers, which have all that is deployed, and then all others,
-//! as the controller may be gone and one of them has the second copy.
+//! A host requests a component from a few nearby hosts first, and then from the controllers, which store every deployed
+//! component. It tries all other hosts last, because the controller may be down and one of them stores the second copy.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use weft_runtime::group::RemoteHost;
 
 use super::Mesh;
 
-/// Hosts that are asked before the controller: most hosts have a component that is in use.
+/// How many nearby hosts are asked before the controllers. Most hosts have a component that is in use.
 const NEAR_MAX: usize = 3;
 /// Hosts that are asked to store a second copy while a client waits for its push.
 const REPLICA_CANDIDATES_MAX: usize = 8;
@@ -64,7 +64,7 @@ impl ArtifactCopies<'_> {
     /// `None` if this host is alone.
     ///
     /// # Errors
-    /// If no other host took it: the reasons, as text for people.
+    /// Returns the reasons as a message if no other host accepted the copy.
     pub(crate) async fn replicate(self, digest: Digest) -> Result<Option<String>, String> {
         let mut others = self.sources();
         others.truncate(REPLICA_CANDIDATES_MAX);

@@ -152,7 +152,8 @@ pub fn api_call(target: &str, caller: &str) -> Call {
     }
 }
 
-/// How a host is called. Waits a moment for one that has only just joined, or has a new leader.
+/// Returns the client for calling `group`. Waits briefly, because a host may have just joined or the leader may have
+/// just changed.
 pub(crate) async fn reach_soon(group: &HostGroup) -> Option<Arc<GroupClient>> {
     let until = tokio::time::Instant::now() + REACH_WAIT;
     loop {

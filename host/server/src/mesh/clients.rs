@@ -1,7 +1,7 @@
 //! Requests of clients that are not hosts: calls of actors, and for tools the admin API of one namespace.
 //!
-//! Owns the routing of such requests: any host accepts them, and routes them like an actor's call. What a client says
-//! about itself is only recorded, never trusted: its only right is to publish on a subject.
+//! Any host accepts such a request, and routes it like a call from an actor. The name that a client declares is
+//! recorded but never trusted. A client's only permission is the NATS permission to publish on a subject.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use super::continuation::{CONTINUATION, CONTINUATION_FUNCTION, Continuation, PAR
 use super::service::{ADDRESS, HostService};
 use crate::lattice_http::{request_of, response_of};
 
-/// Characters that are recorded of what a client says about itself.
+/// How many characters of a client's declared name are recorded.
 const DECLARED_LEN_MAX: usize = 64;
 
 impl HostService {
@@ -32,7 +32,7 @@ impl HostService {
         invocation.caller = format!("{CLIENT_CALLER}{}", declared(&invocation.caller));
         // Nested calls have their own share of the pool, which a client must not get by claiming to make one.
         invocation.hops = 0;
-        // Nor may it claim to be part of another request.
+        // A client must not claim to be part of another request.
         if let Some(trace) = &mut invocation.trace {
             trace.span = None;
         }
@@ -43,7 +43,7 @@ impl HostService {
             let split = state.split(name)?;
             Some((split, split.choose(name)?))
         });
-        // Nor does a client choose the revision.
+        // A client must not choose the revision.
         invocation.revision = canary.map(|(split, _)| split.revision);
         let counted = canary.map(|(split, _)| split.stats.begin());
         let callee = canary
@@ -115,7 +115,7 @@ impl HostService {
             .map_err(|_| refused(FailureKind::Denied, "the namespace is invalid".to_owned()))?;
         request.headers_mut().insert(NAMESPACE, scope);
         let takes_parts = request.headers_mut().remove(PARTS).is_some();
-        // The verified part comes first: the rest may be cut.
+        // The verified namespace comes first, because the end of the string may be truncated.
         let caller = format!("tool:{namespace} as {}", declared(&invocation.caller));
         let (mut head, body) = api(request, &caller).await.into_parts();
         let failed = |kind, detail| Failure {
@@ -127,13 +127,14 @@ impl HostService {
         let len_max = self.mesh.part_len_max();
         let part = rest.part(len_max).await;
         let part = part.map_err(|error| {
-            let detail = format!("the answer broke off: {error}");
+            let detail = format!("the response was interrupted: {error}");
             failed(FailureKind::Unavailable, detail)
         })?;
         if !rest.is_over() && !takes_parts {
             let detail = format!(
-                "the answer does not fit into a message of {len_max} bytes, or goes on: ask for it in parts, as a `weft` of \
-                 this version does, for one thing by its name, or with the rights of a host"
+                "the response exceeds the message limit of {len_max} bytes, or is a stream: use a `weft` of this \
+                 version, which requests it in parts, request a single item by name, or use the NATS credentials of a \
+                 host"
             );
             return Err(failed(FailureKind::Unavailable, detail));
         }
@@ -166,7 +167,7 @@ fn route(state: &State, callee: Callee) -> Option<&Arc<RemoteActor>> {
     elsewhere.filter(|there| here.actor.admission.is_full() && there.hosts.reach().is_some())
 }
 
-/// Forwards a call under its own id. The caller's name tells the next host that the call is a client's.
+/// Forwards a call and keeps its id. The caller's name tells the next host that the call comes from a client.
 async fn pass(remote: &RemoteActor, span: &Span, invocation: Invocation) -> Result<Bytes, Failure> {
     let reach = remote.reach().map_err(|error| failure_of(&error))?;
     let call = Call {
@@ -189,7 +190,7 @@ async fn pass(remote: &RemoteActor, span: &Span, invocation: Invocation) -> Resu
     Ok(answer.body)
 }
 
-/// What a client says about itself, in one line.
+/// Truncates a client's declared name and removes its control characters.
 fn declared(caller: &str) -> String {
     let printed = caller.chars().filter(|c| !c.is_control());
     printed.take(DECLARED_LEN_MAX).collect()

@@ -1,8 +1,9 @@
 //! Responses to tools that are longer than a message, or that do not end.
 //!
-//! Owns their unread rests. A tool may be sent one message per request, so the host that responds stores the rest,
-//! names it in the response, and returns the next part on request, which may arrive through any host. Nothing is read
-//! from a body before it is requested, and a rest that is not requested is dropped. It must not know their contents.
+//! NATS permissions may allow a tool only one reply message for each request. The responding host therefore returns the
+//! first part, stores the unread remainder as a *continuation*, and names the continuation in a response header. The
+//! tool requests each further part by that name, through any host. A body is read only on request, and an idle
+//! continuation is dropped. This module must not know what the responses contain.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,22 +27,22 @@ use crate::lattice_http::{HostBody, response_of};
 
 /// Request header: the sender accepts the response in parts.
 pub const PARTS: &str = "weft-parts";
-/// Response header: the host and name of the rest.
+/// Response header: the host that stores the continuation, and the continuation's name.
 pub const CONTINUATION: &str = "weft-rest";
 /// The function of the admin API that returns the next part.
 pub const CONTINUATION_FUNCTION: &str = "rest";
 
-/// KiB of all stored rests together: two of the longest responses that commands accept.
+/// Limit on all stored continuations together, in KiB. It fits two of the longest responses that commands accept.
 const STORED_KIB_MAX: u32 = 128 << 10;
-/// KiB that each rest counts for at least, which limits their number.
+/// The minimum charge for a continuation, in KiB, which limits the number of continuations.
 const STORED_KIB_MIN: u32 = 256;
-/// KiB that a rest of unknown length counts for: as much as the log lines that a host stores.
+/// The charge for a continuation of unknown length, in KiB. It equals the size of the log lines that a host stores.
 const OPEN_KIB: u32 = 4 << 10;
-/// How long a rest is stored without a request for the next part: readers send that at once.
+/// How long a continuation is stored without a request for the next part. Readers send that request immediately.
 const IDLE_MAX: Duration = Duration::from_secs(15);
 /// How long a requested part waits for its first byte. After that, it is returned empty.
 const FIRST_WAIT: Duration = Duration::from_secs(10);
-/// How long it waits for more, once there is some data.
+/// How long a part waits for more data after its first byte.
 const MORE_WAIT: Duration = Duration::from_millis(50);
 
 /// The unread rest of a response.
@@ -53,7 +54,7 @@ pub(super) struct Continuation {
 }
 
 impl Continuation {
-    /// All of `body`.
+    /// Creates a continuation that contains all of `body`.
     pub(super) fn of(body: HostBody) -> Self {
         Self {
             body,
@@ -97,7 +98,7 @@ impl Continuation {
         Ok(part.freeze())
     }
 
-    /// How many KiB the rest counts for.
+    /// How many KiB this continuation counts against the limit.
     fn kib(&self) -> u32 {
         match self.body.size_hint().exact() {
             None => OPEN_KIB,
@@ -109,7 +110,7 @@ impl Continuation {
     }
 }
 
-/// The rests that this host stores.
+/// The continuations that this host stores.
 pub(super) struct Continuations {
     stored: Mutex<HashMap<String, Stored>>,
     room: Arc<Semaphore>,
@@ -132,7 +133,8 @@ impl Default for Continuations {
 }
 
 impl Continuations {
-    /// Stores a rest for tools with rights for `namespace`, and returns its name; `None` if there is no room.
+    /// Stores a continuation for tools with permission for `namespace`. Returns its name, or `None` if there is no
+    /// room.
     pub(super) fn store(&self, namespace: &str, rest: Continuation) -> Option<String> {
         let room = self.room.clone().try_acquire_many_owned(rest.kib()).ok()?;
         Some(self.put(Stored {
@@ -143,7 +145,7 @@ impl Continuations {
         }))
     }
 
-    /// Each part gets a new name, so that a retried request does not receive the part after the one that it asked for.
+    /// Stores a continuation under a new name. Each part gets a new name, so that a retried request cannot skip a part.
     fn put(&self, stored: Stored) -> String {
         let name = format!("{:032x}", rand::random::<u128>());
         self.stored.lock().insert(name.clone(), stored);
@@ -156,23 +158,23 @@ impl Continuations {
         all.remove(name)
     }
 
-    /// The number of stored rests.
+    /// The number of stored continuations.
     pub(super) fn count(&self) -> u64 {
         self.stored.lock().len() as u64
     }
 
-    /// Drops rests that were not requested in time.
+    /// Drops the continuations that have been idle for too long.
     pub(super) fn sweep(&self) {
         let now = Instant::now();
         let mut all = self.stored.lock();
         let idle = all.extract_if(|_, stored| now.duration_since(stored.since) > IDLE_MAX);
         let idle: Vec<_> = idle.collect();
-        // Dropping a rest may reset a stream, for which the lock must not be held.
+        // Dropping a continuation may reset a stream, which must not happen while the lock is held.
         drop(all);
         drop(idle);
     }
 
-    /// Drops all.
+    /// Drops all continuations.
     pub(super) fn clear(&self) {
         let all = std::mem::take(&mut *self.stored.lock());
         drop(all);
@@ -202,7 +204,8 @@ impl HostService {
         Ok(reach.client.call(&reach.targets, asked).await?.body)
     }
 
-    /// The next part for another host, which says for which namespace the tool has rights.
+    /// Returns the next part to a host that forwards a tool's request. That host names the namespace for which the tool
+    /// has permission.
     pub(super) async fn part_for_host(&self, invocation: &Invocation) -> Result<Bytes, Failure> {
         match named(&invocation.body) {
             Some((namespace, name)) => self.local_part(namespace, name).await,
@@ -220,7 +223,7 @@ impl HostService {
             .ok_or_else(|| gone(host))?;
         let part = stored.rest.part(self.mesh.part_len_max()).await;
         let part = part.map_err(|error| {
-            Failure::started(FailureKind::Unavailable, format!("the answer broke off: {error}"))
+            Failure::started(FailureKind::Unavailable, format!("the response was interrupted: {error}"))
         })?;
         let (mut head, ()) = Response::new(()).into_parts();
         if !stored.rest.is_over() {
@@ -241,9 +244,9 @@ impl super::Mesh {
         self.message_len_max().saturating_sub(ENVELOPE_LEN).max(1)
     }
 
-    /// The header value that tells a tool where a rest is stored.
+    /// The header value that tells a tool where a continuation is stored.
     pub(super) fn continuation_header(&self, name: &str) -> HeaderValue {
-        // Host names are labels, and names of rests are hex.
+        // The value is always valid, because host names are labels and continuation names are hexadecimal.
         HeaderValue::from_str(&format!("{}/{name}", self.name)).unwrap_or(HeaderValue::from_static(""))
     }
 }

@@ -1,8 +1,9 @@
-//! Which control store the records of the lattice's hosts belong to.
+//! Detects and resolves disagreement between hosts about which control store is current.
 //!
-//! Prevents one control store from silently replacing another. A host keeps its records if they are of another store,
-//! or of a state that the controller's store never had. An empty store is not served while other hosts have records.
-//! Both sides report a condition until an operator chooses the records for all: [`Mesh::restore`] or [`Mesh::reset`].
+//! One control store must never silently replace another. Each host reports the id of the store that its records come
+//! from. A host keeps its records if they come from another store, or from a history that the controller's store does
+//! not contain. A controller does not serve an empty store while other hosts have records. Both sides report a
+//! condition until an operator chooses the records for all hosts with [`Records::restore`] or [`Records::reset`].
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -26,9 +27,9 @@ use super::{Member, Mesh};
 /// The function that returns a host's own copy, and not the controller's records.
 pub(super) const COPY: &str = "copy";
 
-/// What an operator can do, for the text of conditions.
-const REMEDY: &str = "`weft controller restore` has the controller take the newest copy that a host has, and `weft controller \
-                      reset` discards the records of all other hosts in favor of the controller's";
+/// The remedy that conditions about conflicting records suggest.
+const REMEDY: &str = "run `weft controller restore` to load the newest copy from a host into the controller, or `weft \
+    controller reset` to discard the records of all other hosts in favor of the controller's";
 
 /// The records of this host.
 pub enum OwnRecords {
@@ -54,7 +55,7 @@ impl OwnRecords {
     }
 }
 
-/// [`Mesh::restore`] or [`Mesh::reset`] failed.
+/// [`Records::restore`] or [`Records::reset`] failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeOverError {
     /// This host has only a copy.
@@ -63,18 +64,19 @@ pub enum TakeOverError {
     /// All hosts have the same records.
     #[error("all hosts have the records of this control store already: there is nothing to take over")]
     Nothing,
-    /// The store is in use, so the records of another host may be those of a leftover.
+    /// The store is in use, so the other host's records may be left over from an old store.
     #[error(
-        "{0} follows this control store, which has records: `weft controller reset` gives these to all hosts; to replace them \
-         by those of another host, name it with --from"
+        "{0} follows this control store, which has records: run `weft controller reset` to give these records to all \
+         hosts, or use --from to name a host whose records should replace them"
     )]
     InUse(String),
     /// It is not clear which records are meant.
     #[error("hosts have records of several control stores ({0}): name the host to copy from with --from")]
     Several(String),
-    /// This host is not there, or has no other records.
+    /// The named host is unavailable, or its records do not differ from the controller's.
     #[error(
-        "no host `{0}` is there that has other records than the controller: `weft get conditions` names those that have"
+        "host `{0}` is not in the lattice, or has the same records as the controller: `weft get conditions` lists the \
+         hosts with different records"
     )]
     Unknown(String),
     /// The copy could not be fetched.
@@ -97,7 +99,7 @@ pub(super) struct RecordsState {
     pub(super) own: OnceLock<OwnRecords>,
     /// The controller's store, if this host refuses its records.
     refused: Mutex<Option<String>>,
-    /// Whether this host has had the newest records since it started.
+    /// Whether this host has caught up with the control store since it started.
     pub(super) has_caught_up: AtomicBool,
 }
 
@@ -114,7 +116,7 @@ impl Records<'_> {
         let _ = self.mesh.records.own.set(records);
     }
 
-    /// The store and the commit that this host's records are of.
+    /// The store and the commit that this host's records come from.
     pub(super) fn position(self) -> Position {
         self.mesh
             .records
@@ -142,7 +144,7 @@ impl Records<'_> {
         refused.clone()
     }
 
-    /// The other hosts whose records are not those of this control store.
+    /// The other hosts whose records do not come from this control store.
     pub(super) fn others_with_records(self, store: &Store) -> Vec<Member> {
         let is_empty = store.index() == Index(0);
         let members = self.mesh.members();
@@ -174,28 +176,29 @@ impl Records<'_> {
         let Some(OwnRecords::Store(store)) = self.mesh.records.own.get() else {
             return None;
         };
-        // One that joins the others gets their records.
+        // A controller that joins other controllers receives their records.
         if store.index() != Index(0) || self.mesh.controllers().joins() {
             return None;
         }
         let others = self.others_with_records(store);
         let (first, more) = (others.first()?, others.len() - 1);
         Some(format!(
-            "the control store of this host ({}) is empty, and {}{} has records of {} (commit {}): nothing is changed, and no \
-             host takes the empty store; {REMEDY}",
+            "the control store of this controller ({}) is empty, but {}{} has records of {} (commit {}): changes are \
+             blocked, and the hosts keep their records; {REMEDY}",
             store.origin().store,
             first.host.name,
             if more == 0 {
                 String::new()
             } else {
-                format!(", as {more} more,")
+                format!(" (and {more} more)")
             },
             first.details.store_text(),
             first.details.applied,
         ))
     }
 
-    /// The same, once the other hosts are known: right after the start, those with records may not have reported yet.
+    /// Like [`Self::empty_store_fault`], but first waits until the other hosts are known, because hosts with records
+    /// may not have reported yet just after startup.
     pub(crate) async fn settled_empty_store_fault(self) -> Option<String> {
         let is_empty = matches!(self.mesh.records.own.get(), Some(OwnRecords::Store(store)) if store.index() == Index(0));
         if is_empty
@@ -210,15 +213,16 @@ impl Records<'_> {
         self.empty_store_fault()
     }
 
-    /// Why the hosts don't all have the records of one control store, if so.
+    /// Describes the conflict if the hosts do not all follow the same control store.
     pub(super) fn records_fault(self) -> Option<String> {
         match self.mesh.records.own.get()? {
             OwnRecords::Copy(copy) => {
                 let theirs = self.refused()?;
                 let Position { store, index, .. } = copy.position();
                 Some(format!(
-                    "this host has records of the control store {store} (commit {index}), which are not an earlier state of those of \
-                     the controller's store {theirs}: it keeps its records, and applies no changes; {REMEDY}"
+                    "this host has records of the control store {store} (commit {index}) that are not in the history \
+                     of the controller's store {theirs}: this host keeps its records, and applies no changes; \
+                     {REMEDY}"
                 ))
             }
             OwnRecords::Store(store) => self.empty_store_fault().or_else(|| {
@@ -226,7 +230,7 @@ impl Records<'_> {
                 let named = others.iter().map(|member| {
                     let details = &member.details;
                     format!(
-                        "{} has those of {} (commit {})",
+                        "{} has records of {} (commit {})",
                         member.host.name,
                         details.store_text(),
                         details.applied
@@ -235,8 +239,9 @@ impl Records<'_> {
                 let named: Vec<_> = named.collect();
                 (!named.is_empty()).then(|| {
                     format!(
-                        "some hosts do not accept the records of this control store ({}): {}; `weft controller reset` gives \
-                         these records to all hosts, and `weft controller restore --from HOST` replaces them by those of a host",
+                        "some hosts do not accept the records of this control store ({}): {}; `weft controller reset` \
+                         gives these records to all hosts, and `weft controller restore --from HOST` replaces them \
+                         with the records of that host",
                         store.origin().store,
                         named.join(", ")
                     )
@@ -245,8 +250,8 @@ impl Records<'_> {
         }
     }
 
-    /// Replaces the contents of this host's control store with the newest copy that another host has, or with that of
-    /// the host `from`. A store that has records and followers is replaced only if `from` is given.
+    /// Replaces the contents of this host's control store with the newest copy on another host, or with the copy on the
+    /// host `from`. A store that has records and followers is replaced only if `from` is given.
     ///
     /// # Errors
     /// [`TakeOverError`]; nothing was changed.
@@ -287,7 +292,7 @@ impl Records<'_> {
         let wanted = copy.take_over();
         let records = wanted.entries.as_ref().map_or(0, Vec::len);
         let index = store.take_over(wanted).await?;
-        tracing::warn!(from = newest.host.name, records, %index, "replaced the control store's records with those of another host");
+        tracing::warn!(from = newest.host.name, records, %index, "replaced the control store's records with a copy from another host");
         Ok(TakenOver {
             from: Some(newest.host.name.clone()),
             records: records as u64,
@@ -317,7 +322,7 @@ impl Records<'_> {
         };
         let index = store.take_over(wanted).await?;
         let hosts = others.iter().map(|member| member.host.name.clone()).collect();
-        tracing::warn!(?hosts, %index, "replacing the records of other hosts with those of this control store");
+        tracing::warn!(?hosts, %index, "replacing the records of other hosts with this control store's records");
         let records = self.count_of(store).await;
         Ok(TakenOver {
             from: None,

@@ -1,8 +1,13 @@
-//! This host among the controllers.
+//! Connects this host's control store to the other controllers.
 //!
-//! Owns how the controllers' stores reach each other, and how a new controller finds its place: it joins the store that
-//! the others have, or makes one if there is none. Two stores with records are never joined; [`super::control_store`]
-//! reports them. It must not know how controllers agree.
+//! The stores exchange Raft messages over a dedicated NATS connection. This module must not know how Raft reaches
+//! agreement.
+//!
+//! A controller that belongs to no store polls the member list. It joins the store of the other controllers if they
+//! have one. Otherwise, the controller whose name sorts first creates the store, after `--bootstrap-expect` controllers
+//! have appeared. If that controller has a copy of a store that had a single voter, it continues from the copy. In all
+//! other cases where records exist, it waits for the old controllers or for an operator. Two stores with records are
+//! never merged, and [`super::control_store`] reports the conflict.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,14 +31,14 @@ use super::details::KNOWS_CONTROLLERS;
 use super::records::records_call;
 use super::{Member, Mesh};
 
-/// The most messages to other controllers that wait to be sent, and that wait to be read. Lost ones are sent again.
+/// Capacity of the outgoing and the incoming queue of Raft messages. Raft resends lost messages.
 const MESSAGES_MAX: usize = 512;
 
 /// How often a controller without a store looks for one.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long the first controller of a lattice waits for others that start at the same moment. Each listens before it
-/// asks who is there, so one of two hears the other.
+/// How long the first controller of a lattice waits for others that start at the same moment. Each controller listens
+/// before it asks for other hosts, so at least one of two controllers hears the other.
 const FIRST_WAIT: Duration = Duration::from_millis(300);
 
 /// How long a change waits for the election of a leader: several times its usual duration.
@@ -46,7 +51,7 @@ const OVERSIZED_SHOWN: Duration = Duration::from_secs(5);
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// What a controller without a store does next.
+/// The next action of a controller that has no store.
 enum NextStep {
     /// Join the store of this controller.
     Join(NodeId),
@@ -66,7 +71,7 @@ struct Sender {
 
 impl Peers for Sender {
     fn send(&self, to: NodeId, message: Bytes) {
-        // A message that finds no room is lost, and sent again.
+        // If the queue is full, the message is dropped, and Raft resends it.
         self.queue.try_send((to, message)).ok();
     }
 
@@ -75,7 +80,7 @@ impl Peers for Sender {
     }
 }
 
-/// This host among the controllers that share the control store.
+/// This host's view of the controllers that share the control store.
 #[derive(Clone, Copy)]
 pub struct Controllers<'a> {
     pub(super) mesh: &'a Mesh,
@@ -90,19 +95,19 @@ impl<'a> Controllers<'a> {
         }
     }
 
-    /// What this controller knows of the others; `None` on other hosts.
+    /// This controller's view of the other controllers, or `None` if this host is not a controller.
     pub(crate) fn status(self) -> Option<Status> {
         self.store().map(|store| store.status().borrow().clone())
     }
 
-    /// Whether this host decides the order of changes, and does what is done once in a lattice.
+    /// Whether this host is the leader, which orders changes and runs the tasks that run once per lattice.
     pub(crate) fn leads(self) -> bool {
         self.store()
             .is_some_and(|store| store.status().borrow().is_leader())
     }
 
-    /// The host to which this one passes changes on: the leader, or any controller, which knows it. Waits for an election.
-    /// `None` if there is none.
+    /// The host to which this host forwards changes: the leader, or any controller if this host has no working store.
+    /// Waits for an election, and returns `None` if there is no such host.
     pub(crate) async fn leader(self) -> Option<Arc<HostGroup>> {
         let Some(store) = self
             .store()
@@ -110,14 +115,14 @@ impl<'a> Controllers<'a> {
         else {
             return self.mesh.controller();
         };
-        // Only a live leader answers this: the one that this host knows may be gone.
+        // The last known leader may be down. A sync succeeds only with a live leader.
         let answered = tokio::time::timeout(LEADER_WAIT, store.sync()).await;
         answered.ok()?.ok()?;
         let name = store.status().borrow().leader_name()?.parse().ok()?;
         Some(self.mesh.host(&name))
     }
 
-    /// Whether this controller is part of no store, and there is one that it can join.
+    /// Whether this controller belongs to no store, and another controller has a store that it can join.
     pub(super) fn joins(self) -> bool {
         let is_member = self.status().is_none_or(|status| status.is_member());
         !is_member
@@ -133,7 +138,7 @@ impl<'a> Controllers<'a> {
         Some(self.mesh.host(&others.first()?.host.name.parse().ok()?))
     }
 
-    /// How many controllers decide on a store, as they say; 0 if none is there.
+    /// The number of voters that the controllers of `store` report, or 0 if none of them is running.
     pub(super) fn voters_of(self, store: &str) -> usize {
         let members = self.mesh.members();
         let told = members
@@ -159,7 +164,7 @@ impl<'a> Controllers<'a> {
     pub(super) fn controllers_fault(self) -> Option<String> {
         let (store, status) = (self.store()?, self.status()?);
         if let Some(fault) = &status.fault {
-            return Some(format!("this controller takes no part: {fault}"));
+            return Some(format!("this controller has stopped participating: {fault}"));
         }
         let own = &store.origin().store;
         let others = self.other_controllers();
@@ -172,17 +177,19 @@ impl<'a> Controllers<'a> {
             }
             if let Some(old) = self.older_host(KNOWS_CONTROLLERS) {
                 return Some(format!(
-                    "this controller joins the others once all hosts run a version that knows several controllers: update {old}"
+                    "this controller cannot join the others until all hosts run a version that supports multiple \
+                     controllers: update {old}"
                 ));
             }
             if store.index() > Index(0) && store.origin().voters > 1 && !self.joins() {
                 return Some(
-                    "none of the controllers is there that decide on the records of this host: start them; if all are lost, and not just cut off, stop \
-                     this host, run `weft controller recover`, and start it again"
+                    "none of the controllers of this host's control store can be reached: start them; only if all of \
+                     them are permanently lost, and not just cut off, stop this host, run `weft controller recover`, \
+                     and start it again"
                         .to_owned(),
                 );
             }
-            // With records elsewhere, an empty one waits for an operator: `records_fault` says so.
+            // If other hosts have records, an empty controller waits for an operator, which `records_fault` reports.
             return self
                 .joins()
                 .then(|| "this controller has not joined the others yet".to_owned());
@@ -201,15 +208,15 @@ impl<'a> Controllers<'a> {
         if status.leader.is_none() {
             let names: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
             return Some(format!(
-                "no majority of the controllers ({}) can be reached: all hosts serve what they have, and nothing can be changed; \
-                 start them again, or see `weft controller recover --help`",
+                "no majority of the controllers ({}) can be reached: hosts keep serving, but nothing can be changed; \
+                 start the controllers again, or see `weft controller recover --help`",
                 names.join(", ")
             ));
         }
         None
     }
 
-    /// What to do about a control store that can't be written, though it can be read.
+    /// Describes a recent failure to write the control store, which can still be read.
     pub(super) fn full_disk(self) -> Option<String> {
         let cause = self.store()?.disk_failure()?;
         Some(format!(
@@ -230,12 +237,12 @@ impl<'a> Controllers<'a> {
         })
     }
 
-    /// What to do about a controller that is away, as the leader knows. The others work as they should, so this is no
-    /// [`fault`](Self::fault) of this host.
+    /// Describes a controller that the leader cannot reach. The other controllers still work, so this is not a
+    /// [`fault`](Mesh::fault) of this host.
     pub(super) fn silent_controller(self) -> Option<String> {
         let status = self.status()?;
         let others = self.other_controllers();
-        // A new leader has not heard all of them yet.
+        // Check the member list too, because a new leader has not heard from every controller yet.
         let is_there = |name: &str| {
             let mut alive = others.iter().filter(|other| other.standing == Standing::Alive);
             alive.any(|other| other.host.name == name)
@@ -244,7 +251,7 @@ impl<'a> Controllers<'a> {
         silent.find_map(|member| silence(&status, member))
     }
 
-    /// A host whose version can't do what [`super::Details::level`] numbers as `level`.
+    /// Returns another host whose [`super::Details::level`] is below `level`.
     pub(super) fn older_host(self, level: u32) -> Option<String> {
         let members = self.mesh.members();
         let old = members.iter().find(|member| {
@@ -255,7 +262,7 @@ impl<'a> Controllers<'a> {
         old.map(|member| member.host.name.clone())
     }
 
-    /// Takes part in the control store until `stop`.
+    /// Runs this controller's tasks until `stop`.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let Some(store) = self.store().cloned() else {
             return;
@@ -268,7 +275,8 @@ impl<'a> Controllers<'a> {
                 self.catch_up(&store)
             );
         };
-        // A controller must not vote before it knows that no other process has its identity, nor after it has met one.
+        // A controller must not vote before it has checked that no other process has its identity, or after it has
+        // found such a process.
         let part = async {
             while self.mesh.joined.load().is_none() {
                 sleep(LOOK_INTERVAL).await;
@@ -282,7 +290,7 @@ impl<'a> Controllers<'a> {
         }
     }
 
-    /// Waits until this controller has had every change that was acknowledged before it started.
+    /// Waits until this controller has applied every change that was acknowledged before it started.
     async fn catch_up(self, store: &Store) {
         let mut status = store.status();
         while status.wait_for(Status::is_member).await.is_ok() {
@@ -312,7 +320,8 @@ impl<'a> Controllers<'a> {
                         tracing::warn!(
                             store = origin.store,
                             %index,
-                            "no other controller is there: this host continues the control store with the copy that it has"
+                            "no other controller was found: this host takes over the control store, starting from its \
+                             copy of the records"
                         );
                         let replaced = origin
                             .replaced
@@ -335,7 +344,8 @@ impl<'a> Controllers<'a> {
             if self.is_replaced(&status).await {
                 tracing::warn!(
                     store = store.origin().store,
-                    "another control store replaces that of this host, which joins it: the old one is copied to control.redb.before"
+                    "another control store replaces this host's store: this host joins the new store, and copies the \
+                     old store to control.redb.before"
                 );
                 store.abandon().await;
             }
@@ -351,7 +361,7 @@ impl<'a> Controllers<'a> {
             member.host.name == self.mesh.name.as_str() && member.host.address != joined.address
         };
         if self.mesh.members().iter().any(|member| has_own_name(&member)) {
-            // Its previous run, or a host that was given its name by mistake.
+            // The member is this host's previous run, or another host that was given the same name by mistake.
             return NextStep::Wait;
         }
         let others = self.other_controllers();
@@ -370,7 +380,7 @@ impl<'a> Controllers<'a> {
             true => FIRST_WAIT,
             false => JOIN_WAIT,
         };
-        // The records of others are those of a store that was lost: an operator decides.
+        // If other hosts have records, they come from a lost store, and an operator must decide how to continue.
         let is_known = joined.since + known_after <= Instant::now();
         let is_first = others
             .iter()
@@ -380,7 +390,7 @@ impl<'a> Controllers<'a> {
             return NextStep::Wait;
         }
         if store.index() > Index(0) {
-            // It has the records of controllers that are gone. If there was only one, this host takes its place.
+            // This host has a copy from controllers that are gone. It takes over only if there was a single controller.
             return match store.origin().voters {
                 0 | 1 => NextStep::TakeOver,
                 _ => NextStep::Wait,
@@ -404,7 +414,7 @@ impl<'a> Controllers<'a> {
             return false;
         };
         if own.index == Index(0) {
-            // Of two empty ones, that of the host with the first name stays.
+            // If both stores are empty, the store of the host whose name sorts first is kept.
             return status.members.len() == 1
                 && (other.details.applied > 0 || *other.host.name < *self.mesh.name.as_str());
         }
@@ -432,8 +442,8 @@ impl<'a> Controllers<'a> {
         })
     }
 
-    /// Carries messages between this store and those of the other controllers, on a connection of its own, so that calls
-    /// don't delay them. Never returns.
+    /// Carries messages between this store and the other controllers' stores. It uses a dedicated connection, so that
+    /// calls do not delay the messages. Never returns.
     async fn exchange(self, store: &Store) {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
@@ -505,18 +515,18 @@ impl<'a> Controllers<'a> {
     }
 }
 
-/// What to do about `member`, if the leader does not hear it. Only the leader knows.
+/// Returns a message with a remedy if the leader cannot reach `member`. Only the leader has that information.
 pub(crate) fn silence(status: &Status, member: &weft_control::Member) -> Option<String> {
     let name = &member.name;
     let replaced = match member.role {
         _ if member.is_active != Some(false) => return None,
-        weft_control::Role::Learner => format!("`weft controller remove {name}`"),
+        weft_control::Role::Learner => format!("run `weft controller remove {name}`"),
         weft_control::Role::Voter => {
             let mut others = status.members.iter().filter(|other| other.name != *name);
             match others
                 .find(|other| other.role == weft_control::Role::Learner && other.is_active == Some(true))
             {
-                Some(learner) => format!("`weft controller replace {name} {}`", learner.name),
+                Some(learner) => format!("run `weft controller replace {name} {}`", learner.name),
                 None => format!(
                     "start another host with --controller, then `weft controller replace {name} NEW-HOST`"
                 ),
@@ -524,6 +534,6 @@ pub(crate) fn silence(status: &Status, member: &weft_control::Member) -> Option<
         }
     };
     Some(format!(
-        "the controller {name} can't be reached: start it again; if it is gone for good, {replaced}"
+        "the controller {name} can't be reached: start it again; if it is permanently lost, {replaced}"
     ))
 }

@@ -1,6 +1,7 @@
 //! Replaces lost second copies of deployed components.
 //!
-//! Owns, on the controller, which host has the second copy of each component. [`super::artifacts`] makes the copies.
+//! The leader tracks which host stores the second copy of each component, and checks again whenever the members or the
+//! records change. [`super::artifacts`] makes the copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -59,7 +60,7 @@ pub(super) async fn maintain_second_copies(
             let retry = async {
                 match single {
                     0 if mesh.controllers().leads() => std::future::pending().await,
-                    // Or until this host may have become the leader.
+                    // A follower also checks again, because it may have become the leader.
                     _ => sleep(RETRY_INTERVAL).await,
                 }
             };
@@ -73,7 +74,7 @@ pub(super) async fn maintain_second_copies(
     let _ = stop.run_until_cancelled(work).await;
 }
 
-/// The components that records name, including those of previous revisions.
+/// The components that records refer to, including the components of previous revisions.
 fn deployed(progress: &Progress) -> BTreeSet<ArtifactDigest> {
     let run = progress
         .desired

@@ -1,21 +1,21 @@
-//! What a host reports about itself to the others, besides being alive.
+//! The details that a host publishes about itself in its heartbeats.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The level of versions that know that there may be several controllers.
+/// The feature level that added multiple controllers.
 pub(super) const KNOWS_CONTROLLERS: u32 = 1;
-/// The level of versions that know that each provider in files has a home of its own.
+/// The feature level that added a separate home for each file-based provider.
 pub(super) const KNOWS_HOMES: u32 = 2;
-/// The level of versions that know rollouts, planned placements, schedules and named tokens.
+/// The feature level that added rollouts, planned placements, schedules and named tokens.
 pub(super) const KNOWS_ROLLOUTS: u32 = 3;
-/// The level of versions that have statistics, traces and diagnostics.
+/// The feature level that added statistics, traces and diagnostics.
 pub(super) const KNOWS_STATS: u32 = 4;
-/// The level of versions that know WASI 0.3, environments and files of actors, exact routes, and sockets.
+/// The feature level that added WASI 0.3, environments and files of actors, exact routes, and sockets.
 pub(crate) const KNOWS_WASI_0_3: u32 = 5;
-/// The level of versions that back up, restore and move the files of providers.
+/// The feature level that added backups, restores and moves of providers' files.
 pub(crate) const KNOWS_BACKUPS: u32 = 6;
 /// The level of this version.
 pub(crate) const LEVEL: u32 = KNOWS_BACKUPS;
@@ -43,7 +43,7 @@ pub struct Details {
     /// The number of its conditions.
     #[serde(default)]
     pub conditions: usize,
-    /// The control store that its records are of. Weft 0.1.0 does not report it.
+    /// The id of the control store that its records come from. Weft 0.1.0 does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<String>,
     /// The id of its copy of the control store, in hexadecimal, if it is a controller.
@@ -52,19 +52,19 @@ pub struct Details {
     /// Whether that copy is part of the store that the controllers share.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_member: bool,
-    /// The first controller, as a controller knows it: it has the files of providers whose record names no host.
+    /// The first controller, which is the home of providers whose record names no host. Only controllers report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,
-    /// How many controllers vote, as a controller knows it.
+    /// The number of voting controllers. Only controllers report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<usize>,
-    /// What its version can do: each level includes those before it. 0 is Weft 0.1.0.
+    /// The feature level of its version. Each level includes the lower levels, and 0 is Weft 0.1.0.
     #[serde(default)]
     pub level: u32,
     /// How busy it is, in percent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub utilization: Option<u8>,
-    /// Providers whose files it has made, until the control store knows it.
+    /// Providers whose files it has created, until the control store records that fact.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unrecorded_files: Vec<String>,
     /// The controller's store, if this host refuses its records.

@@ -1,8 +1,9 @@
-//! Which host has the data of a provider whose backend stores it on one host: its home.
+//! Chooses and finds the *home* of a provider: the host that stores the data of an embedded backend.
 //!
-//! Owns how a home is chosen and found, and which homes have made the files of their providers. A host without files
-//! that it had made must not replace them by empty ones, so the control store knows them. It must not know what a
-//! backend does.
+//! A home is chosen at deploy time and stored in the provider's record. After the home has created the provider's
+//! files, it reports them in its heartbeat, and the leader sets `has_files` in the record. A host that later loses the
+//! files can then tell that they are missing, and does not replace them with empty files. This module must not know
+//! what a backend does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -26,8 +27,8 @@ use crate::desired::Desired;
 /// How often the leader looks for files that hosts have made.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The most providers that a host reports at once, since hosts send each other their details all the time. The others
-/// follow once these are recorded.
+/// The maximum number of providers that a host reports at once, because hosts exchange their details constantly.
+/// Further providers are reported after these are recorded.
 const REPORTED_MAX: usize = 20;
 
 /// The record that `host` has the data of a provider.
@@ -51,8 +52,8 @@ impl Homes<'_> {
         host.cloned().or_else(|| self.first_controller()?.parse().ok())
     }
 
-    /// Whether this host has the data of a provider. `None` while a controller does not know: it must not make new files
-    /// then.
+    /// Whether this host is the provider's home. Returns `None` on a controller that does not know yet, which must not
+    /// create new files in the meantime.
     pub(crate) fn is_home(self, record: &ProviderRecord) -> Option<bool> {
         match self.home_of(record.host.as_ref()) {
             Some(home) => Some(home == self.mesh.name),
@@ -60,8 +61,8 @@ impl Homes<'_> {
         }
     }
 
-    /// The host with the data of providers whose record names none: the first controller. With a single controller of
-    /// Weft 0.1.0, that is the controller.
+    /// The first controller, which is the home of providers whose record names no host. In a lattice of Weft 0.1.0, it
+    /// is the only controller.
     pub(super) fn first_controller(self) -> Option<String> {
         let own = self
             .mesh
@@ -69,7 +70,8 @@ impl Homes<'_> {
             .store()
             .map(|store| store.status().borrow().home.clone());
         if let Some(own) = own {
-            // A controller without a store is the first one, or will learn it.
+            // A controller without a store does not know yet. It either becomes the first controller or learns the name
+            // when it joins.
             return Some(own).filter(|home| !home.is_empty());
         }
         let members = self.mesh.members();
@@ -78,11 +80,12 @@ impl Homes<'_> {
         told.or_else(|| controllers.next().map(|member| member.host.name.clone()))
     }
 
-    /// Chooses the host for the data of a new provider: the one that is named, the one that had its data `before`, or else
-    /// a suitable one that is there. Of several, it is the one with the fewest `others`.
+    /// Chooses the home of a new provider: the named host, or else the previous home `before`, or else a running host.
+    /// Without labels, the first controller is preferred. Among hosts that match the labels, the host with the fewest
+    /// providers in `others` is chosen.
     ///
     /// # Errors
-    /// If there is none; the text says why.
+    /// Returns a message if no host is suitable.
     pub(crate) fn choose_home(
         self,
         wanted: &HostSelector,
@@ -115,35 +118,35 @@ impl Homes<'_> {
         Ok(chosen)
     }
 
-    /// Whether a host is there.
+    /// Whether `host` is running in the lattice.
     pub(crate) fn is_there(self, host: &HostName) -> bool {
         let members = self.mesh.members();
         let mut there = members.iter().filter(|member| member.is_there());
         *host == self.mesh.name || there.any(|member| member.host.name == host.as_str())
     }
 
-    /// Says that a host is not there, and which ones are.
+    /// Returns a message that `host` is not in the lattice, with a list of the known hosts.
     pub(crate) fn not_there(self, host: &HostName) -> String {
         let members = self.mesh.members();
         let names: BTreeSet<&str> = members.iter().map(|member| member.host.name.as_str()).collect();
         let names: Vec<&str> = names.into_iter().collect();
-        format!("no host `{host}` is there; there are {}", names.join(", "))
+        format!("host `{host}` is not in the lattice; the known hosts are {}", names.join(", "))
     }
 
-    /// Checks that all hosts look for data on `host`.
+    /// Checks that the version of every host can find data on `host`.
     ///
     /// # Errors
-    /// If not; the text says why.
+    /// Returns a message that names a host with an older version.
     pub(crate) fn check_home_is_known(self, host: &HostName) -> Result<(), String> {
         match self.mesh.controllers().older_host(KNOWS_HOMES) {
             Some(old) if self.home_of(None).as_ref() != Some(host) => Err(format!(
-                "{old} runs a version that looks for such data on the controller only: update it first"
+                "{old} runs a version that supports embedded stores only on the controller: update it first"
             )),
             _ => Ok(()),
         }
     }
 
-    /// The hosts with data of providers, each with the number of these.
+    /// The number of providers that each home stores.
     pub(crate) fn counts(self, desired: &Desired) -> BTreeMap<HostName, usize> {
         let mut homes = BTreeMap::new();
         let stored = desired
@@ -156,8 +159,8 @@ impl Homes<'_> {
         homes
     }
 
-    /// Providers whose data is on a host that is not there, with that host and since when, in seconds since 1970. Empty
-    /// while this host can't know.
+    /// Returns the providers whose home is unavailable, each with that home and the Unix time in seconds at which that
+    /// was first seen. Empty while this host cannot trust its member list.
     pub(crate) fn unreachable_homes(self, desired: &Desired) -> BTreeMap<(ProviderName, HostName), u64> {
         let there = self.names_of_members();
         let absent = there.iter().flat_map(|there| {
@@ -173,7 +176,7 @@ impl Homes<'_> {
         self.mesh.faults.unreachable_homes.update(absent)
     }
 
-    /// The names of the hosts that are there; `None` while this host can't know.
+    /// The names of the running hosts, or `None` while this host is disconnected or has just joined.
     pub(super) fn names_of_members(self) -> Option<BTreeSet<String>> {
         let joined = self.mesh.joined.load_full()?;
         let knows = joined.is_connected() && joined.since.elapsed() >= super::SETTLED_AFTER;
@@ -184,7 +187,7 @@ impl Homes<'_> {
         })
     }
 
-    /// Providers whose files this host has, below `folder`, without the control store knowing.
+    /// The providers whose files exist in `folder` on this host, but are not yet recorded in the control store.
     pub(super) fn unrecorded_files(self, desired: &Desired, folder: &Path) -> Vec<String> {
         let unrecorded = desired
             .providers
@@ -213,7 +216,7 @@ impl Homes<'_> {
                 };
                 for name in &member.details.unrecorded_files {
                     if let Err(error) = self.record_file(store, &host, name).await {
-                        // It is reported until it is recorded.
+                        // The host keeps reporting the files, so the next round retries.
                         tracing::debug!(
                             provider = name,
                             error,
@@ -241,7 +244,8 @@ impl Homes<'_> {
             Some(migration) => {
                 let decoded = decode::<MigrationRecord>(&migration_key, &migration.value);
                 if decoded.map_err(|error| text(&error))?.is_active() {
-                    // It compares the provider's record with the one that it began with.
+                    // Leave the record unchanged, because a running migration compares it with the record that it
+                    // started from.
                     return Ok(());
                 }
                 Expected::Modified(migration.modified)

@@ -1,7 +1,9 @@
-//! Joins the lattice, takes part in it, and leaves it.
+//! Joins the lattice, maintains this host's membership, and leaves the lattice.
 //!
-//! Owns the connections and their order: they are made before this host reports that it is alive, and closed after it
-//! has reported that it leaves. The transport restores lost connections; the host stays joined.
+//! A host opens three NATS connections: for control traffic, for calls and for bulk data. It subscribes before it
+//! announces itself, and closes the connections only after it has announced that it is gone. In between,
+//! [`Participant`] updates the member list and publishes this host's details. The transport restores a lost connection,
+//! and the host stays joined.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -41,8 +43,8 @@ const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// How long another controller may take to answer.
 const CONTROLLER_ANSWERS: Duration = Duration::from_secs(1);
-/// How long the server may take to stop sending clients' requests to this host, and those that run to be answered. The
-/// rest of the drain waits for longer ones.
+/// How long a drain waits for NATS to stop delivering clients' requests, and for running requests to finish. The next
+/// phase of the drain waits for longer requests.
 const CLIENTS_END: Duration = Duration::from_secs(1);
 /// How long the server may take to confirm subscriptions. The reconciler waits for it.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,7 +65,7 @@ pub(super) struct Joined {
     pub(super) transports: [NatsTransport; 3],
     /// Clients that are not hosts are served as long as these are held.
     clients: Mutex<Vec<Serving>>,
-    /// The same for calls of other hosts, by namespace.
+    /// Calls from other hosts are served in a namespace as long as its handle is held.
     namespaces: tokio::sync::Mutex<BTreeMap<String, Serving>>,
 }
 
@@ -142,7 +144,7 @@ impl Joined {
         &self.artifacts
     }
 
-    /// The connection for messages of apps: the one of streams, so that calls are not delayed.
+    /// The connection for apps' messages. It is the bulk connection, so that messages do not delay calls.
     pub(super) fn for_messages(&self) -> NatsTransport {
         let [_, _, bulk] = &self.transports;
         bulk.clone()
@@ -182,11 +184,11 @@ pub enum JoinError {
     Membership(#[from] MembershipError),
 }
 
-/// What the mesh needs of the host to join.
+/// The parts of the host that the mesh needs to join.
 pub struct JoinContext {
     /// Handles requests of other hosts.
     pub service: Arc<HostService>,
-    /// What the reconciler has applied.
+    /// The state that the reconciler has applied.
     pub progress: watch::Receiver<Progress>,
     /// Components of this host.
     pub components: Arc<Components>,
@@ -296,7 +298,7 @@ impl Mesh {
         Ok(())
     }
 
-    /// Listens for calls in each namespace that has apps. What fails is retried within a second.
+    /// Listens for calls in each namespace that has apps. A failed subscription is retried within a second.
     pub(crate) async fn serve_namespaces(&self, desired: &Desired) {
         let Some(joined) = self.joined.load_full().filter(|joined| joined.is_connected()) else {
             return;
@@ -328,7 +330,8 @@ impl Mesh {
         let _ = tokio::time::timeout(SUBSCRIBE_TIMEOUT, subscribe).await;
     }
 
-    /// Whether no other host answers tools, as each does.
+    /// Whether this is the only host. Every host listens for tools' requests, so a request without responders proves
+    /// it.
     async fn is_first(&self, client: &Client) -> Result<bool, SubjectError> {
         let subject = self.settings.subjects.api_read(ANY_NAMESPACE)?;
         let found = client
@@ -345,7 +348,7 @@ impl Mesh {
         find
     }
 
-    /// Takes part until `stop`. If this host has not joined yet, tries to until it succeeds.
+    /// Participates in the lattice until `stop`. If this host has not joined yet, retries until joining succeeds.
     pub async fn run(self: Arc<Self>, links: JoinContext, stop: CancellationToken) {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
@@ -432,7 +435,7 @@ impl Mesh {
     }
 }
 
-/// Takes part in the lattice, once this host has joined.
+/// Maintains the member list and publishes this host's details after it has joined.
 pub(super) struct Participant {
     mesh: Arc<Mesh>,
     joined: Arc<Joined>,
@@ -537,7 +540,7 @@ impl Participant {
                 .iter()
                 .filter(|member| member.host.address != *own && member.standing != Standing::Leaving);
             let mut neighbours: Vec<RemoteHost> = others.map(|member| member.host.clone()).collect();
-            // Those of Weft 0.1.0 have a store in any case.
+            // A controller of Weft 0.1.0 always has a store.
             let has_store = |member: &&Member| {
                 member.host.controller && (member.details.is_member || member.details.level == 0)
             };
@@ -568,7 +571,7 @@ impl Participant {
         if changed {
             // At first, this host sees only itself.
             if let Some(fault) = self.mesh.control_fault().filter(|_| !is_new) {
-                tracing::warn!(fault, "the control store is not as it should be");
+                tracing::warn!(fault, "the control store has a problem");
             }
             self.mesh.providers().update_provider_locations();
         }

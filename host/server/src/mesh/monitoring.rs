@@ -1,4 +1,4 @@
-//! What monitoring needs of the lattice: which traces to retain, the clocks and builds of other hosts, NATS servers.
+//! Provides monitoring data about the lattice: traces to retain, the clocks and builds of hosts, and NATS servers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub struct LatticeMonitor<'a> {
 }
 
 impl LatticeMonitor<'_> {
-    /// Has all hosts retain the spans of these requests. If that fails, their traces lack those of other hosts.
+    /// Tells all hosts to retain the spans of these requests. If that fails, the traces lack the spans of other hosts.
     pub(crate) async fn announce_traces(self, roots: Vec<InvocationId>) {
         if let Some(joined) = self.mesh.joined.load_full() {
             let ids = roots.iter().flat_map(|root| root.0.to_be_bytes()).collect();
@@ -58,7 +58,7 @@ impl LatticeMonitor<'_> {
         }
     }
 
-    /// What another host knows about its environment, and how its clock differs beyond the time of the request.
+    /// Fetches another host's diagnostics, and computes the clock skew that the request's duration cannot explain.
     pub(crate) async fn facts_of(self, host: &str) -> Option<HostFacts> {
         let before = Timestamp::now().as_millisecond();
         let mut answer: Diagnostics = self
@@ -74,7 +74,7 @@ impl LatticeMonitor<'_> {
         })
     }
 
-    /// How far this host's clock is from that of the first controller.
+    /// The difference between this host's clock and the clock of the first running controller in the member list.
     pub(crate) async fn clock_skew(self) -> Option<Duration> {
         let members = self.mesh.members();
         let first = members.iter().find(|member| {

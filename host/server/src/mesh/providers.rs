@@ -1,7 +1,7 @@
-//! Providers of other hosts that this one uses, and its own that others use.
+//! Connects this host to remote providers, and serves this host's providers to other hosts.
 //!
-//! Owns how they are reached: one that stores its data on one host is there ([`super::homes`]), an external one is the
-//! process that serves its subject. It must not know what a backend does.
+//! A provider with an embedded backend is called at its home ([`super::homes`]). An external provider is called on its
+//! NATS subject. Locations are updated whenever the member list changes. This module must not know what a backend does.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -33,9 +33,9 @@ pub(crate) enum ProviderLocation {
 /// The providers that this host uses or serves.
 #[derive(Default)]
 pub(super) struct Providers {
-    /// Those of others that this host uses, for as long as it holds them.
+    /// The remote providers that this host uses. An entry is removed after its `RemoteUse` is dropped.
     used: Mutex<Vec<(Weak<RemoteUse>, Remote, ProviderLocation)>>,
-    /// Those of this host, by their full names.
+    /// The providers that this host serves, by full name.
     served: ArcSwap<HashMap<String, ServedProvider>>,
 }
 
@@ -48,18 +48,19 @@ pub struct ServedProvider {
     pub record: Arc<ProviderRecord>,
 }
 
-/// The name by which hosts call the store that a provider's data is copied to, or was. Its host may have the old store too,
-/// on another backend, which has the provider's own name until then.
+/// The name under which hosts call the target store of a migration. The target needs a distinct name, because the same
+/// host may still serve the old store, on another backend, under the provider's name.
 pub(crate) fn store_name(provider: &str, backend: &str) -> String {
     format!("{provider}~{backend}")
 }
 
 impl ServedProvider {
-    /// Whether `caller` may use it: an actor of another app must be allowed to. A caller that is not an actor is a
-    /// host, which calls for itself, or whose version checks this before it calls and names itself.
+    /// Checks that `caller` may use the provider. An actor of another app needs permission. Any other caller is a host,
+    /// which either calls on its own behalf, or runs a version that checks the permission before calling and sends the
+    /// host's name.
     ///
     /// # Errors
-    /// If not; the text says what would allow it.
+    /// Returns a failure that explains how to grant the permission.
     pub(crate) fn may_be_used_by(&self, caller: &str) -> Result<(), Failure> {
         match caller.parse::<ActorName>() {
             Ok(actor) if !self.record.allows(&actor.app_name()) => {
@@ -78,10 +79,10 @@ pub struct SharedProviders<'a> {
 }
 
 impl SharedProviders<'_> {
-    /// A provider that is elsewhere; with `is_target` the store that its data is copied to.
+    /// Connects to a remote provider or, with `is_target`, to the target store of the provider's migration.
     ///
     /// # Errors
-    /// If this host has not joined yet, as text for people.
+    /// Returns a message if this host has not joined yet.
     pub(crate) fn use_provider(
         self,
         record: &ProviderRecord,
@@ -92,7 +93,7 @@ impl SharedProviders<'_> {
             .mesh
             .joined
             .load_full()
-            .ok_or("it is on another host, and this one has not joined the lattice yet")?;
+            .ok_or("the provider is on another host, and this host has not joined the lattice yet")?;
         let name = &record.name;
         let store = store_name(name.name(), &record.backend);
         let own = if is_target { &store } else { name.name() };

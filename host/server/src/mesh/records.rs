@@ -1,7 +1,7 @@
 //! The copy of the control store on a host that is not the controller.
 //!
-//! Owns the file that stores the copy, so that a host which starts without the others serves what it served before, and
-//! the calls that keep the copy up to date.
+//! The host long-polls a controller for changes, and writes the copy to a file shortly after each change. A host that
+//! restarts while the other hosts are unreachable serves the records from that file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -47,11 +47,13 @@ pub const API: &str = "weft:host/api@1.0.0";
 
 /// Asks for the address of the host that answers.
 pub const ADDRESS: &str = "weft:host/address@1.0.0";
-/// A namespace and a target in it, to ask any host for its address: each receives tools' requests for all namespaces.
+/// A namespace and a target for asking any host for its address. Every host receives tools' requests for all
+/// namespaces.
 pub const ANY_NAMESPACE: &str = "default";
 pub const ANY_TARGET: &str = "default/weft/api";
 
-/// How long a call waits for records that its caller may have and this host not yet: changes take some milliseconds.
+/// How long a denied call waits for this host's records to catch up with the caller's. Changes arrive within
+/// milliseconds.
 const STALE_RECORDS_WAIT: Duration = Duration::from_millis(500);
 /// How often a waiting call checks the records.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -83,7 +85,7 @@ pub struct HostService {
     pub api: OnceLock<Api>,
 }
 
-/// A handle that [`Service`] is implemented for, as a call outlives the borrow.
+/// A handle that implements [`Service`]. It holds an `Arc`, because a call outlives the borrow of the service.
 #[derive(Clone)]
 pub struct HostServiceHandle(pub Arc<HostService>);
 
@@ -92,7 +94,7 @@ impl Service for HostServiceHandle {
         let running = self.0.tasks.tracker.token();
         let answer = AssertUnwindSafe(self.0.clone().answer(invocation)).catch_unwind();
         // The panic hook has logged the panic by then.
-        let broken = || Failure::started(FailureKind::Unavailable, "the host failed at this call");
+        let broken = || Failure::started(FailureKind::Unavailable, "the host panicked while handling this call");
         answer
             .map(move |answered| {
                 drop(running);
@@ -113,7 +115,8 @@ impl Service for HostServiceHandle {
 }
 
 impl HostService {
-    /// Each kind of call has a future of its own: one for all would be as large as the largest.
+    /// Dispatches a call. Each kind of call is boxed separately, because a shared future would be as large as the
+    /// largest kind.
     fn answer(self: Arc<Self>, invocation: Invocation) -> BoxFuture<'static, Result<Bytes, Failure>> {
         if let Err(denied) = permissions::check(invocation.origin, &invocation.caller, &invocation.interface)
         {
@@ -141,7 +144,7 @@ impl HostService {
         }
     }
 
-    /// A drain does not wait for a change that may not come.
+    /// Handles a watch of keys. A drain cancels the watch, because the awaited change may never come.
     async fn watch(self: Arc<Self>, invocation: Invocation) -> Result<Bytes, Failure> {
         let answered = self.drain.run_until_cancelled(self.provider(invocation)).await;
         answered.unwrap_or_else(|| {
@@ -163,8 +166,8 @@ impl HostService {
             let detail = "this host does not have the control store".to_owned();
             return Err(refused(FailureKind::NotFound, detail));
         }
-        // A host with records notices that these are of another store. One without would take the empty store for
-        // complete.
+        // A host with records notices that they come from another store. A host without records would accept the empty
+        // store as complete, so its request is rejected.
         let has_none =
             RecordsRequest::decode(&invocation.body).is_ok_and(|asked| asked.copy.index == Index(0));
         if has_none && let Some(reason) = self.mesh.records().empty_store_fault() {
@@ -379,8 +382,8 @@ impl HostService {
     }
 }
 
-/// Whether `caller` may call an actor: one of another app must be allowed to, according to this host's records. A
-/// caller that is not an actor is an operator or a trigger, whose rights are checked where its requests enter.
+/// Checks that `caller` may call `target`. An actor of another app needs permission in this host's records. Any other
+/// caller is an operator or a trigger, whose permissions are checked where the request enters the lattice.
 fn may_call(target: &ActorState, caller: &str) -> Result<(), Failure> {
     if caller.starts_with(target.actor.info.name.app_prefix()) {
         return Ok(());
@@ -394,7 +397,8 @@ fn may_call(target: &ActorState, caller: &str) -> Result<(), Failure> {
     }
 }
 
-/// Repeats `look` for a moment while it denies: the caller has checked this too, and may have newer records.
+/// Retries `look` briefly while it denies the call, because the caller passed the same check and may have newer
+/// records.
 async fn retry_while_denied<T>(
     deadline: tokio::time::Instant,
     look: impl Fn() -> Result<T, Failure>,

@@ -22,7 +22,7 @@ pub struct LatticeSettings {
     pub labels: BTreeMap<String, String>,
     /// Whether this host has the control store.
     pub controller: bool,
-    /// How many controllers have to be there before the first one makes a store.
+    /// How many controllers must be running before the first controller creates a store.
     pub bootstrap_expect: usize,
 }
 

@@ -23,7 +23,7 @@ use crate::mesh::homes::home_record;
 /// How long to wait until this host has read what was written.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the start of a migration waits for that of another app.
+/// How long the start of a migration waits while another app's migration is starting.
 const BEGIN_WAIT: Duration = Duration::from_secs(30);
 
 /// A migration was not started, or not cancelled. Nothing was changed.
@@ -57,30 +57,30 @@ pub(crate) enum BeginError {
         "the data of {0} is being migrated to {1} already: wait for its end, or cancel it with `weft provider cancel`"
     )]
     Running(ProviderName, String),
-    /// All hosts reach it.
-    #[error("{0} is on {1}, which all hosts reach: there is no host to move its data to")]
+    /// The provider's data is on a server that every host connects to.
+    #[error("{0} is on {1}, which every host connects to directly, so it cannot be moved to a host")]
     Shared(ProviderName, String),
     /// No provider has this name.
     #[error("the provider {0} is not deployed")]
     Unknown(ProviderName),
-    /// The host is not there.
+    /// The host is not in the lattice.
     #[error("{0}")]
     UnknownHost(String),
     /// There are no other hosts.
-    #[error("this host is in no lattice: there are no other hosts to move data to")]
+    #[error("this host is not in a lattice, so there are no other hosts to move data to")]
     NoLattice,
     /// No host can have the data.
     #[error("the data of {0} can't be stored as wanted: {1}")]
     NoHome(ProviderName, String),
-    /// Its data can be copied.
+    /// The current home is running, so the data could be copied.
     #[error(
-        "{1}, the host of {0}, is there: leave out --no-copy to copy the data, or add --force to leave it behind"
+        "{1}, the host of {0}, is running: leave out --no-copy to copy the data, or add --force to leave it behind"
     )]
     HomeIsThere(ProviderName, HostName),
-    /// Its data can't be copied.
+    /// The current home is unreachable, so the data cannot be copied.
     #[error(
-        "{1}, which has the data of {0}, can't be reached: start it again; if it is lost for good, have {2} take its place with \
-         a backup or an empty store, by --no-copy"
+        "{1}, which has the data of {0}, can't be reached: start it again; if it is permanently lost, restore a backup \
+         on {2}, or use --no-copy to continue there without the data"
     )]
     HomeIsAway(ProviderName, HostName, HostName),
     /// There is nothing to cancel.
@@ -97,12 +97,12 @@ pub(crate) enum BeginError {
     Commit(#[from] CommitError),
 }
 
-/// What an operator decides about a migration.
+/// The operator's options for a migration.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct MigrationOptions {
     /// Whether data that the new backend has is overwritten.
     pub replace: bool,
-    /// Whether it goes on without hosts that can't be reached.
+    /// Whether the migration continues without unreachable hosts.
     pub force: bool,
     /// Whether parts of a database that are not copied may stay behind.
     pub leave_behind: bool,
@@ -127,9 +127,9 @@ impl Beginning {
 }
 
 impl Migrator {
-    /// Starts to migrate the data of each provider whose store is not the one in `manifest`. A migration that runs to the
-    /// same backend continues, and `options` apply to it from then on. `deploy` has the components and the options with which
-    /// the manifest will be deployed afterwards; nothing begins if that would be refused.
+    /// Starts to migrate each provider whose store differs from the store in `manifest`. A running migration to the
+    /// same backend continues, and `options` apply to it from then on. `deploy` contains the components and options of
+    /// the deploy that will follow. No migration starts if that deploy would be rejected.
     ///
     /// # Errors
     /// [`BeginError`]; none was started.
@@ -195,7 +195,7 @@ impl Migrator {
             config: provider.config.clone(),
             host: self.new_home(provider, &record)?,
         };
-        // One with another capability is a different provider under the same name.
+        // A provider with another capability is a different provider under the same name.
         if record.capability != provider.capability || self.here(&record) == to {
             return Ok(None);
         }
@@ -289,7 +289,8 @@ impl Migrator {
         self.commit(beginning).await
     }
 
-    /// Has a provider use what `host` has of its data, or an empty store, without copying anything.
+    /// Makes `host` the provider's home without copying data. The provider uses the files that are already on `host`,
+    /// or an empty store.
     ///
     /// # Errors
     /// [`BeginError`]; nothing was changed.
@@ -326,14 +327,15 @@ impl Migrator {
         let write = Transaction::by(by)
             .expect(&provider_key, Expected::Modified(stored.modified))
             .expect(&migration_key, expected)
-            // As each change of an app does: of two concurrent ones, only one succeeds.
+            // Rewrite the app's record, like every change of an app, so that only one of two concurrent changes
+            // succeeds.
             .expect(&app_key, Expected::Modified(app.modified))
             .put(&app_key, app.value)
             .put(&provider_key, encode(&moved))
-            // Its schedule begins again, which protects the backups of the previous store for a while.
+            // Restart the backup schedule, which protects the backups of the previous store for a while.
             .delete(key::backup(name))
             .put(key::home(name), encode(&home_record(name, host)));
-        let message = format!("{} is on {host}, with the data that this host has", name.name());
+        let message = format!("{} moved to {host} without copying its data", name.name());
         let write = with_event(write, "provider", Some(&name.app_name()), &message);
         self.control.commit(write).await?;
         Ok(())
@@ -375,10 +377,10 @@ impl Migrator {
         Ok(Some(chosen))
     }
 
-    /// A provider whose data is on one host, and its entry.
+    /// Reads the record and the entry of a provider that is about to move to `host`.
     ///
     /// # Errors
-    /// If it is another one, or if `host` can't have its data.
+    /// If the provider's backend is not embedded, or if `host` cannot be its home.
     async fn on_one_host(
         &self,
         name: &ProviderName,
@@ -470,7 +472,8 @@ impl Migrator {
         Ok(moves)
     }
 
-    /// Cancels a migration: the provider stays where it is. What was copied stays in the new backend.
+    /// Cancels a migration. The provider keeps its old store, and the data that was already copied stays in the new
+    /// backend.
     ///
     /// # Errors
     /// [`BeginError`]; the migration continues.

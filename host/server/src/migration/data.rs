@@ -20,7 +20,7 @@ use crate::copy::{ROUNDS_MAX, objects};
 
 /// How long a new backend may take to respond before the migration fails.
 const CHECK_WAIT: Duration = Duration::from_secs(15);
-/// The most keys that are left to be copied while writes are paused: that takes some milliseconds.
+/// A round with at most this many keys is the last before writes are paused. Copying that many takes milliseconds.
 const PAUSED_KEYS_MAX: usize = 200;
 
 /// The old and the new store.
@@ -140,7 +140,8 @@ impl Migrator {
         Ok(())
     }
 
-    /// Checks that the new backend can take the data, and that it has none of `scopes` unless that may be replaced.
+    /// Checks that the new backend can store the data, and that it has no data in `scopes` unless `--replace` was
+    /// given.
     async fn check_is_unused(&self, record: &MigrationRecord, scopes: &[Scope]) -> Result<(), DriveError> {
         let used = match self.stores(&record.provider)? {
             Stores::Keys(from, to) => {
@@ -169,7 +170,7 @@ impl Migrator {
         }
     }
 
-    /// The scopes to copy. Those that were linked after the migration was checked are checked now.
+    /// Returns the scopes to copy, and checks any scope that was linked after the migration's initial check.
     async fn checked_scopes(&self, record: &MigrationRecord) -> Result<Vec<Scope>, DriveError> {
         let (name, scopes) = (&record.provider, self.scopes(&record.provider));
         if let Some(checked) = self.migrations.report(name).and_then(|report| report.scopes) {
@@ -187,8 +188,8 @@ impl Migrator {
         Ok(scopes)
     }
 
-    /// Copies everything. For keys and objects, then also copies what was written meanwhile, as long as that gets less:
-    /// if only this host writes, little is left to copy while writes are paused.
+    /// Copies all data. If only this host writes keys or objects, it then copies the tracked writes in rounds until few
+    /// are left, which keeps the pause short.
     pub(super) async fn copy(&self, record: &MigrationRecord, pass: &mut Pass) -> Result<(), DriveError> {
         let name = &record.provider;
         // A leader of an older version may have checked this migration.
@@ -262,8 +263,8 @@ impl Migrator {
             without_triggers(to).await?
         };
         let (from, to) = both_tables(&from, &to)?;
-        // Statements whose callers have gone may still run. Another host with the database waited for them when it paused
-        // writes.
+        // Wait for abandoned statements, which may still write. If the database is on another host, that host already
+        // waited for them when it paused writes.
         if self.other_home(&record.from).is_none() {
             from.fence().await?;
         }

@@ -10,8 +10,8 @@ use crate::backup::PeerJob;
 use crate::mesh::KNOWS_BACKUPS;
 
 impl Migrator {
-    /// Returns whether the file is copied. Otherwise its rows or keys are, which older hosts understand and which needs no
-    /// free space on the old host.
+    /// Returns whether the store is copied as a file. Otherwise, its rows or keys are copied, which older hosts support
+    /// and which needs no free space on the old host.
     pub(super) async fn copies_file(&self, record: &MigrationRecord) -> Result<bool, DriveError> {
         let is_one_file = record.from.backend == record.to.backend
             && matches!(record.to.backend.as_str(), "sqlite" | "redb");
@@ -39,7 +39,7 @@ impl Migrator {
         }))
     }
 
-    /// Has the new host fetch what it lacks of the file. If `install`, the file becomes the new store.
+    /// Tells the new host to fetch the missing blocks of the file. With `install`, the file then becomes the new store.
     pub(super) async fn fetch_file(&self, record: &MigrationRecord, install: bool) -> Result<(), DriveError> {
         let request = FetchFile {
             provider: record.provider.to_string(),

@@ -10,14 +10,14 @@ use super::Migrator;
 use crate::mesh::{Member, Mesh};
 
 impl Migrator {
-    /// Whether every host that is there has applied a commit of the control store.
+    /// Whether every running host has applied the commit `index`.
     pub(super) async fn is_applied(&self, index: Index) -> bool {
         let own = self.progress.borrow().applied >= index;
         let Some(mesh) = self.mesh.as_ref().filter(|_| own) else {
             return own;
         };
         if mesh.fault().is_some() {
-            // No host is seen, which does not mean that there is none.
+            // The member list may be incomplete, so unseen hosts may still be writing.
             return false;
         }
         let (address, members) = (mesh.address(), mesh.members());
@@ -31,7 +31,8 @@ impl Migrator {
         join_all(asked).await.into_iter().all(|has| has)
     }
 
-    /// Whether the host with the new store has opened it: until then, it may serve the provider as other hosts see it.
+    /// Checks that the target host has opened the new store. Until then, calls to that host may not reach the new
+    /// store.
     pub(super) async fn has_target(&self, record: &MigrationRecord, index: Index) -> Result<(), String> {
         let (Some(mesh), Some(host)) = (&self.mesh, &record.to.host) else {
             return Ok(());

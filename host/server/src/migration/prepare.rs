@@ -18,7 +18,7 @@ use crate::deploy::DeployOptions;
 use crate::desired::Desired;
 use crate::secret::opened::redacted;
 
-/// The most things that a refusal lists.
+/// The maximum number of items that an error lists.
 const LISTED_MAX: usize = 20;
 
 /// A provider for which a manifest has another backend, or other options.
@@ -115,7 +115,8 @@ impl Migrator {
         {
             return is_same;
         }
-        // If this says that they differ, the driver asks the stores again and copies nothing until they answer.
+        // A wrong "different" is safe here, because the driver asks the stores again and copies nothing until they
+        // answer.
         from.has_same_data(&wanted.to)
     }
 

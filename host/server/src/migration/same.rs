@@ -1,7 +1,7 @@
 //! Finds out whether two stores are the same one, by writing a marker to one and looking for it in the other.
 //!
-//! Configuration cannot answer this: a new password, another host name or a proxy name the same store in other words. A
-//! copy from a store into itself would delete its data.
+//! Comparing configurations is not enough, because a new password, another host name or a proxy can lead to the same
+//! store. A copy from a store into itself would delete its data.
 
 use std::time::Duration;
 
@@ -126,7 +126,8 @@ async fn has_same_tables(known: &dyn Sql, new: &dyn Sql, id: u64) -> Result<bool
     found
 }
 
-/// Advisory locks belong to a database, so a lock that both want shows that they share it.
+/// Advisory locks are scoped to a database, so a conflict on one lock proves that both connections use the same
+/// database.
 async fn has_same_locks(known: &dyn Sql, new: &dyn Sql, id: u64) -> Result<bool, SqlError> {
     let lock = format!("SELECT pg_try_advisory_xact_lock({id}), current_schema()::text");
     let mut holding = new.begin(None).await?;

@@ -19,7 +19,7 @@ use crate::deploy::schema::{TIME_MAX, migration};
 use crate::desired::Desired;
 use crate::mesh::KNOWS_BACKUPS;
 
-/// What a migration has to know about the schema migrations of its deploy.
+/// The result of checking a deploy's schema migrations before its data is copied.
 #[derive(Debug, Default)]
 pub(super) struct Prepared {
     /// Whether files have created the tables of the new database.
@@ -78,8 +78,8 @@ impl Migrator {
         if let Some(mesh) = &self.mesh {
             mesh.check_level_from(KNOWS_BACKUPS, "schema migrations for another dialect")?;
         }
-        // A file that has not run in the old database may change rows, so it has to wait for them. If no name is in the
-        // history, the files can only be taken as a description of the same schema.
+        // A file that has not run in the old database may change rows, so it must run after the copy. If the history
+        // contains none of the names, all files are assumed to describe the existing schema.
         let known = files.iter().rposition(|file| history.contains(&file.name));
         let (first, later) = files.split_at(known.map_or(files.len(), |last| last + 1));
         let lacking = history
@@ -135,7 +135,8 @@ impl Migrator {
     }
 }
 
-/// Whether `files` put a name of the SQLite database `from` in quotes that has capital letters. Postgres then keeps them.
+/// Whether `files` quote a table or column name of the SQLite database `from` that contains capital letters. Postgres
+/// preserves the case of quoted names.
 async fn quotes_capitals(from: &dyn SqlTables, files: &[Migration]) -> Result<bool, String> {
     let schema = from.schema().await.map_err(|error| error_chain(&error))?;
     let names = schema.tables.iter().flat_map(|table| {

@@ -1,8 +1,8 @@
 //! Copies tables from one database to another.
 //!
-//! Owns the comparison of two databases by key and content: a repeated copy writes only what differs, and deletes what
-//! only the new one has. It can't be known which rows a statement changes, so everything is compared again while writes
-//! are paused; earlier copies make that short. It must not know why anything is copied.
+//! The copy compares both databases by key and content. It writes only rows that differ, and deletes rows that exist
+//! only in the new database. The host cannot tell which rows a statement changes, so all rows are compared again while
+//! writes are paused. The earlier copy keeps that pause short. This module must not know why anything is copied.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,8 +17,8 @@ use crate::copy::keys::Copied;
 /// Rows that are compared at once.
 const PAGE_LEN: usize = 250;
 
-/// The tables that are copied, those that others refer to first. If the new database `keeps_history`, the history of
-/// schema migrations is not among them.
+/// Returns the tables to copy, with referenced tables first. With `keeps_history`, the table with the history of schema
+/// migrations is omitted.
 ///
 /// # Errors
 /// [`TablesError::Refused`] names what can't be created in the new database.
@@ -47,7 +47,7 @@ pub(super) async fn first_with_rows(database: &dyn SqlTables) -> Result<Option<S
     Ok(None)
 }
 
-/// Checks whether the tables of `from` can be created in `to`, and returns one that already has rows there, if any.
+/// Checks that the tables of `from` can be created in `to`, and returns a table that already has rows in `to`, if any.
 ///
 /// # Errors
 /// [`TablesError`]
@@ -66,8 +66,8 @@ pub(crate) async fn first_in_use(
     Ok(None)
 }
 
-/// Makes the tables of `to` equal to those of `from`, while these are in use. Rows that conflict with others for now,
-/// and tables without a key, are left for [`copy_while_paused`].
+/// Copies the tables of `from` to `to` while `from` is in use. Rows that temporarily violate a constraint, and tables
+/// without a key, are left for [`copy_while_paused`].
 ///
 /// # Errors
 /// [`TablesError`]; what was copied stays.
@@ -88,7 +88,7 @@ pub(crate) async fn copy_while_used(
     .await
 }
 
-/// The same, while writes are paused. Both databases then have the same rows.
+/// Copies the tables of `from` to `to` while writes are paused. Both databases then contain the same rows.
 ///
 /// # Errors
 /// [`TablesError`]; what was copied stays.

@@ -11,7 +11,7 @@ use weft_capabilities::sql::tables::{Dialect, Kind, Schema, Table};
 use weft_capabilities::sql::{Executed, Rows, SqlError, SqlTransaction, SqlValue};
 use weft_capabilities::{Sql, SqlTables, TablesError};
 
-/// Queries that return, for each trigger, the statement that switches it off and the one that switches it on.
+/// Queries that return two statements for each trigger: the first disables the trigger, and the second enables it.
 const OF_SQLITE: &str = r#"SELECT 'DROP TRIGGER "' || replace(name, '"', '""') || '"', sql
     FROM sqlite_schema WHERE type = 'trigger' ORDER BY rowid"#;
 const OF_POSTGRES: &str = "SELECT format('ALTER TABLE %I DISABLE TRIGGER %I', c.relname, t.tgname),

@@ -29,7 +29,7 @@ pub(super) fn check_are_kept(
     Ok(())
 }
 
-/// What a column of the type `declared` would drop of `value`.
+/// Names the part of `value` that a column of the type `declared` would lose.
 fn lost_part(declared: &str, value: &SqlValue) -> Option<&'static str> {
     let arguments = declared.split(['(', ')']).nth(1);
     let digits = arguments.and_then(|arguments| arguments.rsplit(',').next()?.trim().parse::<usize>().ok());

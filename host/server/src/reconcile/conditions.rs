@@ -1,4 +1,4 @@
-//! The conditions of a host: what the reconciler could not apply, and what does not work at the moment.
+//! Finds the conditions that arise between the reconciler's rounds, such as an unreachable host or provider.
 
 use std::sync::{Arc, Weak};
 
@@ -18,8 +18,8 @@ pub(super) struct LiveConditions {
 }
 
 impl ConditionSource for LiveConditions {
-    /// Reports faults of the lattice, actors whose hosts are not there or do not run them yet, exceeded quotas, processes
-    /// of providers that do not run, and providers whose host is not there or that do not respond, with each link to them.
+    /// Reports lattice faults, unplaced and pending actors, failing backups, exceeded quotas, stopped provider
+    /// processes, unreachable homes, and unresponsive providers with each link to them.
     fn current(&self, progress: &Progress) -> Vec<Condition> {
         let mut conditions = Vec::new();
         let mesh = self.mesh.as_ref().and_then(Weak::upgrade);
@@ -34,7 +34,7 @@ impl ConditionSource for LiveConditions {
         if let Some(since) = progress.desired.plans.values().map(|plan| plan.at).max()
             && let Some(Err(reason)) = mesh
                 .as_ref()
-                .map(|mesh| mesh.check_level("`placement`, and runs every actor"))
+                .map(|mesh| mesh.check_level("`placement`, so it runs every actor"))
         {
             conditions.push(Condition {
                 app: None,
@@ -52,8 +52,8 @@ impl ConditionSource for LiveConditions {
                 app: Some(name.app_name()),
                 subject: format!("actor {name}"),
                 reason: format!(
-                    "it is placed on {}, and does not run there yet: it is called where it runs; the log there says why, if it \
-                     takes long",
+                    "it is placed on {}, and does not run there yet: calls go to the hosts that already run it; if \
+                     this persists, check the log of the new host",
                     hosts.join(", ")
                 ),
                 since: pending_hosts.since,
@@ -147,8 +147,8 @@ impl ConditionSource for LiveConditions {
                 app: Some(name.app_name()),
                 subject: format!("actor {name}"),
                 reason: format!(
-                    "no host is there that it is placed on ({}), so it runs nowhere: start one of them, or place it on one \
-                     that `weft get hosts` shows",
+                    "none of the hosts that it is placed on ({}) is available, so it runs nowhere: start one of them, \
+                     or place it on a host that `weft get hosts` shows",
                     hosts.join(", ")
                 ),
                 since,
@@ -164,7 +164,7 @@ fn backup_conditions(progress: &Progress) -> impl Iterator<Item = Condition> {
     let now = seconds_now();
     progress.desired.scheduled_backups().filter_map(move |(policy, record)| {
         let last = record.last.as_ref().and_then(|last| Timestamp::from_second(last.at.try_into().ok()?).ok());
-        let last = last.map_or_else(|| "there is no backup yet".to_owned(), |at| format!("the last backup is of {at}"));
+        let last = last.map_or_else(|| "there is no backup yet".to_owned(), |at| format!("the last backup was at {at}"));
         let (reason, since) = match &record.failure {
             Some(failure) => (format!("it fails, and {last}: {}", failure.reason), failure.since),
             None => (

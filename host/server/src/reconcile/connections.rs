@@ -1,6 +1,7 @@
 //! Limits the connections to servers that the providers of a namespace may have together.
 //!
-//! Owns the sum. Open providers stay open: a quota that is lowered keeps new ones out, and is reported as a condition.
+//! Lowering a quota does not close open providers. It prevents new providers from opening, and is reported as a
+//! condition.
 
 use weft_compose::ProviderName;
 use weft_compose::record::ProviderRecord;
@@ -9,7 +10,7 @@ use weft_runtime::provider::connections;
 use super::{NewCondition, Reconciler};
 
 impl Reconciler {
-    /// Why a provider can't be opened in addition to the open ones of its namespace, if so.
+    /// Returns the reason if opening the provider would exceed its namespace's quota of connections.
     pub(super) fn too_many_connections(&self, record: &ProviderRecord) -> Option<String> {
         let namespace = record.name.namespace();
         let max = self.quotas.get(namespace)?.record().connections?;
@@ -17,8 +18,8 @@ impl Reconciler {
         let others = self.connections_of(namespace, Some(&record.name));
         (own > 0 && others + own > max).then(|| {
             format!(
-                "it needs {own} connections, and of the {max} that the quota of {namespace} gives each host {others} are \
-                 taken: lower its `connections`, or give more by `weft quota put`"
+                "it needs {own} connections, but the quota of {namespace} allows {max} on each host and {others} are \
+                 taken: lower its `connections`, or raise the quota with `weft quota put`"
             )
         })
     }
@@ -45,7 +46,7 @@ impl Reconciler {
                     subject: format!("quota {namespace}"),
                     reason: format!(
                         "its providers may have {open} connections on this host, and their quota is {max}: lower their \
-                         `connections`, or give more by `weft quota put`"
+                         `connections`, or raise the quota with `weft quota put`"
                     ),
                 });
             }

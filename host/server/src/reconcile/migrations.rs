@@ -1,9 +1,10 @@
 //! A host's part in migrating a provider's data to another backend.
 //!
-//! Owns how a migration's record (weft_compose::migration) is applied to the gate that wraps the provider: it tracks
-//! writes, pauses them, copies what was tracked, and switches. The host that drives the migration relies on what this
-//! one reports as applied, so nothing is reported before it is done. If the store is on another host, that one does
-//! everything except the switch.
+//! Every provider is wrapped in a *gate*. This module applies the current step of a migration's record
+//! ([`weft_compose::migration`]) to that gate: it tracks writes, pauses them, copies the tracked writes, and switches
+//! to the new store. The leader advances when every host reports the step as applied, so a host must not report a step
+//! before it has completed it. If the store is on another host, that host does the tracking, pausing and copying, and
+//! this host only switches.
 
 use std::sync::Arc;
 
@@ -27,10 +28,10 @@ const UNSUPPORTED: &str =
     "only the data of key-value, SQL and blob stores can be migrated, each to its own kind";
 
 const OVERFLOW: &str = "more was written than could be tracked";
-const TOO_MUCH: &str = "what was written meanwhile was too much to copy while writes wait";
+const TOO_MUCH: &str = "too much was written during the copy to catch up while writes are paused";
 
-/// Whether a migration has switched the provider to this new record, which is handled unlike a plain change. `target`
-/// is the backend that data was migrated to, if it is open here.
+/// Whether the change from `open` to `record` is the switch of a migration, which is handled differently from an
+/// ordinary change. `target` is the migration's target, if it is open on this host.
 pub(super) fn is_switch(
     desired: &Desired,
     open: &ProviderRecord,
@@ -77,7 +78,8 @@ async fn drain_keys(gate: &key_value::Gate, target: &key_value::Gate) -> Result<
     copied.inspect_err(|_| gate.restore_tracked(tracked))
 }
 
-/// The same for objects and containers.
+/// Copies the objects and containers that the gate has tracked, while writes are paused. If that fails, they stay
+/// tracked.
 async fn drain_objects(gate: &blob_store::Gate, target: &blob_store::Gate) -> Result<(), String> {
     let tracked = gate.take_tracked();
     let (old, new) = (gate.store(), target.store());
@@ -92,8 +94,8 @@ async fn drain_objects(gate: &blob_store::Gate, target: &blob_store::Gate) -> Re
     copied.inspect_err(|_| gate.restore_tracked(tracked))
 }
 
-/// Waits for statements whose callers have gone, since they may still write. Only the host with the database can do that
-/// while its writes are paused.
+/// Waits for abandoned statements, because they may still write. Only the host with the database can do that while its
+/// writes are paused.
 async fn end_orphans(database: &dyn Sql) -> Result<(), String> {
     let Some(tables) = database.tables() else {
         return Ok(());
@@ -198,7 +200,7 @@ impl Reconciler {
                 }
             }
             Step::Draining => {
-                // First, since this host may have just started.
+                // Pause writes first, because this host may have just started and missed the previous step.
                 if !gate.pause_writes().await {
                     return Err(writes_running());
                 }
@@ -255,7 +257,7 @@ impl Reconciler {
             has_files(&wanted.backend) && is_same_store(self.mesh.as_deref(), open, &wanted)
         };
         if self.retiring.iter().any(is_it) {
-            return Err("the store that was here before is still being read".to_owned());
+            return Err("the previous store on this host is still being read".to_owned());
         }
         let used = self.secrets.of_provider(&wanted)?;
         let new_path = data_path(&wanted, &self.provider_folder).filter(|path| !path.exists());

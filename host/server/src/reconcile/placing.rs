@@ -1,8 +1,8 @@
-//! Which hosts get the calls of placed actors.
+//! Decides which hosts receive an actor's calls while its placement changes.
 //!
-//! Owns the transition from one placement to the next. A host on which an actor was placed gets its calls once it
-//! reports that it runs the actor. Until one does, calls go to where the actor ran before, and it keeps running there.
-//! Each calling host asks for itself: heartbeats would report it a second later.
+//! A newly placed host receives calls only after it reports that it runs the actor. Until one of the new hosts does,
+//! calls go to the old hosts, which keep running the actor. Each calling host polls the new hosts directly, because
+//! heartbeats would report the change a second later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,11 +79,12 @@ impl PlacementTracker {
         let mut before = std::mem::take(&mut self.actors);
         for (actor, wanted) in &desired.placements {
             if !desired.actors.contains_key(actor) {
-                // Only a revision that is being rolled out has it, and gets no calls before it runs everywhere.
+                // The actor exists only in a revision that is being rolled out, which gets no calls until it runs
+                // everywhere.
                 continue;
             }
             let placed = before.remove(actor).unwrap_or_else(|| TrackedActor {
-                // A new actor ran nowhere before, any other one everywhere.
+                // A new actor ran nowhere before. An existing actor without a placement ran on every host.
                 hosts: (!applied.actors.contains_key(actor)).then(|| wanted.clone()),
                 // For placements from before this host's start, it is not known where the actor ran before.
                 running: if self.has_read_placements {
@@ -113,8 +114,8 @@ impl PlacementTracker {
         self.actors.get(actor).and_then(|placed| placed.hosts.clone())
     }
 
-    /// Whether a host keeps running an actor that is not placed there: the hosts of its placement do not serve it yet,
-    /// or only for less than [`OLD_PLACEMENT_GRACE`].
+    /// Whether this host must keep running an actor that is placed elsewhere, because the new hosts do not serve it yet
+    /// or have served it for less than [`OLD_PLACEMENT_GRACE`].
     pub(super) fn keeps_running(&self, actor: &ActorName) -> bool {
         let placed = self.actors.get(actor);
         placed.is_some_and(|placed| {
@@ -131,7 +132,7 @@ impl PlacementTracker {
             .is_some_and(|placed| placed.since.is_some())
     }
 
-    /// Actors that present hosts of their placement do not run yet.
+    /// The actors that are placed on a running host that does not run them yet.
     pub(super) fn pending_hosts(&self) -> BTreeMap<ActorName, PendingHosts> {
         let pending_hosts = self
             .actors
@@ -142,8 +143,9 @@ impl PlacementTracker {
             .collect()
     }
 
-    /// Waits until another host runs an actor that it did not run, or until this one may stop an actor in `displaced`,
-    /// which are those that run here and are placed elsewhere. Waits forever if there is nothing to wait for.
+    /// Waits until another host starts to run a pending actor, or until this host may stop an actor in `displaced`.
+    /// `displaced` lists the actors that run here but are placed elsewhere. Never returns if there is nothing to wait
+    /// for.
     pub(super) async fn changed(&mut self, mesh: Option<&Mesh>, displaced: &[ActorName]) {
         let since = |actor: &ActorName| self.actors.get(actor).and_then(|placed| placed.since);
         let until = displaced
@@ -199,8 +201,8 @@ impl TrackedActor {
         !self.pending_hosts.hosts.is_empty()
     }
 
-    /// Applies the current placement. `runs` returns `None` for a host that is not there, and else whether the host is
-    /// known to run the actor without having been asked.
+    /// Applies the current placement. `runs` returns `None` for a host that is not in the lattice. For any other host,
+    /// it returns whether the host is known to run the actor without being polled.
     fn with_placement(
         self,
         wanted: &Arc<BTreeSet<HostName>>,
@@ -215,7 +217,7 @@ impl TrackedActor {
             match runs(host) {
                 Some(known) if known || has_reported => serves = true,
                 Some(_) => drop(pending_hosts.insert(host.clone())),
-                // It gets calls once it is there.
+                // The host receives calls as soon as it joins.
                 None => {}
             }
         }

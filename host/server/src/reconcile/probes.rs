@@ -11,7 +11,8 @@ use weft_lattice::envelope::FailureKind;
 use crate::ingress::invoker::{Invoker, Purpose};
 use crate::progress::{CanaryStatus, Probes};
 
-/// How often a probe may fail, within some seconds: a provider that is new may have to connect first.
+/// The number of failures after which a probe gives up. Retries span a few seconds, because a new provider may have to
+/// connect first.
 const FAILURES_MAX: usize = 5;
 /// The first pause after a probe that did not pass; it doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(200);

@@ -1,7 +1,7 @@
-//! This host's part in rollouts: it loads the new revision beside the current one, and has it probed.
+//! Loads the new revision of a rollout beside the current revision on this host, and starts its probes.
 //!
-//! Hosts learn of the end of a rollout at different moments, and calls that have begun go on. So the revision that has
-//! ended stays for a while, for calls of other hosts that name it.
+//! Hosts learn at different moments that a rollout has ended, and running calls continue. The replaced or aborted
+//! revision therefore stays loaded for a while, for calls from other hosts that name it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::progress::CanaryStatus;
 
 /// How long a revision that has ended stays beyond the longest timeout of its actors: by then all hosts know of its end.
 const ENDED_GRACE: Duration = Duration::from_secs(5);
-/// The most ended revisions of one app that stay, as each holds its components.
+/// The maximum number of ended revisions that stay loaded for one app, because each holds its components.
 const ENDED_MAX: usize = 8;
 
 /// The revisions that run beside the current ones.

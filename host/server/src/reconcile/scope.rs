@@ -8,8 +8,8 @@ use weft_compose::record::LinkRecord;
 
 use crate::desired::Desired;
 
-/// The links of an actor, and those of them that go to an app which does not allow the actor's own. These are replaced
-/// by removed links, so that no less specific link is used instead.
+/// Returns an actor's effective links, and the links that are denied because the target's app does not allow the
+/// actor's app. A denied link is replaced with a removed link, so that a less specific link is not used instead.
 pub(super) fn allowed_links<'d>(
     desired: &Desired,
     actor: &ActorName,

@@ -79,7 +79,7 @@ impl Reconciler {
         state
     }
 
-    /// Adds the revisions that are being rolled out, and those that have just ended.
+    /// Adds the revisions that are being rolled out or have just ended.
     fn add_rollouts(
         &self,
         state: &mut State,
@@ -94,7 +94,7 @@ impl Reconciler {
             }
         }
         for (_, revision) in &self.rollouts.ended {
-            // What it lacks has been removed on purpose.
+            // Discard the conditions, because anything that an ended revision lacks was removed on purpose.
             self.add_revision(state, desired, revision, current, &mut Vec::new());
         }
         for (app, running) in &self.rollouts.canaries {
@@ -140,7 +140,8 @@ impl Reconciler {
         }
     }
 
-    /// Adds the actors of a revision, linked to each other and to the `current` ones of other apps. Returns them.
+    /// Adds the actors of a revision, linked to each other and to the `current` actors of other apps. Returns the added
+    /// actors.
     fn add_revision(
         &self,
         state: &mut State,
@@ -253,7 +254,8 @@ impl Reconciler {
         }
     }
 
-    /// An actor on other hosts; `None` outside of a lattice. `here` is the same one on this host.
+    /// Returns the handle for calling an actor on other hosts, or `None` outside a lattice. `here` is the local actor,
+    /// if this host runs it too.
     fn remote(
         &self,
         record: &ActorRecord,
@@ -278,8 +280,9 @@ impl Reconciler {
     }
 }
 
-/// The current revision of an app, if calls to other hosts must name it: those may be a moment ahead or behind at the end
-/// of a rollout. Each has both revisions then, which is not so after a deploy without a rollout.
+/// Returns an app's current revision if calls to other hosts must name it. At the end of a rollout, other hosts may be
+/// briefly ahead or behind, but each has both revisions loaded. After a deploy without a rollout, a host has only one
+/// revision, so calls do not name it.
 fn revision_to_name(desired: &Desired, app: &AppName) -> Option<u64> {
     let (rollout, current) = (desired.rollouts.get(app)?, desired.apps.get(app)?.revision);
     let is_named = match rollout.phase {

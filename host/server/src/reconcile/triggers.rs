@@ -1,4 +1,4 @@
-//! Selects the event triggers that run on this host: those of the actors that run here.
+//! Starts and stops the subscriptions and watches of the actors that run on this host.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
