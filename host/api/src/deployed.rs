@@ -72,7 +72,7 @@ pub struct Actor {
     pub name: String,
     /// Deployed revision of the actor.
     pub revision: u64,
-    /// The sender that deployed the app.
+    /// Names of the hosts that the actor is placed on; null if it runs on every host.
     pub placed_on: Option<Vec<String>>,
     /// Whether the planner chose these hosts, and not an operator.
     #[serde(default)]

@@ -1,11 +1,11 @@
 //! Runs the processes of external providers on this host.
 //!
-//! Owns when a process runs, its environment, and its restarts: a process that ends is started again after a growing
-//! pause, and one that ends repeatedly is a condition. An operator must allow this: `--allow-commands` names the folder
-//! whose programs manifests may name. Without it, no manifest starts anything.
+//! One task per provider starts the process and restarts it, with exponential backoff, whenever it exits. A crash loop
+//! is reported as a condition. Manifests can only name programs in the folder that the operator gives with
+//! `--allow-commands`; without that flag, nothing is started.
 //!
-//! Between this host and a program runs `weft supervise` ([`child`]), which ends the program when this host ends,
-//! whatever the cause. [`secrets`] opens the secrets in its environment.
+//! Each program runs under `weft supervise` ([`child`]), which stops the program when this host exits for any reason.
+//! [`secrets`] decrypts the secrets in the program's environment.
 
 pub mod child;
 mod lines;
@@ -45,15 +45,16 @@ use crate::secret::opened::FILE_CHECK_INTERVAL;
 /// processes of many hosts don't start together.
 const RESTART_PAUSE_MIN: Duration = Duration::from_millis(500);
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// A process that has run this long has started well: its next pause is the shortest, and its condition ends.
+/// After a process has run this long, its restart backoff is reset and its condition is cleared.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// A process that ends this often within [`STABLE_AFTER`] is in a crash loop.
 const CRASH_LOOP_ENDS: usize = 5;
-/// How much longer than the program its supervisor may take to end.
+/// Extra time for the supervisor to exit, beyond the time that its program gets.
 const STOP_MARGIN: Duration = Duration::from_secs(1);
-/// How long a process's output is read after its end: other processes may hold its pipes.
+/// How long output is still read after a process exits. The limit is needed because its children may keep the pipes
+/// open.
 const LAST_OUTPUT_WAIT: Duration = Duration::from_millis(200);
-/// What is logged when a process gets new values.
+/// The log message for a restart that is caused by a changed secret.
 const SECRET_RENEWED: &str = "a secret of a provider's process has a new value: restarting the process";
 /// Variables that a process inherits from this host's environment.
 const INHERITED_VARIABLES: &[&str] = &["PATH", "LANG", "TZ"];
@@ -108,7 +109,7 @@ struct StatusDetails {
     last_ends: VecDeque<Instant>,
     /// Whether it is in a crash loop.
     is_crash_loop: bool,
-    /// Why it does not run as it should, and since when, in seconds since 1970.
+    /// The reason for the process's condition, and when the condition began, in seconds since 1970.
     last_error: Option<(String, u64)>,
 }
 
@@ -117,7 +118,7 @@ impl ProcessStatus {
         self.0.lock()
     }
 
-    /// Notes that it was started, as the process `pid`.
+    /// Records that the process was started with the id `pid`.
     fn started(&self, pid: Option<u32>) {
         let mut details = self.details();
         details.pid = pid;
@@ -126,24 +127,24 @@ impl ProcessStatus {
         }
     }
 
-    /// Notes that it has run for [`STABLE_AFTER`].
+    /// Records that the process has run for [`STABLE_AFTER`].
     fn mark_stable(&self) {
         let mut details = self.details();
         details.is_crash_loop = false;
         details.last_error = None;
     }
 
-    /// Notes that it was ended to be started with new secrets.
+    /// Records that the process was stopped in order to restart it with new secrets.
     fn renewed(&self) {
         self.details().pid = None;
     }
 
-    /// Notes that it can't be started.
+    /// Records that the process could not be started.
     fn refused(&self, reason: String) {
         self.details().set_error(reason);
     }
 
-    /// Notes that it has ended.
+    /// Records that the process has exited, and detects a crash loop.
     fn ended(&self, exit: &str, at: Instant) {
         let mut details = self.details();
         details.pid = None;
@@ -191,7 +192,7 @@ impl ProviderProcesses {
             host,
             lattice,
             executable,
-            // Absolute, as processes have another working directory.
+            // The path must be absolute, because the processes run in a different working directory.
             folder: folder.map(|folder| std::path::absolute(&folder).unwrap_or(folder)),
             vault,
             processes: Mutex::default(),
@@ -311,7 +312,7 @@ impl ProviderProcesses {
         reports.collect()
     }
 
-    /// The file of a program, and the folder in which an operator has put it.
+    /// Returns the path of `program` and the folder of allowed programs that contains it.
     fn program(&self, program: &str) -> Result<(PathBuf, &Path), String> {
         let folder = self.folder.as_deref().ok_or_else(|| {
             "this host starts no processes: start it with --allow-commands DIR, where DIR has the programs that \
@@ -330,7 +331,7 @@ impl ProviderProcesses {
         }
     }
 
-    /// The environment of a process, without what its manifest adds.
+    /// Returns the base environment of a process, before the variables from the manifest are added.
     fn environment(&self, name: &ProviderName, folder: &Path) -> BTreeMap<String, String> {
         let passed_on = INHERITED_VARIABLES
             .iter()
@@ -437,7 +438,7 @@ impl ProcessTask {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            // A group of its own, so that all that it starts can be ended with it.
+            // A separate process group lets the host kill the process together with its children.
             .process_group(0);
         let child = supervisor
             .spawn()
@@ -475,8 +476,8 @@ impl ProcessTask {
         }
     }
 
-    /// Waits for the end of a process. Ends it when it should stop, or when a file of a secret has a new value. Returns
-    /// how it ended, and whether that was for a new value.
+    /// Waits for a process to exit, and stops it if it is no longer wanted or a secret file has changed. Returns a
+    /// description of the exit, and whether a changed secret caused it.
     async fn wait_for_end(&self, mut child: Child, secrets: &SecretValues) -> (String, bool) {
         let group = child.id();
         // Closing this makes the supervisor end the program; the death of this host closes it too.

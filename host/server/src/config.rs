@@ -1,7 +1,7 @@
 //! The configuration of a host.
 //!
-//! Owns the settings after `weft up` has read flags and environment, and the checks that need more than one of them.
-//! All faults are reported at once.
+//! This module defines the settings that `weft up` reads from flags and the environment, and the checks that involve
+//! several settings. All errors are reported at once.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,16 +29,16 @@ pub struct Deployment {
     pub files: BTreeMap<String, ComponentBytes>,
     /// Its schema migrations.
     pub migrations: SchemaFiles,
-    /// The name that records have for who deployed it.
+    /// The sender that the records name as the app's deployer.
     pub by: &'static str,
 }
 
-/// What a host is for. It decides how compiled code is cached; the code is the same.
+/// The purpose of a host. It determines how compiled code is cached, but does not affect the code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// Components are compiled as a whole, and shared with the user's other hosts.
+    /// Components are compiled as a whole, and the code is shared with the user's other hosts.
     Service,
-    /// Components are shared likewise, and so are their functions.
+    /// Compiled components are shared with the user's other hosts, and so are individual compiled functions.
     Test,
     /// Each component is soon replaced by the next build: few are retained, and only their functions are shared.
     Development,
@@ -65,7 +65,7 @@ pub struct Config {
     pub admin: Option<SocketAddr>,
     /// Networks whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
-    /// Whether requests of guests go through the proxies of this process too.
+    /// Whether outgoing requests of guests also use the HTTP proxies that are configured for this process.
     pub proxy_guests: bool,
     /// Networks whose clients may name the revision that they get during a rollout.
     pub preview_from: Vec<IpNet>,
@@ -73,19 +73,19 @@ pub struct Config {
     pub capacity_target: u8,
     /// Limits on clients.
     pub ingress: IngressLimits,
-    /// What the host is for.
+    /// The purpose of the host.
     pub purpose: Purpose,
     /// The engine's profile.
     pub profile: Profile,
-    /// Most instances that may be live at once, if fewer than the kernel grants.
+    /// Maximum number of live instances. It applies only if it is below the number that the kernel allows.
     pub instances: Option<u32>,
     /// Whether used instances are restored where that is possible, instead of creating new ones.
     pub restore: bool,
     /// A component that was not called for this long is unloaded until its next call.
     pub unload_after: Duration,
-    /// Most components that may be loaded at once, if fewer than the kernel leaves room for.
+    /// Maximum number of loaded components. It applies only if it is below the number that the kernel allows.
     pub components_loaded: Option<usize>,
-    /// Most bytes of stored components that no record names.
+    /// Maximum total size in bytes of stored components that no record refers to.
     pub artifact_bytes: u64,
     /// The file of root keys, if it is not the one in the data folder.
     pub root_key: Option<PathBuf>,
@@ -93,26 +93,26 @@ pub struct Config {
     pub secret_files: Option<PathBuf>,
     /// How long requests are accepted after SIGTERM, while `/ready` returns 503.
     pub shutdown_delay: Duration,
-    /// How long running requests may continue after that.
+    /// How long running requests may continue after `shutdown_delay`.
     pub drain_timeout: Duration,
     /// The lattice to join, if any.
     pub lattice: Option<LatticeSettings>,
     /// The folder of programs that manifests may start on this host; without it, they can't start any.
     pub commands: Option<PathBuf>,
-    /// The host's name in the lattice, if it is not to be the one in its data folder.
+    /// The host's name in the lattice. The default is the name stored in the data folder.
     pub name: Option<HostName>,
 }
 
-/// All faults of a configuration, one sentence each.
+/// All errors in a configuration, one sentence each.
 #[derive(Debug, thiserror::Error)]
 #[error("the configuration has {} fault(s):\n{}", .0.len(), .0.iter().map(|fault| format!("  - {fault}")).collect::<Vec<_>>().join("\n"))]
 pub struct ConfigError(pub Vec<String>);
 
 impl Config {
-    /// Checks what can't be checked while a single flag is read.
+    /// Validates the settings, including combinations of flags.
     ///
     /// # Errors
-    /// All faults at once.
+    /// Returns all errors at once.
     pub fn check(&self) -> Result<(), ConfigError> {
         let mut faults = Vec::new();
         let mut fault = |wrong: bool, text: String| {

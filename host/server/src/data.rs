@@ -41,7 +41,7 @@ pub struct DataDir {
     _lock: File,
 }
 
-/// Why a data folder can't be used. Every text names the folder and what to do.
+/// Why a data folder can't be used. Every message names the folder and a remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum DataError {
     /// The folder or a file in it can't be made, read or written.
@@ -49,7 +49,7 @@ pub enum DataError {
     Io {
         /// The data folder.
         path: PathBuf,
-        /// The failed act.
+        /// The operation that failed.
         act: &'static str,
         /// The file within the folder.
         file: String,
@@ -89,8 +89,8 @@ fn holder(pid: Option<u32>) -> String {
     pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default()
 }
 
-/// A path of `socket` that fits into an address, however deep its folder is. The returned file must be held until the
-/// socket is bound or connected.
+/// Returns a path to `socket` that fits into a unix socket address, even if the real path is too long. The returned
+/// file must stay open until the socket is bound or connected.
 ///
 /// # Errors
 /// If the folder can't be opened, or if the path is too long for a system other than Linux.
@@ -115,7 +115,8 @@ impl DataDir {
         Self::open_as(path, None)
     }
 
-    /// The same for a host that is to be called `name`. The first use of a folder fixes its host's name.
+    /// Like [`Self::open`], but checks that the folder belongs to the host `name`. The first use of a folder sets the
+    /// host's name permanently.
     ///
     /// # Errors
     /// See [`DataError`].
@@ -184,7 +185,7 @@ impl DataDir {
         &self.host_id
     }
 
-    /// The same as a name.
+    /// Returns [`Self::host_id`] as a validated [`HostName`].
     ///
     /// # Errors
     /// If the file was written by hand, and is not a valid name.
@@ -192,7 +193,7 @@ impl DataDir {
         self.host_id.parse()
     }
 
-    /// The key that authenticates what only this host may have written.
+    /// The key that authenticates files written by this host, such as cached machine code.
     pub fn host_key(&self) -> &[u8; 32] {
         &self.host_key
     }
@@ -297,7 +298,7 @@ fn take_lock(path: &Path) -> Result<File, DataError> {
         .map_err(io_error)?;
     match lock.try_lock() {
         Ok(()) => {
-            // For the error message of the next process that tries.
+            // Record the pid, so that another process that finds the folder locked can name this process in its error.
             lock.set_len(0)
                 .and_then(|()| write!(lock, "{}", std::process::id()))
                 .map_err(io_error)?;

@@ -1,8 +1,11 @@
 //! Deploys apps, and changes links, placements and quotas.
 //!
-//! Owns the checks that need the components (does a target export what is imported, with the same types) and writes
-//! records. It changes nothing that runs: [`crate::reconcile`] applies the records. Secrets are not part of an app's
-//! records; `secrets` writes them.
+//! A deploy loads the components and checks that each link's target exports the imported interface with the same types.
+//! It then plans a change from the current records, runs schema migrations, and commits the change in one transaction.
+//! After a conflict with a concurrent change, it plans again.
+//!
+//! This module only writes records; [`crate::reconcile`] applies them to the running host. Secrets are not part of an
+//! app's records, and the submodule `secrets` writes them.
 
 pub mod check;
 mod history;
@@ -56,8 +59,8 @@ use crate::locks::Locks;
 use crate::mesh::Mesh;
 use crate::progress::{Condition, Progress};
 
-/// How often a change is planned again because of a concurrent one. Each attempt sees a later state, so more than a few
-/// mean a writer that never stops.
+/// Maximum number of attempts to commit a change that conflicts with concurrent changes. Each attempt sees a later
+/// state, so repeated conflicts indicate a writer that never stops.
 const TRIES_MAX: usize = 5;
 /// How long this host may take to apply a change. Components are compiled before, so they only have to be loaded.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -80,7 +83,7 @@ pub struct Deployer {
     mesh: Option<Arc<Mesh>>,
     pub(crate) invoker: Invoker,
     databases: Databases,
-    /// Deploys share the lock of their app, and the start of a migration takes it alone.
+    /// One lock per app. Deploys take it in shared mode, and the start of a data migration takes it exclusively.
     locks: Arc<Locks<AppName, RwLock<()>>>,
 }
 
@@ -153,7 +156,7 @@ impl Deployer {
         by: &str,
     ) -> Result<Deployed, DeployError> {
         let components = self.load(manifest, files, &BTreeMap::new()).await?;
-        // The host does not serve yet, so no revision has calls to lose.
+        // Skip the rollout, because the host is not serving yet and no calls can fail.
         let options = DeployOptions {
             immediate: true,
             migrations,
@@ -162,8 +165,8 @@ impl Deployer {
         self.deploy_loaded(manifest, components, by, options).await
     }
 
-    /// Deploys an app whose components are all stored already: `digests` has those of the actors whose component the
-    /// manifest names by path.
+    /// Deploys an app whose components are already stored. `digests` identifies the components that the manifest refers
+    /// to by path, keyed by actor name.
     ///
     /// # Errors
     /// As [`Self::deploy`].
@@ -178,7 +181,7 @@ impl Deployer {
         self.deploy_loaded(manifest, components, by, options).await
     }
 
-    /// Holds `components` until the reconciler has loaded them.
+    /// Deploys an app whose components are loaded. Keeps `components` alive until the reconciler has loaded them too.
     async fn deploy_loaded(
         &self,
         declared: &Manifest,
@@ -276,7 +279,7 @@ impl Deployer {
         Ok(deployed)
     }
 
-    /// The hosts for the data of providers that are new, by the providers' names in the app.
+    /// Chooses a home for each provider that needs one and has none yet. The keys are the providers' names in the app.
     async fn new_homes(
         &self,
         manifest: &Manifest,
@@ -299,7 +302,8 @@ impl Deployer {
             let before = desired.homes.get(&provider.name.value).map(|home| &home.host);
             let is_deployed = desired.providers.contains_key(&provider.name.value);
             let chosen = match before {
-                // The files of a provider that was deleted are still there.
+                // A deleted provider leaves its files behind, so it returns to its previous home when it is deployed
+                // again.
                 Some(before) if !is_deployed => {
                     mesh.homes().check_home_is_known(before).map(|()| before.clone())
                 }
@@ -319,7 +323,7 @@ impl Deployer {
         faults.finish(Some(homes)).map_err(DeployError::Faults)
     }
 
-    /// Deletes an app's records. What its providers stored stays on disk.
+    /// Deletes an app's records. The data of its providers stays on disk.
     ///
     /// # Errors
     /// [`DeployError`]; nothing was changed.
@@ -385,8 +389,8 @@ impl Deployer {
         Ok(change.summary.0.iter().map(ToString::to_string).collect())
     }
 
-    /// Plans a change of `app` from the store's current records and writes it, again if there was a concurrent change.
-    /// Then waits until this host has applied it.
+    /// Plans a change to `app` from the current records and commits it, retrying after a conflict. Then waits until
+    /// this host has applied the change.
     async fn write(
         &self,
         app: &AppName,
@@ -396,7 +400,7 @@ impl Deployer {
         self.write_new(app, by, false, plan).await
     }
 
-    /// The same. If the change `is_revision`, the one that it replaces is retained.
+    /// Like [`Self::write`], but if `is_revision` is set, first retains the replaced revision for rollbacks.
     async fn write_new(
         &self,
         app: &AppName,
@@ -410,14 +414,14 @@ impl Deployer {
             if change.is_empty() {
                 return Ok(self.wait_until_applied(index, &change).await);
             }
-            // Again after a conflict, as it may be another one.
+            // Retain on every attempt, because a conflicting change may have replaced the current revision.
             let warning = match is_revision && change.rollout.is_none() {
                 true => self.retain(app, by).await?,
                 false => None,
             };
             match self.commit(&change, Some(app), by).await {
                 Ok(index) => {
-                    // The summary must be one line, as logs are processed by line.
+                    // The summary must be one line, because logs are processed line by line.
                     let summary = change.summary.to_string().replace('\n', "; ");
                     tracing::info!(app = app.as_str(), by, %index, summary, "deployment changed");
                     let mut deployed = self.wait_until_applied(index, &change).await;
@@ -430,7 +434,8 @@ impl Deployer {
         }
     }
 
-    /// Writes a change that is about no app, and waits until this host has applied it. It was planned at `read_at`.
+    /// Commits a change that belongs to no app, without retrying, and waits until this host has applied it. `read_at`
+    /// is the index at which the change was planned.
     async fn write_once(&self, change: &Change, read_at: Index, by: &str) -> Result<Deployed, DeployError> {
         let index = match change.is_empty() {
             true => read_at,
@@ -454,7 +459,7 @@ impl Deployer {
         committed
     }
 
-    /// The current desired state: usually the known one with few changes.
+    /// Returns the current desired state. Usually this only applies recent changes to the reconciler's last state.
     pub(crate) async fn desired(&self) -> Result<Arc<Desired>, ReadError> {
         // Other controllers may have made changes that this one has not applied yet.
         self.control.sync().await?;
@@ -473,7 +478,7 @@ impl Deployer {
         Deployed::new(index, change, self.conditions_at(index).await)
     }
 
-    /// What this host could not apply of the records as of `index`.
+    /// Waits until this host has applied `index`, and returns its conditions. A timeout is reported as a condition.
     async fn conditions_at(&self, index: Index) -> Vec<Condition> {
         let mut progress = self.progress.clone();
         let reached = progress.wait_for(|progress| progress.applied >= index);
@@ -527,7 +532,7 @@ impl Deployer {
         Ok(loaded)
     }
 
-    /// An artifact from its bytes, or by its digest; `None` if it can't be had.
+    /// Stores `file` as an artifact, or else looks up `digest`. Returns `None` if the artifact is not available.
     async fn artifact(
         &self,
         file: Option<ComponentBytes>,
@@ -622,8 +627,8 @@ async fn planned<T>(
     Ok((plan(&current, &foreign)?, index))
 }
 
-/// Refuses a deploy that was checked while a migration ran, if the provider has switched to another backend since. The deploy
-/// would take it back to the old one, which lacks the newest writes.
+/// Rejects a deploy if a migration switched one of its providers to a new backend after the deploy was checked. The
+/// deploy would switch the provider back to the old backend, which lacks the newest writes.
 fn refuse_after_switch(checked: &Desired, current: &CurrentApp) -> Result<(), DeployError> {
     for Stored { record: now, .. } in current.providers.values() {
         let migration = checked
@@ -715,8 +720,8 @@ fn with_digest(mut change: Change, app: &AppName, digest: &str) -> Result<Change
     Ok(change)
 }
 
-/// The change if `by` deploys an unchanged app that was created from a component file: the app gets a new author, so
-/// that it is no longer [retired](Deployer::retire).
+/// Returns the change for when `by` deploys an unchanged app that was created from a component file. The change sets a
+/// new author, so that the app is no longer [retired](Deployer::retire).
 fn author_change(current: &CurrentApp, by: &str) -> Change {
     let mut change = Change::default();
     if let Some(Stored { revision, record }) = &current.app
@@ -753,7 +758,7 @@ fn pins(desired: &Desired) -> Pins {
     }
     for record in desired.revisions.values().chain(desired.canary_parts.values()) {
         let (app, revision) = (&record.app, &record.revision);
-        // Those of a deleted app are left over, and those of the last revision have been counted by actor.
+        // Skip leftover revisions of deleted apps. Also skip the previous revision, whose components were pinned above.
         let Some(deployed) = desired.apps.get(app) else {
             continue;
         };
@@ -801,7 +806,7 @@ fn transaction(change: &Change, by: &str) -> Transaction {
     transaction
 }
 
-/// Serves a bare component below its name, because another app has its route.
+/// Routes each actor of `manifest` at `/NAME`. This is used for a bare component whose route belongs to another app.
 pub fn below_name(manifest: &mut Manifest) {
     for declared in &mut manifest.triggers {
         if let Trigger::Route(route) = &mut declared.trigger {

@@ -1,7 +1,7 @@
-//! Events: who changed what, and what the lattice did by itself.
+//! Events: the log of changes by operators and of automatic actions of the lattice.
 //!
-//! An event is written in the transaction of its change, so there is none without the other. Owns their keys, and how many
-//! are retained.
+//! An event is normally written in the same transaction as its change, so the two are committed together. This module
+//! defines the keys of events and how many events are retained.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +17,15 @@ use weft_lattice::control::{
 
 use crate::mesh::seconds_now;
 
-/// The author of what the lattice does by itself.
+/// The author of automatic actions.
 pub(crate) const BY_LATTICE: &str = "weft";
-/// How many events are retained: a megabyte or two on each controller, all of which a list reads.
+/// Number of retained events. They take a megabyte or two on each controller, and every listing reads all of them.
 const EVENTS_MAX: usize = 5_000;
 /// The longest message, in characters.
 const MESSAGE_LEN_MAX: usize = 1_000;
-/// What follows the sender of a rollback.
+/// Separates the sender of a rollback from the target revision in `by`.
 pub(crate) const ROLLBACK: &str = ", rollback to revision ";
-/// How long an event has a mark, in seconds.
+/// How long an event stays in [`Marks`], in seconds.
 const MARKED_S: u64 = 3_600;
 
 /// The times of recent events, for metrics.
@@ -62,7 +62,8 @@ impl Marks {
     }
 }
 
-/// Adds an event to a transaction, whose sender is its author. One that is at a limit of the store goes without.
+/// Adds an event to `transaction`, with the transaction's sender as the author. The event is omitted if it would make
+/// the transaction exceed a limit of the store.
 pub(crate) fn with_event(
     transaction: Transaction,
     kind: &str,
@@ -89,7 +90,8 @@ pub(crate) fn with_event(
     transaction
 }
 
-/// The same for the summary of a change. Its last line says what the change is about, and comes first.
+/// Like [`with_event`], but builds the event from the summary of a change. The summary's last line names the main
+/// object, so it determines the event's kind and comes first in the message.
 pub(crate) fn with_summary(transaction: Transaction, app: Option<&AppName>, summary: &Diff) -> Transaction {
     let Some((main, rest)) = summary.0.split_last() else {
         return transaction;
@@ -99,7 +101,7 @@ pub(crate) fn with_summary(transaction: Transaction, app: Option<&AppName>, summ
     with_event(transaction, kind, app, &lines.join("; "))
 }
 
-/// Records what was done without a transaction. A failure is only logged, as it has been done anyway.
+/// Records an action that has no transaction. A failure is only logged, because the action has already happened.
 pub(crate) async fn record(
     control: &dyn ControlStore,
     by: &str,
@@ -115,7 +117,8 @@ pub(crate) async fn record(
     }
 }
 
-/// The entries of the journal below `prefix`, and an index up to which none is missing. The store may change meanwhile.
+/// Reads the journal entries below `prefix`, and returns an index up to which they are complete. The store may change
+/// during the read.
 pub(crate) async fn read(control: &dyn ControlStore, prefix: &str) -> Result<(Vec<Entry>, Index), ReadError> {
     let (mut entries, index) = control.range(prefix, None, RANGE_LEN_MAX).await?;
     while let Some(last) = entries.last() {
@@ -151,7 +154,7 @@ pub(crate) enum TrimError {
 /// Deletes the oldest events beyond [`EVENTS_MAX`].
 pub(crate) async fn trim(control: &dyn ControlStore) -> Result<(), TrimError> {
     let (mut entries, _) = read(control, EVENTS).await?;
-    // Not by their keys: a clock may have been wrong.
+    // Sort by commit index, because the timestamps in the keys may come from a wrong clock.
     entries.sort_by_key(|entry| entry.modified);
     Ok(delete(control, &entries[..entries.len().saturating_sub(EVENTS_MAX)]).await?)
 }

@@ -1,8 +1,8 @@
-//! The entry of calls from outside: HTTP requests, messages and key changes.
+//! The entry point of calls from outside: HTTP requests, messages and key changes.
 //!
-//! Owns the listeners, the connections, and the handling of a request until it reaches an actor. Must not know how a
-//! component runs beyond passing a [`weft_runtime::invocation::Call`]. Read [`listener`] for a connection's life,
-//! [`handler`] for a request's, [`invoke`] for the step into the guest, and [`triggers`] for messages and key changes.
+//! This module owns the listeners and connections, and handles a request until it reaches an actor. It must not depend
+//! on how a component runs, beyond passing a [`weft_runtime::invocation::Call`]. See [`listener`] for connections,
+//! [`handler`] for requests, [`invoke`] for the call into the guest, and [`triggers`] for messages and key changes.
 
 pub mod answer;
 pub mod body;
@@ -37,10 +37,10 @@ pub struct IngressLimits {
     pub head_bytes: usize,
     /// How long a client may leave sent data unread.
     pub write_stall: Duration,
-    /// Bytes a second that a client must send of a request's body of announced length, after
-    /// [`body_grace`](Self::body_grace), while it sends; 0 for no bound.
+    /// Minimum rate in bytes per second for a request body with an announced length; 0 for no minimum. It applies after
+    /// [`body_grace`](Self::body_grace), and pauses do not count.
     pub body_rate_min: u64,
-    /// How long a body may be slower.
+    /// How long a body may stay below the minimum rate.
     pub body_grace: Duration,
     /// How long a client may pause while it sends a request's body. Unlimited over HTTP/2, where silent clients are
     /// pinged.
@@ -58,7 +58,7 @@ impl Default for IngressLimits {
             idle_timeout: Duration::from_secs(620),
             head_bytes: 64 << 10,
             write_stall: Duration::from_secs(30),
-            // The value of Kestrel: slower than any modem, but faster than attackers who hold connections open.
+            // Kestrel's default. Any modem is faster, but attackers who hold connections open are slower.
             body_rate_min: 240,
             body_grace: Duration::from_secs(5),
             // Enough for a phone that changes between networks.

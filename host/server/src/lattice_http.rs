@@ -1,8 +1,8 @@
-//! Transfer of HTTP requests and their responses between hosts.
+//! Transfers HTTP requests and their responses between hosts.
 //!
-//! Owns which parts are transferred, and how. A short body that is complete soon is sent with its head, so that a plain
-//! request is two messages; any other is sent over the call's stream, piece by piece as the other side reads. It must
-//! not know what handles the requests.
+//! A short body that completes quickly is sent inline with its head, so that a simple request takes two messages. Any
+//! other body is sent in pieces over the call's stream, as fast as the other side reads. This module must not depend on
+//! how the requests are handled.
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ const TRAILERS: u8 = 1;
 /// Longest piece, in bytes. Each is buffered until it is complete.
 const PIECE_LEN_MAX: usize = 1 << 20;
 
-/// How long a body may take to be sent with its head: a guest that has its response ready has written it by then, and a
-/// delay this short is not noticed where a slow body follows the head.
+/// How long to wait for a body to complete so that it can be sent inline. A guest whose response is ready writes it
+/// within this time, and the delay is negligible for a slow body.
 const INLINE_BODY_WAIT: Duration = Duration::from_millis(5);
 
 /// A body that is transferred between hosts.
@@ -45,7 +45,7 @@ pub(crate) fn whole(bytes: Bytes) -> HostBody {
     Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// Sends `request` with `call`, which has all but the arguments and the stream, and returns the response.
+/// Sends `request` to another host and returns the response. This function fills in the body and the stream of `call`.
 ///
 /// # Errors
 /// If there is no response.
@@ -81,8 +81,8 @@ where
         let calling = reach.client.call(&reach.targets, call);
         match (rest, writer.take()) {
             (Some(body), Some(own)) => {
-                // The response may arrive before the request's end, which may depend on it. What is left of the
-                // request's body is then sent while the response is read.
+                // The response may arrive before the request body ends, and the client may even wait for it. The rest
+                // of the request body is then sent while the response is read.
                 let mut sending = Box::pin(send_body(own, body));
                 let mut calling = std::pin::pin!(calling);
                 tokio::select! {
@@ -175,7 +175,7 @@ pub(crate) fn response_of(head: &http::response::Parts, body: Option<Bytes>) -> 
     response.encode()
 }
 
-/// A body of which the first data, if it arrived soon, was read.
+/// A body whose first bytes have been read ahead, to find out whether it can be sent inline.
 pub(crate) struct PartialBody<B> {
     data: Bytes,
     trailers: Option<HeaderMap>,
@@ -200,7 +200,7 @@ where
         };
         match tokio::time::timeout(INLINE_BODY_WAIT, begun.fill()).await {
             Ok(Err(error)) => Err(error),
-            // What does not arrive soon is sent as it arrives.
+            // After the timeout, the rest of the body is streamed.
             Ok(Ok(())) | Err(_) => Ok(begun),
         }
     }
@@ -268,7 +268,7 @@ where
             return;
         }
     }
-    // A receiver that has stopped reading has what it needs.
+    // A failure is ignored, because it means that the receiver has stopped reading.
     let _ = writer.finish().await;
 }
 

@@ -1,5 +1,5 @@
-//! What a host measures from time to time, as it takes too long for a scrape or has to be remembered: samples of its
-//! calls, sizes of stores, its clock, NATS servers, the last events. [`readings`] reports them as metrics.
+//! Periodic measurements that are too slow for a scrape or need a history: call statistics, store sizes, clock skew,
+//! NATS servers and recent events. [`readings`] reports them as metrics.
 
 mod readings;
 
@@ -28,11 +28,11 @@ use crate::ingress::tls::Certificates;
 use crate::mesh::seconds_now;
 use crate::status::HostStatus;
 
-/// What is new is measured within this time.
+/// The interval at which new stores and events are picked up.
 const TICK: Duration = Duration::from_secs(5);
-/// After this many ticks, a minute, everything is measured again: that takes requests to servers.
+/// Everything is measured again only after this many ticks (a minute), because that requires requests to servers.
 const TICKS_PER_ROUND: u64 = 12;
-/// For this many rounds, errors of NATS are findings.
+/// NATS errors are reported by diagnostics for this many rounds.
 const RECENT_ROUNDS: usize = 15;
 /// Stores that are asked at once.
 const STORES_AT_ONCE: usize = 16;
@@ -54,7 +54,7 @@ struct Measured {
     stores: BTreeMap<ProviderName, Option<Usage>>,
     clock_skew: Option<Duration>,
     servers_heard: Option<usize>,
-    /// Of the last rounds, the newest first.
+    /// The NATS counters of recent rounds, newest first.
     nats: VecDeque<NatsFacts>,
     marks: Marks,
 }
@@ -78,7 +78,7 @@ impl Disk {
         })
     }
 
-    /// Without the blocks that are reserved for others, as `df` counts its percentage.
+    /// Returns the size without the reserved blocks, which is how `df` computes its percentage.
     fn size(self) -> u64 {
         self.used.saturating_add(self.available)
     }
@@ -118,7 +118,7 @@ impl Monitoring {
         tokio::join!(self.take_samples(), self.measure(), own_traces, other_traces);
     }
 
-    /// All hosts take their samples at the same times.
+    /// Takes a sample at each multiple of the step, so that the samples of all hosts line up.
     async fn take_samples(&self) {
         let (step_ms, now_ms) = (STEP_S * 1_000, || {
             Timestamp::now().as_millisecond().unsigned_abs()
@@ -188,7 +188,7 @@ impl Monitoring {
             return guard.usage().await;
         };
         let (file, disk) = (path.metadata().ok()?, Disk::of(&path)?);
-        // Adding up a folder may take minutes.
+        // For a folder, report the usage of the whole disk, because adding up its files may take minutes.
         let bytes = if file.is_dir() { disk.used } else { file.len() };
         Some(Usage {
             bytes,
@@ -211,7 +211,7 @@ impl Monitoring {
         Some(facts)
     }
 
-    /// What this host knows about its environment.
+    /// Returns this host's report about its environment, for diagnostics.
     pub(crate) fn facts(&self) -> HostFacts {
         let disk = Disk::of(&self.data);
         let certificates = self.certificates.iter().flat_map(|all| all.expiries());

@@ -1,8 +1,8 @@
-//! Handles panics of the host itself, which are always defects.
+//! Handles panics in the host, which are always bugs. A guest's trap is not a panic.
 //!
-//! Each panic is logged and counted. In a task of a connection or a call, it ends only that connection or call. In a
-//! part that the host needs and that nothing restarts, it ends the host with an exit code, after a drain: otherwise the
-//! host would keep running without new connections or new records. A guest's trap is no panic.
+//! Each panic is logged and counted. A panic in the task of a connection or a call ends only that connection or call. A
+//! panic in an essential task or thread, which nothing restarts, drains the host and makes it exit with an error.
+//! Otherwise the host would keep running without accepting connections or applying records.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic::{AssertUnwindSafe, PanicHookInfo};
@@ -15,7 +15,7 @@ use weft_observability::HostMetrics;
 /// Threads that the host needs: without them, guests would never be interrupted.
 const ESSENTIAL_THREADS: &[&str] = &["weft-epoch"];
 
-/// Static, as the panic hook is the process's.
+/// Cancelled when an essential part panics. It is static because the panic hook is global to the process.
 static FATAL: LazyLock<CancellationToken> = LazyLock::new(CancellationToken::new);
 
 /// Sets the process's panic hook. Must be called after telemetry has started, and before any other part of the host.
@@ -63,7 +63,7 @@ pub async fn fatal() {
 mod tests {
     use super::*;
 
-    /// A single test, as the panic hook is the process's.
+    /// All cases share one test, because the panic hook is global to the process.
     #[tokio::test]
     #[expect(clippy::panic, reason = "panics are what is tested")]
     async fn host_stops_only_if_an_essential_task_panics() {

@@ -1,7 +1,7 @@
 //! Secrets on a host: its root keys, and the values that are not stored in the lattice.
 //!
-//! Owns which sealed values this host can open, and which values of the environment and the disk may be read. It must
-//! not know what uses a secret; [`opened`] holds the open ones for the reconciler.
+//! The [`Vault`] decrypts sealed values, and restricts which files secrets can be read from. It must not depend on the
+//! users of a secret; [`opened`] holds the decrypted values for the reconciler.
 
 pub(crate) mod opened;
 
@@ -22,7 +22,7 @@ pub(crate) struct Vault {
     keys: ArcSwap<Keyring>,
 }
 
-/// Why a value is not available. No text contains a value.
+/// Why a secret's value is not available. No message contains a secret value.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecretError {
     /// It is not in the environment.
@@ -52,8 +52,8 @@ pub(crate) enum SecretError {
 }
 
 impl Vault {
-    /// Reads the root keys from `key_file`, or else from the data folder. A host without a lattice creates them there;
-    /// one in a lattice must be given the lattice's, and can open nothing before.
+    /// Reads the root keys from `key_file`, or by default from the data folder. A single host creates a missing default
+    /// file. A host in a lattice must be given the lattice's keys, and cannot decrypt secrets until then.
     ///
     /// # Errors
     /// [`KeyFileError`]
@@ -93,7 +93,7 @@ impl Vault {
         self.keys.load().newest().map(|key| key.recipient().clone())
     }
 
-    /// Opens a sealed value. If its key is unknown, reads the key file again (which blocks), as it may have been added.
+    /// Decrypts a sealed value. If the key is unknown, rereads the key file (which blocks) in case the key was added.
     ///
     /// # Errors
     /// [`SealError`]
@@ -165,7 +165,7 @@ impl Vault {
     }
 }
 
-/// Reads a file below a folder. Links within the folder are followed, as Kubernetes uses them to mount secrets.
+/// Reads a file below `folder`. Symlinks within the folder are followed, because Kubernetes mounts secrets with them.
 fn read_below(folder: &Path, path: &str) -> Result<Secret, SecretError> {
     let failed = |source| SecretError::File {
         path: path.to_owned(),

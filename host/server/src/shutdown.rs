@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// What the parts of a host wait on. Cheap to clone.
+/// The cancellation tokens and task trackers that coordinate a shutdown. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct Shutdown {
     /// Tasks that a drain waits for: connections and guests.

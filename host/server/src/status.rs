@@ -42,7 +42,7 @@ pub struct HostStatus {
     pub(crate) is_serving: Arc<AtomicBool>,
     /// The other hosts, if this one is in a lattice.
     pub(crate) mesh: Option<Arc<Mesh>>,
-    /// Its components, which know the engine.
+    /// The host's components, which also provide the engine.
     pub(crate) components: Arc<Components>,
 }
 
@@ -52,8 +52,8 @@ impl HostStatus {
         self.components.engine()
     }
 
-    /// Whether a load balancer may send requests here, or why not. Conditions of apps are no reason: a single broken
-    /// app would take every host out of service.
+    /// Returns whether a load balancer may send requests here, or why not. Conditions of apps are ignored, because a
+    /// single broken app would otherwise take every host out of service.
     pub(crate) fn readiness(&self) -> Result<(), &'static str> {
         if self.leaving.is_cancelled() {
             return Err("draining\n");

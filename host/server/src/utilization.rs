@@ -10,10 +10,10 @@ use weft_runtime::clock::process_cpu_time;
 /// Utilization is the average of this many samples, one each second: autoscalers ask every 15 s or so.
 const SAMPLES: u32 = 10;
 
-/// It is rounded to a multiple of this, in percent, as each change is sent to all hosts.
+/// Utilization is rounded to a multiple of this percentage, because each change is sent to all hosts.
 const STEP: f64 = 5.0;
 
-/// How busy this host is: its processors or its slots, whichever are used more. Clones share it.
+/// The host's utilization, which is the higher of its processor and slot utilization. Clones share the value.
 #[derive(Debug, Clone, Default)]
 pub struct Utilization(Arc<AtomicU8>);
 
@@ -22,7 +22,7 @@ impl Utilization {
         self.0.load(Relaxed)
     }
 
-    /// Measures it for as long as this is polled.
+    /// Measures the utilization until the future is dropped.
     pub(crate) async fn measure(self, slots: PoolSlots, cores: usize) {
         loop {
             let (started, used, mut of_slots) = (Instant::now(), process_cpu_time(), 0.0);

@@ -1,7 +1,7 @@
-//! `weft supervise`: a process between a host and a program, which ends the program when the host ends.
+//! `weft supervise`: a process between a host and a program, which stops the program when the host exits.
 //!
-//! A host that is killed can't notify anyone, but its end of a pipe closes, and this process reads the other end. It
-//! has its own process group, with the program and all that the program starts.
+//! A killed host cannot notify anyone, but the kernel closes the host's end of a pipe. The supervisor reads the other
+//! end as its stdin. It leads a separate process group, which contains the program and the program's children.
 
 use std::io::Read as _;
 use std::os::unix::process::ExitStatusExt as _;

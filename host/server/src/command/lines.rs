@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 /// Longest line, in bytes. The rest of a longer one is logged as the next line.
 const LINE_LEN_MAX: u64 = 8 << 10;
-/// Shortest line of a secret that is hidden by itself, in bytes: shorter ones occur everywhere.
+/// Minimum length in bytes for a single line of a secret to be redacted. Shorter lines would match everywhere.
 const HIDDEN_LINE_LEN_MIN: usize = 4;
 /// Lines that are logged per second. Those beyond are counted.
 const LINES_PER_S_MAX: u32 = 100;
@@ -50,7 +50,7 @@ pub(super) async fn log_output(
     }
 }
 
-/// Texts that are hidden in lines: secrets, as they are and as encoded in addresses, and each line of longer ones.
+/// Strings to redact from output: each secret, its URL-encoded form, and each line of a multi-line secret.
 struct Redactions(Vec<Zeroizing<String>>);
 
 impl Redactions {
@@ -62,7 +62,7 @@ impl Redactions {
             as_they_are.chain([encode_for_url(value)]).map(Zeroizing::new)
         });
         let mut texts: Vec<_> = texts.filter(|text| !text.is_empty()).collect();
-        // The longest first: one may be a part of another.
+        // Replace the longest first, because one secret may contain another.
         texts.sort_by_key(|text| std::cmp::Reverse(text.len()));
         Self(texts)
     }

@@ -18,7 +18,7 @@ use crate::secret::opened::{expanded, name_of, sources_of_command};
 /// The sealed secrets that the environment of a process refers to, without missing ones.
 pub(super) type Records = BTreeMap<SecretName, Arc<SecretRecord>>;
 
-/// The current records.
+/// Returns the current records of the secrets that the environment of `command` refers to.
 pub(super) fn records(desired: &Desired, app: &AppName, command: &CommandRecord) -> Records {
     let names = sources_of_command(command).filter_map(|source| name_of(app, &source));
     let there = names.filter_map(|name| {
@@ -28,8 +28,8 @@ pub(super) fn records(desired: &Desired, app: &AppName, command: &CommandRecord)
     there.collect()
 }
 
-/// Whether a secret has another version in `now`. One that was only sealed to another key does not count, and one that
-/// was deleted is missed at the next start.
+/// Whether any secret has a different version in `now`. Resealing to another key does not count. Deletion does not
+/// count either, and causes an error only at the next start.
 pub(super) fn is_renewed(before: &Records, now: &Records) -> bool {
     now.iter().any(|(name, record)| {
         let known = before.get(name).map(|known| known.version);
@@ -37,7 +37,7 @@ pub(super) fn is_renewed(before: &Records, now: &Records) -> bool {
     })
 }
 
-/// Whether values may change without a change of records.
+/// Whether any secret comes from a file, whose value can change without a change to the records.
 pub(super) fn has_files(used: &SecretValues) -> bool {
     used.keys().any(|source| matches!(source, SecretSource::File(_)))
 }
@@ -45,7 +45,7 @@ pub(super) fn has_files(used: &SecretValues) -> bool {
 /// Opens and reads the secrets that the environment refers to. Blocks.
 ///
 /// # Errors
-/// If one is not available; the text says which, and why.
+/// If a secret is not available. The message names the secret and the reason.
 pub(super) fn open(
     vault: &Vault,
     app: &AppName,

@@ -1,9 +1,10 @@
 //! Checks a manifest against its components.
 //!
-//! Owns the checks that need the components: each import that needs a link has one, targets export what is imported
-//! with the same types, and the actors of routes, subscriptions and watches export the handlers for requests, messages
-//! and key changes. A pure function of the manifest and the descriptions of its components, so that commands without a
-//! host report the same as a host.
+//! Each import that needs a link must have one. Each link's target must export the imported interface with the same
+//! types. The actors of routes, subscriptions and watches must export the matching handlers.
+//!
+//! The check is a pure function of the manifest and the component descriptions, so the CLI reports the same errors
+//! without a host.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +19,9 @@ use weft_runtime::link::check::exports;
 use crate::ingress::invoker;
 use crate::ingress::triggers::missing_export;
 
-/// What the check knows about an actor of another app.
+/// The available information about an actor of another app.
 pub enum OtherActor<'a> {
-    /// Nothing, as there is no host to ask.
+    /// Nothing is known, because there is no host to ask.
     Unknown,
     /// It is not deployed.
     Missing,

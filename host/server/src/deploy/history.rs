@@ -35,7 +35,7 @@ impl Deployer {
         let mut kept: Vec<_> = known.iter().filter_map(revision_of).collect();
         kept.dedup();
         kept.retain(|revision| records.first().is_none_or(|(_, own)| own.revision != *revision));
-        // Those of an app that was deleted count from 1 as well.
+        // A new app deletes all retained revisions, because a deleted app of the same name also numbered them from 1.
         let oldest = match records.first() {
             Some(_) => kept.iter().rev().nth(REVISIONS_MAX - 2).copied().unwrap_or(0),
             None => u64::MAX,
@@ -124,7 +124,7 @@ impl Deployer {
         let (current, previous) = deployed
             .transpose()?
             .map_or((u64::MAX, None), |app| (app.revision, app.previous));
-        // A deploy that failed may have retained the current one.
+        // A failed deploy may have retained the current revision, which is not a rollback target.
         revisions.retain(|number, _| *number < current);
         let wanted = match revision {
             Some(revision) if revision == current => {

@@ -1,4 +1,4 @@
-//! What a change is asked for, and what became of it.
+//! The options, results and errors of a change.
 
 use std::collections::BTreeSet;
 
@@ -18,24 +18,24 @@ pub(crate) struct Deployed {
     pub index: u64,
     /// Whether anything had to be written.
     pub changed: bool,
-    /// What was written: one line of text per object.
+    /// A summary of the change, with one line per object.
     pub summary: Vec<String>,
-    /// What this host could not apply.
+    /// The parts of the desired state that this host could not apply.
     pub conditions: Vec<Condition>,
     /// Warnings, such as about data that the change leaves behind.
     pub warnings: Vec<String>,
-    /// More about a change that was only planned.
+    /// The additional results of a dry run.
     pub planned: Option<Planned>,
     /// The app and the revision whose rollout has begun.
     pub rollout: Option<(AppName, u64)>,
 }
 
-/// What a plan says besides the summary.
+/// The additional results of a dry run.
 #[derive(Debug, Clone)]
 pub(crate) struct Planned {
     /// See [`DeployOptions::expect`].
     pub app_index: u64,
-    /// What changes in the manifest, line by line.
+    /// A line-by-line diff of the manifest.
     pub difference: String,
 }
 
@@ -44,10 +44,10 @@ pub(crate) struct Planned {
 pub(crate) struct DeployOptions {
     /// Whether to return what would be written, without writing it.
     pub dry_run: bool,
-    /// The index of the app's last change, without which nothing is written; 0 if it is not deployed.
+    /// Deploy only if the app's last change has this index. 0 means that the app must not be deployed yet.
     pub expect: Option<u64>,
-    /// The sha256 of the manifest as it was first deployed, if this is a retained one. By it, a deploy of the same file is
-    /// known to change nothing.
+    /// For a retained manifest: the sha256 of the original manifest. Recording it lets a later deploy of the original
+    /// file be recognized as unchanged.
     pub digest: Option<String>,
     /// Whether the revision takes over at once, without probes and steps.
     pub immediate: bool,
@@ -55,13 +55,13 @@ pub(crate) struct DeployOptions {
     pub paused: bool,
     /// The schema migrations that the manifest names.
     pub migrations: SchemaFiles,
-    /// What happens to schema migrations that an earlier version skipped.
+    /// How to handle schema migrations that an earlier version skipped.
     pub skipped_migrations: Option<SkippedFiles>,
     /// For a dry run: the providers whose data will be copied before the deploy.
     pub copied: BTreeSet<ProviderName>,
 }
 
-/// The index of the app's last change. Each change of any of its records writes its own one.
+/// Returns the index of the app's last change. Every change to any of the app's records also rewrites the app record.
 pub(super) fn app_index(current: &CurrentApp) -> u64 {
     current.app.as_ref().map_or(0, |app| app.revision)
 }
@@ -137,7 +137,7 @@ pub enum DeployError {
     Outdated {
         /// The app.
         app: AppName,
-        /// Who changed it.
+        /// The sender that changed the app.
         by: String,
     },
     /// The app has no such revision.
@@ -145,7 +145,7 @@ pub enum DeployError {
     NoRevision {
         /// The app.
         app: AppName,
-        /// What was looked for: `revision 7`, or any earlier one.
+        /// The requested revision, such as `revision 7` or `earlier revision`.
         revision: String,
     },
     /// The control store did not accept the transaction.

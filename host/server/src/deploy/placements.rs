@@ -69,7 +69,7 @@ fn wanted<'a>(desired: &'a Desired, actor: &'a ActorName, placement: &'a Placeme
     }
 }
 
-/// The key and the record of a choice, and its line in a summary.
+/// Converts a choice of the planner into a key, an encoded record and a summary line.
 pub(crate) fn plan_record(choice: Choice) -> (String, Vec<u8>, Line) {
     let Choice { actor, hosts, unmet } = choice;
     let names: Vec<_> = hosts.iter().map(HostName::as_str).collect();
@@ -93,7 +93,8 @@ pub(crate) fn plan_record(choice: Choice) -> (String, Vec<u8>, Line) {
 }
 
 impl Deployer {
-    /// Adds the hosts of actors whose placement is new to the deploy of `manifest`, so that they never run elsewhere.
+    /// Adds plans for actors whose placement changes in `manifest` to `change`. The plans are committed with the
+    /// deploy, so that the actors never start on other hosts.
     ///
     /// # Errors
     /// If an actor that runs would be left without a host.
@@ -211,7 +212,7 @@ impl Deployer {
         Ok(deployed)
     }
 
-    /// Keeps the planner from choosing a host. With `drain`, it also replaces the host where it has chosen it.
+    /// Stops the planner from choosing `host`. With `drain`, the planner also moves existing actors off the host.
     ///
     /// # Errors
     /// [`DeployError`]; nothing was changed.
@@ -259,7 +260,7 @@ impl Deployer {
             );
         }
         let written = self.write_once(&change, desired.index, by).await?;
-        // The conditions are from before the planner has seen this.
+        // Omit the conditions, because the planner has not reacted to this change yet.
         Ok(Deployed {
             conditions: Vec::new(),
             ..written
@@ -287,7 +288,7 @@ impl Deployer {
         self.write_once(&change, desired.index, by).await
     }
 
-    /// The desired state, if `host` is there or has a record.
+    /// Returns the desired state after checking that `host` is running, cordoned or recorded as gone.
     async fn knowing(&self, host: &HostName) -> Result<std::sync::Arc<Desired>, DeployError> {
         let desired = self.desired().await?;
         match &self.mesh {

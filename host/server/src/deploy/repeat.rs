@@ -1,8 +1,8 @@
-//! Changes that may arrive twice.
+//! Deduplicates changes that are sent more than once.
 //!
-//! Whoever sends a change to a controller that falls silent sends it again, to the next leader, with the same id. Owns
-//! how that one learns what became of the first: the ids of the change's transactions follow from it, and the control
-//! store keeps their results.
+//! If the leader stops responding, the sender resends the change to the next leader with the same request id. The ids
+//! of the change's transactions are derived from the request id, and the control store keeps the results of
+//! transactions. The new leader can therefore look up whether the change was already committed.
 
 use std::cell::Cell;
 use std::fmt;
@@ -19,7 +19,7 @@ use super::{Deployed, Deployer, TRIES_MAX};
 /// The header with the id.
 pub const REQUEST_ID: &str = "weft-request-id";
 
-/// A change as its sender made it, however often it is sent.
+/// Identifies a change request. It stays the same when the request is resent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestId(u128);
 
@@ -43,9 +43,9 @@ impl RequestId {
         HeaderValue::from_str(&self.to_string()).unwrap_or(HeaderValue::from_static(""))
     }
 
-    /// The id of the transaction of the attempt `n`: after a conflict, a change is planned again.
+    /// Returns the transaction id for attempt `n`. A change needs another attempt after each conflict.
     fn attempt(self, n: usize) -> CommandId {
-        // Far from the ids of a sender who counts.
+        // The multiplier avoids collisions with other requests if a sender uses sequential ids.
         CommandId(self.0 ^ (n as u128).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
     }
 }
@@ -61,7 +61,7 @@ tokio::task_local! {
     static REQUEST: (RequestId, Cell<usize>);
 }
 
-/// Runs `handler`, whose transactions get ids that follow from `id`.
+/// Runs `handler`, and derives the ids of its transactions from `id`.
 pub(crate) async fn with_id<F: Future>(id: RequestId, handler: F) -> F::Output {
     REQUEST.scope((id, Cell::new(0)), handler).await
 }
@@ -74,10 +74,10 @@ pub(super) fn identify(transaction: &mut Transaction) {
 }
 
 impl Deployer {
-    /// What became of the change `id`, if it was made when it was sent before.
+    /// Returns the result of the request `id` if an earlier copy of the request was committed.
     ///
     /// # Errors
-    /// If that can't be known, as no majority of the controllers can be reached.
+    /// If no majority of the controllers is reachable, so that the result is unknown.
     pub(crate) async fn made_before(
         &self,
         id: RequestId,

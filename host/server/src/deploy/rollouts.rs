@@ -15,18 +15,19 @@ use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
 use crate::desired::Desired;
 use crate::mesh::{KNOWS_BACKUPS, KNOWS_WASI_0_3};
 
-/// What happens to a rollout next.
+/// The next transition of a rollout.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Transition {
-    /// It goes on in this state.
+    /// The rollout continues with this record.
     Update(Box<RolloutRecord>),
     /// Its revision becomes the current one.
     Promote,
-    /// It is undone, and ends in this phase.
+    /// The rollout is rolled back, and ends in this phase.
     Undo(Phase),
 }
 
-/// Refuses a rollout whose end would take a provider back to the backend that its data is leaving.
+/// Rejects a rollout during a data migration, because ending the rollout would switch the provider back to its old
+/// backend.
 pub(super) fn refuse_during_migration(desired: &Desired, app: &AppName) -> Result<(), DeployError> {
     let mut of_app = desired
         .migrations
@@ -41,11 +42,12 @@ pub(super) fn refuse_during_migration(desired: &Desired, app: &AppName) -> Resul
 }
 
 impl Deployer {
-    /// Whether a new revision takes over by a rollout: if its manifest asks for it, or if one of its actors does not start
-    /// here. Only a rollout can tell whether it would with its links.
+    /// Whether the new revision needs a rollout. It does if the manifest asks for one, or if one of its actors fails a
+    /// trial start on this host. The trial runs without links, so only a rollout can show whether the actor really
+    /// fails.
     ///
     /// # Errors
-    /// If a host would ignore what the manifest asks for.
+    /// If an older host in the lattice does not support a feature that the manifest uses.
     pub(super) async fn needs_rollout(
         &self,
         manifest: &Manifest,
@@ -106,7 +108,7 @@ impl Deployer {
         Ok(false)
     }
 
-    /// Does what an operator asks for with the rollout in progress.
+    /// Applies an operator's action to the rollout in progress.
     ///
     /// # Errors
     /// [`DeployError`]; nothing was changed.
@@ -144,7 +146,7 @@ impl Deployer {
         self.advance_rollout((app, active), &transition, &why, by).await
     }
 
-    /// Changes a rollout, unless it has changed since it was `seen`. It can be undone at any step.
+    /// Applies `transition` if the rollout still equals `seen`. A rollback is allowed even if the step has changed.
     ///
     /// # Errors
     /// [`DeployError`]; nothing was changed.
@@ -193,7 +195,7 @@ impl Deployer {
                     .filter(|canary| canary.revision == seen.revision);
                 let canary = canary.ok_or_else(changed)?;
                 let manifest = &canary.manifest;
-                // Other apps may have changed since the start.
+                // Check the manifest again, because other apps may have changed since the rollout began.
                 let components = self.load(manifest, BTreeMap::new(), &BTreeMap::new()).await?;
                 self.check(manifest, &components, &desired, &DeployOptions::default())
                     .await?;
@@ -211,7 +213,7 @@ impl Deployer {
     }
 }
 
-/// Something of an app that hosts below [`KNOWS_WASI_0_3`] would ignore or fail on.
+/// Returns a feature of the app that hosts below [`KNOWS_WASI_0_3`] would ignore or fail on.
 fn compatibility_feature(
     manifest: &Manifest,
     components: &BTreeMap<String, Arc<LazyComponent>>,
@@ -245,7 +247,7 @@ fn compatibility_feature(
             "other schemes than HTTP or ranges of ports in `allow`",
             targets.any(has_new_pattern),
         ),
-        // Such a host would use other data.
+        // An older host would ignore these options and use the wrong data.
         (
             "`domain`, `apiPrefix` or `layout` of providers",
             options.any(|option| ["domain", "apiPrefix", "layout"].contains(&option.as_str())),

@@ -1,8 +1,8 @@
 //! Runs the schema migrations of a deploy, before any of its records is written.
 //!
-//! Owns where they run: on the home of a SQLite database, and otherwise on the leader. A database that is not deployed yet
-//! is opened for this alone, so that no actor sees it without its tables. That each file runs once is up to the database
-//! ([`weft_capabilities::sql::schema`]).
+//! Migrations run on the home of a SQLite database, and on the leader for other databases. A database that is not
+//! deployed yet is opened just for the migrations, so that no actor sees it without its tables.
+//! [`weft_capabilities::sql::schema`] ensures that each file runs only once.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,20 +25,20 @@ use crate::events::with_event;
 use crate::secret::Vault;
 use crate::secret::opened::{Expanded, OpenSecrets, redacted};
 
-/// How long the files of a database may take in one deploy: less than hosts and commands wait for each other.
+/// Time limit for one database's migrations in a deploy. It is shorter than the request timeouts of hosts and the CLI.
 pub(crate) const TIME_MAX: Duration = Duration::from_secs(150);
 const SQLITE: &str = "sqlite";
 /// Why schema migrations do not run in a database that is being copied: the copy would miss their changes.
 const IS_BEING_COPIED: &str = "its data is being copied: wait for the end, which `weft get providers` shows";
 
-/// What it takes to open a database.
+/// The resources that are needed to open a database.
 #[derive(Clone)]
 pub(crate) struct Databases {
     pub vault: Arc<Vault>,
     pub provider_folder: PathBuf,
 }
 
-/// What the schema migrations of a deploy add to its result.
+/// The summary lines and warnings that schema migrations add to the result of a deploy.
 #[derive(Default)]
 pub(super) struct Migrated {
     pub summary: Vec<String>,
@@ -67,7 +67,7 @@ impl Deployer {
                 .get(short)
                 .ok_or_else(|| refused("the request lacks their files: use `weft deploy`"))?;
             if options.copied.contains(name) {
-                // The start of its migration checks the files against both databases.
+                // The files are checked against both databases when the data migration starts.
                 continue;
             }
             let desired = self.desired().await?;
@@ -100,7 +100,7 @@ impl Deployer {
                 .map(|file| format!("+ migration {file} of {short} (recorded, not run)"));
             migrated.summary.extend(recorded);
             if !options.dry_run && (!ran.is_empty() || error.is_some()) {
-                // Readers see events, and an error may have values of rows.
+                // The event omits the error, because readers can see events and the error may contain values from rows.
                 let failed = error.as_ref().map(|_| "a migration that failed".to_owned());
                 let message = format!(
                     "ran {} in {name}",
@@ -165,7 +165,7 @@ impl Deployer {
             let record = record(name, SQLITE, BTreeMap::new());
             return self.migrate_apart(&record, &Desired::default(), request).await;
         }
-        // A host that starts has not opened its providers yet.
+        // Wait for the reconciler, because a host that is starting has not opened its providers yet.
         let (_, index) = self
             .control
             .range("", None, 1)
@@ -181,7 +181,7 @@ impl Deployer {
         Ok(migrate(&backend, request).await)
     }
 
-    /// Opens the database of `record` for the migrations alone.
+    /// Opens the database of `record` separately, runs the migrations, and closes it.
     async fn migrate_apart(
         &self,
         record: &ProviderRecord,
@@ -205,7 +205,7 @@ impl Deployer {
         Ok(migrated)
     }
 
-    /// Opens the store of `record` beside the providers that actors use, with its files in `folder`. The caller closes it.
+    /// Opens a separate instance of the provider `record`, with its files in `folder`. The caller must close it.
     pub(crate) async fn open_in(
         &self,
         record: &ProviderRecord,
@@ -291,7 +291,7 @@ async fn run_files(
     } else {
         done.warnings = warnings(&plan.held, &plan.misread);
     }
-    // Postgrator's undo files were run like any other.
+    // Earlier versions of Weft ran Postgrator's undo files as ordinary migrations.
     let undone = history
         .names()
         .filter(|name| name.contains(".undo.") && migrations.iter().all(|file| file.name != *name));
@@ -330,7 +330,7 @@ fn warnings(held: &[&Migration], misread: &[&Migration]) -> Vec<String> {
     warnings
 }
 
-/// A file is the same whatever line ends git or an editor gave it.
+/// Converts `file` to a migration. The digest ignores line endings, which git or an editor may change.
 pub(crate) fn migration(file: &SchemaFile) -> Migration {
     let sql = file.sql.trim_start_matches('\u{feff}').to_owned();
     let with_line_feeds = sql.replace("\r\n", "\n").replace('\r', "\n");

@@ -1,4 +1,4 @@
-//! Writes secrets, which arrive sealed and stay so.
+//! Writes secrets, which are received and stored only in sealed form.
 
 use weft_compose::deploy::{self, Change, Stored};
 use weft_compose::encoding::decode;
@@ -29,11 +29,11 @@ impl Deployer {
         self.write_secret(name, by, plan).await
     }
 
-    /// Seals all secrets to the newest root key that are sealed to others. Each is written by itself: if one can't be
-    /// opened, those before it stay changed.
+    /// Reseals every secret that is not sealed to the newest root key. Each secret is committed separately, so a
+    /// failure leaves the earlier secrets resealed.
     ///
     /// # Errors
-    /// [`DeployError`] of the first that fails.
+    /// The [`DeployError`] of the first secret that fails.
     pub(crate) async fn reseal_secrets(&self, vault: &Vault, by: &str) -> Result<Deployed, DeployError> {
         let (entries, mut index) = read_all(&*self.control, &[key::SECRETS]).await?;
         let mut all = Change::default();
@@ -79,7 +79,7 @@ impl Deployer {
         let own = key::secret(name);
         let mut tries = 1;
         loop {
-            // This is also the prefix of longer names.
+            // The read also returns secrets whose names merely start with this name.
             let (entries, index) = read_all(&*self.control, &[&own]).await?;
             let entry = entries.iter().find(|entry| entry.key == own);
             let current = entry.map(|entry| {

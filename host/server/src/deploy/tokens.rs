@@ -9,9 +9,10 @@ use weft_compose::token::TokenRecord;
 
 use super::{DeployError, Deployed, Deployer};
 
-/// The most tokens: each host has all of them in memory.
+/// Maximum number of tokens, because every host keeps all tokens in memory.
 const TOKENS_MAX: usize = 10_000;
-/// The longest name, in bytes: a request that is passed on names its sender and its host in 64.
+/// Maximum length of a name in bytes. A forwarded request must fit the names of the sender and the host in 64
+/// characters.
 const NAME_LEN_MAX: usize = 32;
 
 impl Deployer {

@@ -1,7 +1,7 @@
 //! Responses that the host sends instead of an actor.
 //!
-//! Problem documents (RFC 9457) with what a client may know: the kind of failure and the invocation's id, by which an
-//! operator finds the rest in the log. They have no cause, path, address or backtrace.
+//! These are problem documents (RFC 9457) that reveal only the kind of failure and the invocation's id, which an
+//! operator can look up in the log. They contain no cause, path, address or backtrace.
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -50,7 +50,7 @@ pub fn failed(error: &CallError, invocation: InvocationId) -> Response<ResponseB
         ErrorKind::Trap | ErrorKind::CpuExhausted | ErrorKind::MemoryExhausted => {
             StatusCode::INTERNAL_SERVER_ERROR
         }
-        // These are about what the actor calls: its own client has requested nothing wrong.
+        // These errors concern a target that the actor called. The client's request was valid.
         ErrorKind::NotFound | ErrorKind::Denied => StatusCode::INTERNAL_SERVER_ERROR,
         ErrorKind::RefusedByGuest => StatusCode::BAD_GATEWAY,
     };

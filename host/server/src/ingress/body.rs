@@ -25,8 +25,7 @@ use weft_runtime::invocation::Call;
 use super::IngressLimits;
 use super::streams::{OpenStream, WaitingFor, set_waiting_for};
 
-/// A longer wait for the client is a pause and does not count for its rate: clients that are slow on purpose keep
-/// sending.
+/// A wait at least this long is a pause, and is excluded from the rate. A deliberately slow client keeps sending.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 
 /// A request's body, with limits on length and slowness. Only time spent waiting for the client counts: an actor may
@@ -47,18 +46,19 @@ enum Source {
     Host(UnsyncBoxBody<Bytes, Error>),
 }
 
-/// The minimum rate of a client that sends, and the longest pause of one that does not.
+/// Enforces the minimum rate and the maximum pause of a request body.
 ///
-/// The rate applies to a body of announced length. Its client has the content, and sends it as fast as the line allows,
-/// unless it wants to hold an instance with single bytes. A body without a length is written while it is sent: a gRPC
-/// stream of one small message a second is normal use and can't be told from an attack by its rate. What it can hold is
-/// bounded by the pause limit, the actor's `timeout` and `streamTimeout`, and the limits on connections and their
-/// streams.
+/// The rate applies only to a body with an announced length. Such a client already has the content and sends it as fast
+/// as the network allows, unless it is trickling bytes to occupy an instance.
+///
+/// A body without a length is produced while it is sent. A gRPC stream of one small message per second is normal, and
+/// its rate does not distinguish it from an attack. Such a body is bounded instead by the pause limit, the actor's
+/// `timeout` and `streamTimeout`, and the limits on connections and streams.
 struct Rate {
     /// 0 for no minimum.
     bytes_per_s: u64,
     grace: Duration,
-    /// `None` if it is known by other means that the client is alive.
+    /// The maximum pause. `None` if the client's liveness is checked in another way, such as HTTP/2 pings.
     pause: Option<Duration>,
     waited: Duration,
     received: u64,
@@ -215,7 +215,8 @@ struct Writer {
     /// Cancels the guest if the body is dropped before its end.
     cancel: Option<DropGuard>,
     announced: Option<u64>,
-    /// Bytes to come, if the response announced its length: hyper then drops the body without polling for its end.
+    /// Remaining bytes, if the response announced its length. In that case hyper drops the body without polling for its
+    /// end.
     remaining: Option<u64>,
 }
 
@@ -249,7 +250,7 @@ impl ResponseBody {
         }
     }
 
-    /// The same body, sent over `stream`.
+    /// Attaches `stream`, so that the stream counts as open until the body is dropped.
     pub(super) fn of_stream(self, stream: OpenStream) -> Self {
         Self {
             _stream: Some(stream),
@@ -257,7 +258,7 @@ impl ResponseBody {
         }
     }
 
-    /// Has `broke_off` called if the body ends with an error.
+    /// Registers `broke_off` to be called if the body ends with an error.
     pub(super) fn on_error(&mut self, broke_off: impl Fn() + Send + 'static) {
         let inner = std::mem::take(&mut self.inner).map_err(move |error| {
             broke_off();
@@ -487,7 +488,7 @@ mod tests {
         response.unwrap().into_body().collect().await.unwrap().to_bytes()
     }
 
-    /// Live streams of small messages, such as those of gRPC, were cut off after some seconds.
+    /// The minimum rate must not cut off live streams of small messages, such as gRPC streams.
     #[tokio::test(start_paused = true)]
     async fn minimum_rate_applies_to_bodies_with_content_length_but_not_to_streams() {
         for version in [Version::HTTP_11, Version::HTTP_2] {

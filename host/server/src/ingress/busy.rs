@@ -1,8 +1,8 @@
-//! Threads for guests that compute for long, so that a plain request never waits for one of them.
+//! Threads for CPU-bound guests, so that short requests never wait for them.
 //!
-//! Owns the threads, as many as there are cores and with a lower priority than others, and the turns on them
-//! ([`turns`]): each actor has its share, however many of its guests compute. The reasons are in
-//! docs/adr/0001-busy-guests.md. It must not know requests; [`super::invoke`] chooses the guests that run here.
+//! There is one low-priority thread per core. [`turns`] divides the threads fairly among actors, regardless of how many
+//! guests each actor runs. docs/adr/0001-busy-guests.md gives the reasons. This module must not depend on requests;
+//! [`super::invoke`] chooses the guests that run here.
 
 mod turns;
 
@@ -17,8 +17,8 @@ use turns::{InTurn, Turns};
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::{engine, platform, reclaim};
 
-/// How much lower their priority is than that of threads which serve connections. At 10, a busy thread gets a tenth of
-/// the CPU time of such a thread if both need a whole core, and all of it if the other one is idle.
+/// The niceness of busy threads relative to the threads that serve connections. At 10, a busy thread gets a tenth as
+/// much CPU time as a competing connection thread, and the whole core if that thread is idle.
 const NICENESS: i32 = 10;
 
 /// The threads. Cheap to clone.
@@ -33,7 +33,7 @@ impl BusyThreads {
     /// Starts `count` threads, which stop when `end` is cancelled.
     ///
     /// # Errors
-    /// If the system gives no thread, or no means to wait for I/O.
+    /// If the system cannot create a thread or an I/O driver.
     pub fn start(count: usize, end: CancellationToken) -> io::Result<Self> {
         let (tell, told) = mpsc::sync_channel(1);
         // A runtime may only be dropped where blocking is allowed, so it lives on a thread that waits for its end.

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use weft_runtime::spy::{Capture, Captured, PAYLOAD_LEN_MAX, json_of_bytes};
 
-/// The most headers that are shown, and bytes of each.
+/// Limits on the number of headers that are shown, and on the size of each in bytes.
 const HEADERS_MAX: usize = 64;
 const HEADER_LEN_MAX: usize = 1_024;
 
@@ -60,7 +60,8 @@ fn headers(headers: &HeaderMap) -> Value {
 }
 
 fn form(text: &[u8]) -> Value {
-    // curl sends any text as a form unless it is told otherwise, and names of fields are never hidden.
+    // curl labels any body as a form by default. Parsing such a body would put secrets in field names, which are never
+    // redacted.
     let fields = url::form_urlencoded::parse(text);
     let is_name = |name: &str| name.chars().all(|c| c.is_alphanumeric() || "_-.[]".contains(c));
     match fields.into_iter().all(|(name, _)| is_name(&name)) {
@@ -69,7 +70,7 @@ fn form(text: &[u8]) -> Value {
     }
 }
 
-/// A body that adds what was read of it to a capture when it is dropped.
+/// A body that copies the bytes read from it, and adds them to a capture when it is dropped.
 pub(super) struct Tee<B> {
     body: B,
     len: usize,

@@ -34,7 +34,7 @@ pub(crate) async fn forward(
         hops: 0,
         trace: Some(wire_trace(span)),
         caller: "http".to_owned(),
-        // An actor need not keep what a method promises (RFC 9110, section 9.2.2).
+        // An actor may not be idempotent even if the HTTP method is (RFC 9110, section 9.2.2).
         idempotent: false,
         revision: remote.revision,
         long_poll: false,

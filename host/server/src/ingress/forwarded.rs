@@ -1,6 +1,7 @@
-//! `X-Forwarded-*`: the client's address and scheme if there are proxies in between.
+//! `X-Forwarded-*` headers, which carry the client's address and scheme through proxies.
 //!
-//! Owns the list of trusted proxies. What others send in these headers is removed, so that an actor can trust them.
+//! These headers are accepted only from trusted proxies. Values from other peers are removed, so that an actor can
+//! trust the headers.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -34,7 +35,7 @@ impl TrustedProxies {
     }
 }
 
-/// What is added to the headers of a connection's requests. Created once per connection.
+/// The peer of a connection, with the header values to add to its requests. Created once per connection.
 #[derive(Debug, Clone)]
 pub(super) struct Peer {
     trusted: bool,
@@ -80,12 +81,12 @@ impl Peer {
         }
     }
 
-    /// The client's address, for people.
+    /// The peer's address, for logs.
     pub(super) fn address(&self) -> &str {
         &self.address_text
     }
 
-    /// The address of the client behind all trusted proxies; `None` if one of them names none that is valid.
+    /// Returns the client's address behind all trusted proxies, or `None` if a proxy reported an invalid address.
     pub(super) fn client(&self, headers: &HeaderMap) -> Option<IpAddr> {
         let lists = headers.get_all(X_FORWARDED_FOR).iter().rev();
         let mut hops = lists.flat_map(|list| list.as_bytes().rsplit(|byte| *byte == b','));
@@ -136,7 +137,7 @@ impl Peer {
             .or_insert_with(|| self.scheme.clone());
     }
 
-    /// The list of all forwarding hosts, with this peer last. A list that is not text is replaced.
+    /// Returns `X-Forwarded-For` with this peer appended. An existing list that is not valid text is discarded.
     fn behind(&self, headers: &HeaderMap) -> HeaderValue {
         let mut list = String::new();
         for value in headers.get_all(X_FORWARDED_FOR) {

@@ -34,7 +34,7 @@ use super::revision::Choice;
 use super::streams::OpenStream;
 use super::{IngressLimits, spin_headers};
 
-/// What all requests of a host share.
+/// The state that all requests of a host share.
 pub struct Handler {
     /// The snapshot for new requests: actors, links and routes.
     pub state: Arc<ArcSwap<State>>,
@@ -63,7 +63,7 @@ const fn refuse(status: StatusCode, code: &'static str, detail: &'static str) ->
     Refusal { status, code, detail }
 }
 
-/// What the requests of one connection share.
+/// The state that the requests of one connection share.
 pub(super) struct Client {
     pub(super) handler: Arc<Handler>,
     pub(super) peer: Peer,
@@ -150,7 +150,7 @@ impl Handler {
             "no actor is routed here",
         ))?;
         let split = state.split(&state.info(route.target).name);
-        // Boxed, as few requests have one.
+        // Boxed, because only requests during a rollout need a choice.
         let choice = split.map(|split| Box::new(Choice::of(split, peer, &self.previews, request)));
         let route = choice.as_ref().and_then(|choice| choice.route).unwrap_or(route);
         let info = state.info(route.target);
@@ -168,7 +168,7 @@ impl Handler {
         Ok((route, info, choice))
     }
 
-    /// Prepares the request before it returns, so that the future has only what waiting needs.
+    /// Calls the actor. The request is prepared before the future is created, which keeps the future small.
     fn call<'a>(
         &'a self,
         state: &'a Arc<State>,
@@ -227,7 +227,7 @@ impl Handler {
                     )
                 })
             }
-            // Boxed, as the future is large and few requests need it.
+            // Boxed, because the future is large and few requests need it.
             RequestTarget::Remote(remote) => Either::Right(Box::pin(async move {
                 respond(&span, forwarded(remote, &span, secure, request).await)
             })),
@@ -294,7 +294,7 @@ fn normalize_host<B>(request: &mut Request<B>, own: &Authority) -> bool {
     }
 }
 
-/// Whether a text only has characters of a host's name or address with a port.
+/// Whether `text` contains only characters that are valid in a host name or address with a port.
 fn is_host(text: &[u8]) -> bool {
     let fits = |b: &u8| b.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(b);
     !text.is_empty() && text.iter().all(fits)
@@ -309,7 +309,7 @@ enum RequestTarget<'a> {
 }
 
 impl<'a> RequestTarget<'a> {
-    /// Running it here is a preference: if even the queue is full, another host may have room.
+    /// Prefers this host, but chooses another host if the local actor's queue is full.
     fn of(state: &'a State, callee: Callee) -> Self {
         match callee {
             Callee::Remote(at) => Self::Remote(state.remote(at)),
@@ -356,7 +356,7 @@ impl Drop for Active<'_> {
 mod tests {
     use super::*;
 
-    /// It is moved for each request, and each one that waits holds it.
+    /// The size matters because the future is moved for each request, and every waiting request holds one.
     #[test]
     fn future_of_a_request_stays_small() {
         fn size_of_result<A, B, C, R>(_: fn(A, B, C) -> R) -> usize {

@@ -1,9 +1,9 @@
 //! Runs a guest for an HTTP request, and returns its response.
 //!
-//! The guest runs in the connection's own task until its response's head is there, so that a plain request wakes no
-//! other thread; one that computes for long is moved to separate threads ([`super::busy`]). What it does after the
-//! head, such as writing a body, continues in its own task on work-stealing threads. That ends with the guest, at its
-//! stream's deadline, when the client disconnects, or when the host stops.
+//! The guest runs in the connection's task until it produces the response head, so that a simple request wakes no other
+//! thread. A CPU-bound guest is moved to separate threads ([`super::busy`]). After the head, the guest continues in a
+//! separate task on the work-stealing threads, for example to write the body. That task ends when the guest returns,
+//! the stream's deadline passes, the client disconnects or the host stops.
 
 use std::fmt::Debug;
 use std::future::poll_fn;
@@ -49,7 +49,7 @@ pub struct GuestTasks {
     pub shared: Handle,
     /// The threads for guests that compute for long.
     pub busy: BusyThreads,
-    /// Ends what still runs when the time to drain is over.
+    /// Cancelled when the drain timeout expires, to abort the guests that are still running.
     pub abort: CancellationToken,
 }
 
@@ -65,7 +65,7 @@ impl GuestTasks {
         self.tracker.spawn_on(task, threads);
     }
 
-    /// Runs a guest up to its deadline. One that computes for long takes turns with others that do.
+    /// Runs a guest until it returns or its deadline passes. A CPU-bound guest is moved to the busy threads.
     ///
     /// # Errors
     /// [`CallError`]; it has been logged and counted.
@@ -139,7 +139,7 @@ struct CellState {
     response: Option<GuestResponse>,
     /// Whether the guest has given a response, even if that was taken since.
     answered: bool,
-    /// Why what it gave is no response.
+    /// Why the guest's answer is not a valid response.
     refusal: Option<String>,
 }
 
@@ -155,7 +155,8 @@ impl ResponseCell {
                 response.status()
             )),
             Ok(response) => {
-                // This call records that the head was passed on: what the guest writes from here on will be read.
+                // Called for its side effect: it tells the body that the head was delivered, so later writes will be
+                // read.
                 let _ = response.body().is_end_stream();
                 None
             }
@@ -194,16 +195,16 @@ struct Guest {
     in_turn: bool,
     call: Arc<Call>,
     cell: ResponseCell,
-    /// Most guests end in the first poll: only the others need a timer.
+    /// The deadline timer. It is created lazily, because most guests finish in the first poll.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
 enum Head {
     /// The guest has ended. Its response, if any, is in the cell.
     Ended(Result<(), CallError>),
-    /// The head is there, and the guest continues.
+    /// The guest has produced the head, and is still running.
     Streams(GuestResponse),
-    /// Neither happened in time.
+    /// The deadline passed before the guest produced a head.
     Late,
 }
 
@@ -230,11 +231,11 @@ impl Guest {
     }
 }
 
-/// Calls the actor of `call` with `request` and waits for the head of its response. The request is boxed, as each future on
-/// its way would otherwise have room for a copy.
+/// Calls the actor of `call` with `request`, and waits for the response head. The request is boxed because every nested
+/// future would otherwise reserve space for a copy.
 ///
-/// Dropping the future, which hyper does when the client disconnects, ends the guest and frees its slot. If its actor
-/// ignores that, the guest continues to its end.
+/// hyper drops the future when the client disconnects, which cancels the guest and frees its slot. If the actor sets
+/// `ignore_client_abort`, the guest runs to completion instead.
 ///
 /// # Errors
 /// [`CallError`]; it has been logged and counted.
@@ -261,7 +262,7 @@ pub(crate) async fn answer(
     })?
 }
 
-/// The same, but dropping the future always ends the guest.
+/// Like [`answer`], but dropping the future always cancels the guest.
 ///
 /// # Errors
 /// [`CallError`]; it has been logged and counted.
@@ -321,7 +322,8 @@ async fn invoke(
                 unread,
             } = FinalResponse::of(&method, response);
             let client_gone = CancellationToken::new();
-            // The head of a response without content is all of it: a dropped body does not mean that the client left.
+            // A response without content is complete after its head, so a dropped body does not mean that the client
+            // left.
             let is_whole = unread.is_some() || announced == Some(0);
             let outlives_body = is_whole || call.actor.limits.ignore_client_abort;
             let guard = (!outlives_body).then(|| client_gone.clone().drop_guard());
@@ -348,7 +350,7 @@ struct FinalResponse {
     response: Response<HyperOutgoingBody>,
     /// The announced length of its content.
     announced: Option<u64>,
-    /// What its guest writes although there can't be content.
+    /// The body that the guest writes for a response that must not have content. It has to be discarded.
     unread: Option<HyperOutgoingBody>,
 }
 
@@ -389,9 +391,10 @@ async fn discard(mut body: HyperOutgoingBody) {
     while let Some(Ok(_)) = body.frame().await {}
 }
 
-/// Runs a guest on the connection's thread. One that computes for longer than a tick is moved to the busy threads, so
-/// that other connections of this thread don't wait for it. If recent calls of its actor did so, the guest starts
-/// there: a single instruction may block a thread for many ticks.
+/// Runs a guest on the connection's thread until it produces the response head. A guest that computes for longer than a
+/// tick is moved to the busy threads, so that it does not delay the thread's other connections. If the actor's recent
+/// calls were CPU-bound, the guest starts on the busy threads, because a single instruction can block a thread for many
+/// ticks.
 async fn until_head(tasks: &GuestTasks, mut guest: Guest) -> Result<(Guest, Head), CallError> {
     let call = guest.call.clone();
     let is_tried = !call.actor.cpu_bound.is_likely();
@@ -495,7 +498,7 @@ async fn run_guest(
     };
     let has_returned = ended.is_ok();
     let result = match ended {
-        // `exit(0)` ends a guest as well as a return does.
+        // `exit(0)` counts as a normal return.
         Err(error) if error.downcast_ref::<I32Exit>().is_none_or(|exit| exit.0 != 0) => {
             Err(classify(error, &live.store))
         }
@@ -513,7 +516,7 @@ async fn run_guest(
     record.finish(result)
 }
 
-/// Has a request served by an instance that it shares with others.
+/// Serves a request on an instance that is shared with other requests.
 async fn run_shared(
     tasks: &GuestTasks,
     mut record: Record,
@@ -582,7 +585,7 @@ async fn handle(
 ) -> wasmtime::Result<()> {
     let capture = record.capture.clone();
     if component.service.is_some() {
-        // Boxed, so that the future of a request of WASI 0.2 is no larger for it.
+        // Boxed, so that this branch does not enlarge the future of WASI 0.2 requests.
         return Box::pin(async {
             let request = service_request(capture.as_ref(), &scheme, *request);
             service::serve(live, component, record, request, |answer| {

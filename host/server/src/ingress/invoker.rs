@@ -1,7 +1,7 @@
-//! Calls that a host makes by itself: probes, and runs of schedules.
+//! Calls that the host itself initiates: probes and scheduled runs.
 //!
-//! Each is a root call like a request: admitted, measured, traced and bounded as one. Owns what counts as success: a status
-//! below 400 with a whole body, a function's result that is no `err`, or the exit code 0.
+//! Each is a root call, and is admitted, measured, traced and limited like a request. A call succeeds if it returns a
+//! status below 400 with a complete body, a function result other than `err`, or the exit code 0.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,9 +39,9 @@ use super::body::RequestBody;
 use super::invoke::{GuestTasks, answer};
 use crate::lattice_http::whole;
 
-/// The interface by which the leader has another host run a schedule. The body is the call, as a manifest writes it.
+/// The interface through which the leader runs a schedule on another host. The body is the call in manifest syntax.
 pub(crate) const SCHEDULE: &str = "weft:host/schedule@1.0.0";
-/// The most characters of a failure that are reported: records and events have them.
+/// Maximum length of a failure description in characters, because it is stored in records and events.
 const DETAIL_LEN_MAX: usize = 300;
 /// How long the result of another host may take beyond the actor's timeout.
 const REPLY_WAIT: Duration = Duration::from_secs(1);
@@ -64,7 +64,8 @@ pub struct Invoker {
     pub(crate) slots: PoolSlots,
 }
 
-/// What a component lacks to answer `call`, as the end of a sentence that begins with "it exports".
+/// Describes the export that `component` lacks for `call`, if any. The string completes a sentence that begins with "it
+/// exports".
 pub(crate) fn missing_export(call: &ActorCall, component: &Description) -> Option<String> {
     match call {
         ActorCall::Http { .. } => {
@@ -82,7 +83,7 @@ pub(crate) fn missing_export(call: &ActorCall, component: &Description) -> Optio
 }
 
 impl Invoker {
-    /// Runs a schedule on this host, or on one that has its actor. Returns a short text about the result.
+    /// Runs a schedule on this host, or on a host that runs its actor. Returns a short description of the result.
     pub(crate) async fn run_schedule(&self, actor: &ActorName, what: &ActorCall) -> Result<String, Failure> {
         let state = self.state.load_full();
         let canary = state
@@ -116,7 +117,7 @@ impl Invoker {
                 answer.map(|answer| plain(&String::from_utf8_lossy(&answer.body)))
             }
         };
-        // One that has not started is tried again.
+        // A run that never started is retried, so it does not count towards the rollout.
         if let Some(counted) = counted.filter(|_| {
             result
                 .as_ref()
@@ -150,7 +151,7 @@ impl Invoker {
             .await
     }
 
-    /// Calls an actor on this host. Returns a short text about the result.
+    /// Calls an actor on this host. Returns a short description of the result.
     pub(crate) async fn call_here(
         &self,
         state: Arc<State>,
@@ -199,7 +200,7 @@ impl Invoker {
         let request = request.body(body).map_err(|error| refused(&error.to_string()))?;
         let response = answer(&self.tasks, call, Scheme::Http, Box::new(request)).await;
         let (head, mut body) = response.map_err(|error| failed(&error))?.into_parts();
-        // A guest is ended if its response is dropped.
+        // Read the whole body, because dropping the response would cancel the guest.
         let read = async {
             while body.frame().await.transpose().ok()?.is_some() {}
             Some(())
@@ -240,7 +241,7 @@ impl Invoker {
 
     /// Makes an instance of an actor, and drops it.
     pub(crate) async fn instantiate(&self, state: Arc<State>, at: ActorIndex) -> Result<(), Failure> {
-        // Loading is not the actor's time.
+        // Load the component first, so that loading does not count against the actor's timeout.
         let loaded = state.actor(at).actor.component.get().await;
         let _loaded = loaded.map_err(|error| failed(&error.into()))?;
         let call = own_call(Tracer::default(), state, at, "instantiate");
@@ -303,7 +304,7 @@ fn refused(detail: &str) -> Failure {
     Failure::started(FailureKind::RefusedByGuest, plain(detail))
 }
 
-/// The start of a guest's text, in one line.
+/// Shortens a guest's message to one line of limited length.
 fn plain(text: &str) -> String {
     weft_compose::text::one_line(text, DETAIL_LEN_MAX)
 }

@@ -1,7 +1,7 @@
-//! A client's connection, with limits on how long it may stall, and on how long it may keep its thread.
+//! A wrapper for a client's connection that limits how long it may stall and how long it may occupy its thread.
 //!
-//! These cover what hyper does not limit, or only together with the time between requests: a connection that never
-//! sends a byte, a head that takes too long from its first byte on, and a client that does not read.
+//! It covers three cases that hyper does not limit separately from the idle time between requests: a connection that
+//! never sends a byte, a request head that takes too long after its first byte, and a client that does not read.
 
 use std::io;
 use std::pin::Pin;
@@ -26,7 +26,7 @@ pub struct TimedIo<S> {
     inner: S,
     /// How many bytes have been compared with the preface.
     compared: usize,
-    /// Whether they match it.
+    /// Whether the bytes so far match the HTTP/2 preface.
     is_http2: bool,
     /// How long the preface may take, and each head of HTTP/1.1.
     head_timeout: Duration,
@@ -41,9 +41,9 @@ pub struct TimedIo<S> {
 
 struct Head {
     since: Instant,
-    /// What [`Streams::progress`] counted then: it rises when the request has arrived.
+    /// The count from [`Streams::progress`] when the head began. The count increases once the head is complete.
     changes: u32,
-    /// Most heads arrive as a whole, and need none.
+    /// Created lazily, because most heads arrive in one read.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -144,8 +144,9 @@ impl<S> TimedIo<S> {
     }
 }
 
-/// tokio counts operations, whatever their size, and looks at other sockets only every 61 polls while a task is ready. A
-/// fast download would keep the other connections of its thread waiting for hundreds of megabytes.
+/// Charges `bytes` to the task's cooperative budget. tokio counts operations regardless of their size, and checks other
+/// sockets only every 61 polls while a task is ready. Without this charge, a fast download would block the thread's
+/// other connections for hundreds of megabytes.
 fn consume_budget(bytes: usize, cx: &mut Context<'_>) {
     for _ in 0..bytes / BYTES_PER_UNIT {
         match coop::poll_proceed(cx) {
@@ -266,10 +267,10 @@ mod tests {
         assert_eq!(read.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
-    /// Connections that browsers and load balancers had opened ahead were closed at the timeout for heads.
+    /// Browsers and load balancers open connections in advance. The head timeout must not close those connections.
     #[tokio::test(start_paused = true)]
     async fn a_connection_that_is_opened_ahead_has_the_idle_timeout_until_its_first_byte() {
-        // The first byte of an HTTP/2 connection, which is that of a POST too, and one of another request.
+        // `P` starts both the HTTP/2 preface and a POST. `G` starts a GET.
         for (first, rest) in [(b'P', None), (b'P', Some(b'O')), (b'G', None)] {
             let (near, mut far) = tokio::io::duplex(64);
             let mut io = TimedIo::new(near, SECOND, SECOND).with_streams(Arc::default(), 100 * SECOND);

@@ -35,8 +35,8 @@ const H2_HEADER_LIST_MAX: u32 = 64 << 10;
 /// How often a silent HTTP/2 client is pinged, and how long it may take to respond.
 const H2_PING_INTERVAL: Duration = Duration::from_secs(20);
 const H2_PING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Bytes per second that a client must read of what is left of closed streams, or its connection counts as idle: slower
-/// than any modem.
+/// Minimum rate in bytes per second at which a client must read the buffered data of closed streams. Below this rate,
+/// which any modem exceeds, the connection counts as idle.
 const READ_RATE_MIN: u64 = 240;
 /// How long a TLS handshake may take.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ const REFUSAL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: appli
 retry-after: 1\r\nconnection: close\r\ncontent-length: 92\r\n\r\n\
 {\"status\":503,\"code\":\"connections\",\"detail\":\"this host has as many connections as it takes\"}";
 
-/// What the accept loops of a host share.
+/// The state that the accept loops of a host share.
 pub struct Ingress {
     handler: Arc<Handler>,
     proxies: TrustedProxies,
@@ -91,7 +91,7 @@ impl Ingress {
         builder
             .http1()
             .timer(TokioTimer::new())
-            // From the end of the last request on; `TimedIo` limits a head from its first byte.
+            // hyper's timer starts when the previous request ends. `TimedIo` limits a head from its first byte.
             .header_read_timeout(handler.limits.idle_timeout + handler.limits.head_timeout)
             .max_buf_size(handler.limits.head_bytes);
         builder
@@ -143,13 +143,13 @@ impl Ingress {
     fn accept(self: &Arc<Self>, stream: TcpStream, peer: SocketAddr, tls: Option<TlsAcceptor>) {
         let Some(open) = Open::enter(self) else {
             self.handler.metrics.connection_refused();
-            // Over TLS, a response needs a handshake, which is the work to avoid.
+            // TLS clients get no response, because that would require the handshake that the limit is meant to avoid.
             if tls.is_none() {
                 self.tasks.spawn(refuse(stream));
             }
             return;
         };
-        // From here on, the thread that serves the stream polls it.
+        // Detach the stream from this runtime, so that the worker thread's runtime can poll it.
         let stream = match stream.into_std() {
             Ok(stream) => stream,
             Err(error) => return tracing::debug!(%peer, %error, "failed to move a connection to its thread"),
@@ -201,7 +201,7 @@ impl Ingress {
         let service = service_fn(|request: Request<Incoming>| {
             client.clone().handle(streams.open(request.version()), request)
         });
-        // A token is locked whenever it is polled, so threads don't share one.
+        // Polling a token takes its lock, so each connection uses a child token to avoid contention.
         let drain = self.drain.child_token();
         let connection = self.builder.serve_connection(io, service);
         tokio::pin!(connection);
@@ -215,7 +215,7 @@ impl Ingress {
                 connection.as_mut().graceful_shutdown();
                 tokio::select! {
                     ended = connection => ended,
-                    // The client accepts neither the GOAWAY nor what is left of its streams.
+                    // The client reads neither the GOAWAY nor the remaining data of its streams.
                     () = streams.idle(limits.write_stall, READ_RATE_MIN) => return,
                 }
             }
@@ -230,7 +230,7 @@ impl Ingress {
     }
 }
 
-/// Whether a client left before it was accepted, which says nothing about this host.
+/// Whether an `accept` error only means that the client disconnected first, and not that this host has a problem.
 fn is_the_clients(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -301,8 +301,8 @@ mod tests {
         }
     }
 
-    /// A client that answered pings and gave its streams no window held an instance for each, for as long as a response
-    /// may take; five connections took all slots of an actor.
+    /// Without the reset, a client that answers pings but grants no flow-control window holds one instance per stream
+    /// until the response times out. Five such connections can take all slots of an actor.
     #[tokio::test(start_paused = true)]
     async fn a_stream_whose_client_reads_nothing_is_reset_and_others_of_its_connection_continue() {
         let (near, mut far) = tokio::io::duplex(1 << 16);

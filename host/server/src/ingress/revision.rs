@@ -1,4 +1,4 @@
-//! Chooses the revision for a request during a rollout, and keeps a client with it.
+//! Chooses the revision for a request during a rollout, and keeps each client on the same revision.
 
 use http::header::{COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
@@ -15,18 +15,19 @@ const REVISION: HeaderName = HeaderName::from_static("weft-revision");
 /// The cookie with a client's random number, up to its value.
 const COOKIE_START: &str = "weft-rollout=";
 
-/// What was chosen for a request.
+/// The revision that was chosen for a request.
 pub(super) struct Choice<'s> {
     /// The route of the new revision, if that gets the request.
     pub(super) route: Option<&'s Route>,
     split: &'s Split,
     counted: Option<CanaryCall<'s>>,
-    /// What is added to the response.
+    /// A header to add to the response.
     header: Option<(HeaderName, HeaderValue)>,
 }
 
 impl<'s> Choice<'s> {
-    /// Chooses. Clients in the networks `previews` may do so themselves; their requests don't count for the rollout.
+    /// Chooses the revision for `request`. Clients in the networks `previews` can select a revision with a header, and
+    /// those requests do not count towards the rollout.
     pub(super) fn of<B>(split: &'s Split, peer: &Peer, previews: &[IpNet], request: &Request<B>) -> Self {
         let headers = request.headers();
         let may_preview = || {
@@ -72,7 +73,7 @@ impl<'s> Choice<'s> {
         }
     }
 
-    /// Counts the response, and adds what the client has to know.
+    /// Counts the response for the rollout, and adds the affinity cookie or the revision header.
     pub(super) fn finish(self, response: &mut Response<ResponseBody>) {
         if let Some(counted) = self.counted {
             let (failed, stats) = (response.status().is_server_error(), self.split.stats.clone());
@@ -82,7 +83,7 @@ impl<'s> Choice<'s> {
             }
         }
         if let Some((name, value)) = self.header {
-            // It fails if the guest has filled the map.
+            // This fails only if the guest has filled the header map.
             let _ = response.headers_mut().try_append(name, value);
         }
     }

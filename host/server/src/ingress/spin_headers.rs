@@ -1,4 +1,4 @@
-//! The headers by which a component of Spin learns its route.
+//! The `spin-*` headers, which tell a Spin component about its route.
 
 use std::net::SocketAddr;
 
@@ -7,7 +7,7 @@ use http::request::Parts;
 use http::{HeaderName, HeaderValue};
 use weft_runtime::routes::Route;
 
-/// Sets them in a request that `route` has rewritten, in the place of any that the client sent.
+/// Sets the `spin-*` headers on a request that `route` has rewritten. Any such headers from the client are removed.
 pub(super) fn set(head: &mut Parts, route: &Route, client: SocketAddr, is_secure: bool) {
     let sent = head.headers.keys().filter(|name| {
         ["spin-", "spin_"]

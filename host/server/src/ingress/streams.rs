@@ -1,8 +1,9 @@
 //! Limits HTTP/2 streams whose client does not read, and connections without streams.
 //!
-//! Over HTTP/1.1, [`super::io`] ends a connection whose client does not read, and hyper ends one without requests. Over
-//! HTTP/2, a client may answer pings and give a stream no window: its body, and the guest behind it, then wait for as
-//! long as a response may take. Only that stream is reset, as a proxy may use the connection for other clients too.
+//! Over HTTP/1.1, [`super::io`] closes a connection whose client does not read, and hyper closes an idle connection.
+//! Over HTTP/2, a client can answer pings while granting a stream no flow-control window. The body and its guest would
+//! then wait until the response times out. Only the stalled stream is reset, because a proxy may use the connection for
+//! other clients too.
 
 use std::cell::Cell;
 use std::future::{pending, poll_fn};
@@ -19,7 +20,7 @@ use tokio::time::{Sleep, sleep};
 /// slow line, many streams share the bandwidth.
 const PIECE_MAX: Duration = Duration::from_secs(60);
 
-/// What a stream waits for.
+/// The party that a stream is waiting for.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum WaitingFor {
     /// The guest, which writes the next piece of the body.
@@ -29,7 +30,7 @@ pub(super) enum WaitingFor {
 }
 
 thread_local! {
-    /// What the body waits for that was last polled on this thread.
+    /// The party that the last body polled on this thread is waiting for.
     static WAITING_FOR: Cell<Option<WaitingFor>> = const { Cell::new(None) };
 }
 
@@ -41,7 +42,7 @@ pub(super) fn set_waiting_for(other: WaitingFor) {
 /// Runs the task of a stream to its end, or until its client has received nothing for [`PIECE_MAX`]. Hyper resets a
 /// stream whose task is dropped.
 pub(super) fn until_stalled(stream: impl Future) -> impl Future<Output = ()> {
-    // An `async fn` would have room for it twice.
+    // Box the future here, because an `async fn` would reserve space for it twice.
     let mut stream = Box::pin(stream);
     let mut stall: Option<Pin<Box<Sleep>>> = None;
     poll_fn(move |cx| {
@@ -93,8 +94,8 @@ impl Streams {
         self.written.fetch_add(len as u64, Relaxed);
     }
 
-    /// Waits until there was no stream for `limit`, and the client received less than `bytes_per_s` of what was left of
-    /// earlier ones. May return after up to twice the time. Waits forever over HTTP/1.1.
+    /// Waits until no stream has been open for `limit`, and the client has read the remaining data of earlier streams
+    /// at less than `bytes_per_s`. This can take up to twice `limit`. Never returns for HTTP/1.1.
     pub(super) async fn idle(&self, limit: Duration, bytes_per_s: u64) {
         loop {
             let (changes, written) = (self.changes.load(Relaxed), self.written.load(Relaxed));

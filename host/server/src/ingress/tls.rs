@@ -1,8 +1,9 @@
 //! TLS certificates: chooses one for each client, and reloads them without a restart.
 //!
-//! Owns the certificates. Each covers the DNS names that it lists. Clients that ask for no name, as those do that connect
-//! to an address, get the first one with an address. All others get the first one. The files are checked every [`CHECK_INTERVAL`]. If a pair can't be used, the
-//! old one stays in use, and that is logged.
+//! A client gets the first certificate that covers the DNS name it asks for. A client that sends no name, typically
+//! because it connects to an IP address, gets the first certificate that lists an address. The fallback is the first
+//! certificate. The files are checked every [`CHECK_INTERVAL`]. If a changed pair is invalid, the error is logged and
+//! the old pair stays in use.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -72,7 +73,7 @@ pub enum TlsError {
     Certificate {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// Why the certificate is unusable.
         reason: String,
     },
     /// The key does not fit the certificate.
@@ -268,7 +269,7 @@ fn stamp(files: &CertificateFiles) -> Stamp {
 }
 
 fn read(files: &CertificateFiles) -> Result<Certificate, TlsError> {
-    // Before the content: a file that is replaced in between is read again at the next check.
+    // Read the stamp before the content, so that a file that is replaced in between is read again at the next check.
     let stamp = stamp(files);
     let unreadable = |what, path: &Path| {
         let path = path.to_owned();

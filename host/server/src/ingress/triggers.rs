@@ -32,7 +32,7 @@ pub(crate) fn listener(trigger: &Trigger, actor: &Actor, provider: &Provider) ->
     }
 }
 
-/// What a component lacks to be called by a trigger, for the operator.
+/// Returns a message for the operator if `component` lacks the export that `trigger` calls.
 pub(crate) fn missing_export(trigger: &Trigger, component: &Description) -> Option<String> {
     let actor = trigger.actor();
     let (is_there, lacks) = match trigger {

@@ -1,8 +1,8 @@
 //! Threads that serve connections, one for each core.
 //!
-//! Owns the threads. A connection stays on its thread: its buffers, its timers and the instances that serve it are then
-//! in one core's cache, which serves more requests than work-stealing threads do
-//! (docs/adr/0002-hot-path.md). A guest that computes for long is moved to threads for that; see [`super::busy`].
+//! A connection stays on its thread, so that its buffers, timers and instances stay in one core's cache. This serves
+//! more requests than work-stealing threads do (docs/adr/0002-hot-path.md). A CPU-bound guest is moved to separate
+//! threads; see [`super::busy`].
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ impl Workers {
     /// Starts `count` threads, which stop when `end` is cancelled.
     ///
     /// # Errors
-    /// If the system gives no thread, or no means to wait for I/O.
+    /// If the system cannot create a thread or an I/O driver.
     pub fn start(count: usize, end: &CancellationToken) -> io::Result<Arc<Self>> {
         let workers = (0..count).map(|number| Worker::start(number, end.clone()));
         Ok(Arc::new(Self(workers.collect::<io::Result<_>>()?)))

@@ -180,7 +180,7 @@ fn report_controllers(mesh: &Mesh, out: &mut Readings) {
         [],
         active.saturating_sub(status.voters().count() / 2 + 1) as u64,
     );
-    // A host that has lost its copy is a member twice.
+    // Deduplicate by name, because a host that has lost its copy of the store appears as two members.
     let lags: BTreeMap<_, _> = status
         .members
         .iter()

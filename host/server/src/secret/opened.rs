@@ -1,7 +1,7 @@
-//! The open secrets that the deployed actors and providers use.
+//! The plaintext of the secrets that deployed actors and providers use.
 //!
-//! Owns which values those are, and when they are opened or read again: a sealed one when its record changes, a file
-//! when its content changes. It must not know how a value is used.
+//! A sealed secret is decrypted again when its record changes, and a file is reloaded when its content changes. This
+//! module must not depend on how a value is used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use zeroize::Zeroize as _;
 use super::Vault;
 use crate::desired::Desired;
 
-/// How often files of secrets are checked: an agent that renews one leaves the old value valid for longer.
+/// How often secret files are checked. An agent that rotates a secret keeps the old value valid for longer than this.
 pub(crate) const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A value, or why there is none.
@@ -27,9 +27,9 @@ type Value = Result<Secret, String>;
 /// Open secrets.
 pub(crate) struct OpenSecrets {
     vault: Arc<Vault>,
-    /// The sealed ones in use, with the records that they were opened from.
+    /// The sealed secrets in use, each with the record that it was decrypted from.
     sealed: BTreeMap<SecretName, (Arc<SecretRecord>, Value)>,
-    /// Those from the environment and from files.
+    /// The secrets from environment variables and files.
     read: BTreeMap<SecretSource, Value>,
 }
 
@@ -139,7 +139,7 @@ impl OpenSecrets {
     /// The values that a provider's configuration refers to.
     ///
     /// # Errors
-    /// If one is not available; the text says which, and why.
+    /// If a secret is not available. The message names the secret and the reason.
     pub(crate) fn of_provider(&self, record: &ProviderRecord) -> Result<SecretValues, String> {
         let app = record.name.app_name();
         let mut used = SecretValues::new();
@@ -165,7 +165,7 @@ impl OpenSecrets {
         values.collect()
     }
 
-    /// A text of an app, with the values that it refers to.
+    /// Replaces the secret references in `text`, which belongs to `app`, with their values.
     pub(crate) fn expand(&self, app: &AppName, text: &String) -> Value {
         let used = sources_in([text].into_iter()).map(|source| Ok((source.clone(), self.get(app, &source)?)));
         let text = expanded(text, &used.collect::<Result<_, String>>()?)?;
@@ -197,7 +197,7 @@ fn read_all(vault: &Vault, sources: BTreeSet<SecretSource>) -> BTreeMap<SecretSo
     read.collect()
 }
 
-/// The sealed secret that a source of an app names, if it is one.
+/// Returns the full name of the secret if `source` refers to a sealed secret of `app`.
 pub(crate) fn name_of(app: &AppName, source: &SecretSource) -> Option<SecretName> {
     match source {
         SecretSource::Sealed(name) => SecretName::new(app.namespace(), app.app(), name).ok(),
@@ -230,7 +230,7 @@ fn sources_in<'a>(texts: impl Iterator<Item = &'a String>) -> impl Iterator<Item
     templates.flat_map(|template| template.sources().cloned().collect::<Vec<_>>())
 }
 
-/// Replaces the references in a text with their values in `used`. The caller must keep the result as secret as those.
+/// Replaces the secret references in `text` with their values from `used`. The caller must treat the result as secret.
 ///
 /// # Errors
 /// If it refers to a value that is not in `used`.
@@ -277,7 +277,7 @@ impl Drop for Expanded {
 
 /// Redacts all values of `used` in `text`.
 pub(crate) fn redacted(text: String, used: &SecretValues) -> String {
-    // The longest first: one may be a part of another.
+    // Replace the longest first, because one secret may contain another.
     let mut values: Vec<_> = used.values().collect();
     values.sort_by_key(|secret| std::cmp::Reverse(secret.reveal().len()));
     values.into_iter().fold(text, |text, secret| secret.redact(&text))

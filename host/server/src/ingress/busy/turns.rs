@@ -108,7 +108,7 @@ impl Turns {
     }
 }
 
-/// A guest that is only polled when it has a turn.
+/// A guest that is polled only during its turn.
 pub(super) struct InTurn<O> {
     guest: GuestFuture<O>,
     turns: Arc<Turns>,
@@ -138,7 +138,7 @@ struct Turn<'a>(&'a Turns);
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let next = self.0.queue().give_back();
-        // Not under the lock: the woken guest may need it at once.
+        // Wake the guest after releasing the lock, because the guest may need the lock at once.
         if let Some(next) = next {
             next.wake();
         }
@@ -173,7 +173,8 @@ mod tests {
 
     use super::*;
 
-    /// The guests of actor 0 and the one of actor 1 always want to continue. Returns each actor's part of `rounds`.
+    /// Simulates `flood` guests of actor 0 and one guest of actor 1, all always runnable. Returns each actor's share of
+    /// `rounds`.
     fn turns_beside(flood: u64, rounds: usize) -> [usize; 2] {
         let mut queue = Queue {
             free: 1,

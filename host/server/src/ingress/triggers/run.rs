@@ -1,13 +1,12 @@
-//! Runs event triggers: opens their sources, reads events and has actors handle them.
+//! Runs event triggers: opens their sources, reads events and calls actors to handle them.
 //!
-//! Owns the set of running triggers, the task of each, and how a handler gets its slot in the instance pool. An event
-//! is a root call like a request: admitted, measured, traced and bounded as one. The task that reads events never waits
-//! for a slot; each event waits for its own, and the number of waiting events is bounded. Must not know what an event
-//! is: each [`EventSource`] does.
+//! Each running trigger has a task that reads events. An event is a root call, and is admitted, measured, traced and
+//! limited like a request. The reading task never waits for an instance slot. Instead, each event waits for a slot
+//! separately, and the number of waiting events is bounded. Only the [`EventSource`] knows the type of its events.
 //!
-//! A trigger that is removed stops reading, and the events that it has accepted are handled on the last snapshot that
-//! had its actor. A changed trigger is replaced by one that is open already. If a backend closes a source, the
-//! reconciler is notified and opens it again.
+//! A removed trigger stops reading, and its accepted events are handled on the last snapshot that contained its actor.
+//! When a trigger changes, the new source is opened before the old source is removed. If a backend closes a source, the
+//! reconciler is notified and reopens it.
 
 use std::any::Any;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -43,8 +42,8 @@ const HANDLED_BYTES_MAX: usize = 64 << 20;
 const OPENED_AT_ONCE: usize = 32;
 /// How long a backend has to open a source. After that it is retried, and the other triggers run meanwhile.
 const OPEN_MAX: Duration = Duration::from_secs(10);
-/// The pause before a source that its backend closed is opened again. A backend that closes each one at once must not
-/// keep the host busy.
+/// The pause before reopening a source that its backend closed. It prevents a busy loop if the backend closes every
+/// source immediately.
 const REOPEN_AFTER: Duration = Duration::from_secs(1);
 /// How long an event may wait for a slot, beyond the actor's own queue. Then it is returned to its backend, or lost.
 const SLOT_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -55,7 +54,7 @@ const SLOT_RETRY_MAX: Duration = Duration::from_secs(1);
 const REDELIVERY_MIN: Duration = Duration::from_secs(1);
 const REDELIVERY_MAX: Duration = Duration::from_secs(60);
 
-/// What all triggers of a host share.
+/// The state that all triggers of a host share.
 pub(crate) struct Context {
     /// The current snapshot of actors and links.
     pub state: Arc<ArcSwap<State>>,
@@ -71,7 +70,7 @@ pub(crate) struct Context {
     pub closed: Notify,
 }
 
-/// The last snapshot that has the actor of a trigger, once the trigger is removed.
+/// `None` while a trigger runs. After the trigger is removed, the last snapshot that contained its actor.
 pub(super) type Removed = Option<Arc<State>>;
 
 /// A trigger, and the backend that its events come from.
@@ -82,13 +81,13 @@ pub(super) trait EventSource: Clone + Send + Sync + 'static {
     /// The actor that handles the events.
     fn actor(&self) -> &ActorName;
 
-    /// Whether `other` is the same trigger at the same backend, so that it can go on.
+    /// Whether `other` is the same trigger on the same backend, in which case the running source is kept.
     fn is_same(&self, other: &Self) -> bool;
 
     /// Starts to receive events.
     ///
     /// # Errors
-    /// Why it can't, for the operator.
+    /// Returns a message for the operator if the source cannot be opened.
     fn open(
         &self,
         context: &Arc<Context>,
@@ -97,7 +96,7 @@ pub(super) trait EventSource: Clone + Send + Sync + 'static {
     /// Events with the same key are handled one after the other, in their order. Those with `None` are independent.
     fn order_key(event: &Self::Event) -> Option<&str>;
 
-    /// Has the actor handle an event, and acknowledges it or returns it to the backend.
+    /// Calls the actor with an event, then acknowledges the event or returns it to the backend.
     fn handle(
         self,
         context: Arc<Context>,
@@ -118,7 +117,7 @@ impl Listener {
     }
 }
 
-/// [`EventSource`] without its types.
+/// A type-erased [`EventSource`].
 trait AnySource: Send + Sync {
     fn is_same(&self, other: &dyn Any) -> bool;
 
@@ -170,7 +169,7 @@ pub(crate) struct Triggers {
 }
 
 impl Triggers {
-    /// No trigger runs yet.
+    /// Creates an empty set of triggers.
     pub(crate) fn new(context: Arc<Context>) -> Self {
         Self {
             context,
@@ -232,7 +231,7 @@ impl Triggers {
         failed
     }
 
-    /// Runs the task of a source. If that ends by itself, the source was closed by its backend.
+    /// Spawns the task of a source. If the task ends without a removal or a drain, the backend has closed the source.
     fn spawn(&self, task: BoxFuture<'static, ()>, removed: watch::Receiver<Removed>) -> Arc<AtomicBool> {
         let is_closed = Arc::<AtomicBool>::default();
         let (context, closes) = (self.context.clone(), is_closed.clone());
@@ -263,14 +262,14 @@ impl Running {
     }
 }
 
-/// The accepted events of a trigger: those that are handled, and those that wait for an earlier one of the same key.
+/// The accepted events of a trigger, which are either being handled or waiting for an earlier event with the same key.
 struct Accepted<S: EventSource> {
     source: S,
     removed: watch::Receiver<Removed>,
     tasks: JoinSet<()>,
     /// The order key and the bytes of each event that is handled.
     handled: HashMap<Id, (Option<String>, usize)>,
-    /// Waiting events by order key. There is an entry for each key of which an event is handled.
+    /// Waiting events by order key. A key has an entry whenever one of its events is being handled.
     waiting: HashMap<String, VecDeque<S::Event>>,
     waiting_len: usize,
     /// Bytes of all accepted events.
@@ -438,7 +437,7 @@ impl Context {
         let run = call::run(call.clone(), function, step);
         let result = self.tasks.run(&call, run).await;
         let has_failed = ended(&call, result.as_ref().ok()) || result.is_err();
-        // An event that got no slot is tried again.
+        // An event that got no slot is retried, so it does not count towards the rollout.
         if let Some(counted) =
             counted.filter(|_| result.as_ref().err().is_none_or(|error| error.may_have_started))
         {
@@ -468,7 +467,7 @@ pub(super) async fn retry_until_admitted<T, F: Future<Output = Result<T, CallErr
     }
 }
 
-/// The delay before an event whose handler failed for the time numbered `attempt` is delivered again.
+/// Returns the delay before redelivering an event whose handler failed on attempt number `attempt`.
 pub(super) fn redelivery_delay(attempt: u32) -> Duration {
     let doublings = attempt.saturating_sub(1).min(16);
     (REDELIVERY_MIN * (1 << doublings)).min(REDELIVERY_MAX)

@@ -23,7 +23,7 @@ pub(super) const WATCHERS: [&str; 2] = [
     "wasi:keyvalue/watcher@0.2.0-draft",
     "wasi:keyvalue/watcher@0.2.0-draft2",
 ];
-/// Their functions.
+/// The functions of the watcher interfaces.
 const ON_SET: &str = "on-set";
 const ON_DELETE: &str = "on-delete";
 
@@ -43,7 +43,7 @@ fn position(component: &Description, function: &str) -> Option<usize> {
 pub(super) struct WatchSource {
     record: Arc<WatchRecord>,
     store: Arc<dyn KeyValue>,
-    /// The current backend of the store: another one after a migration.
+    /// The store's current backend, which changes after a migration.
     backend: Option<Weak<dyn KeyValue>>,
 }
 
@@ -80,7 +80,8 @@ impl WatchSource {
         }
     }
 
-    /// Which keys this host handles, where each host that runs the actor is notified of all.
+    /// Returns the filter that selects this host's share of the keys, for backends that notify every host of every
+    /// change.
     fn takes(&self, context: &Arc<Context>) -> Takes {
         let (context, actor) = (context.clone(), self.record.actor.clone());
         Arc::new(move |key| {

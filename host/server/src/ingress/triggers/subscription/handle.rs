@@ -16,10 +16,10 @@ use weft_runtime::state::State;
 
 use crate::ingress::triggers::run::{Context, Removed, redelivery_delay, retry_until_admitted};
 
-/// The most characters of a handler's error text that are reported, as it appears in logs and headers.
+/// Maximum length in characters of a handler's error message, because the message appears in logs and headers.
 const REASON_LEN_MAX: usize = 256;
 
-/// Has the actor handle a message, and acknowledges or returns it.
+/// Calls the actor with a message, then acknowledges the message or returns it to the provider.
 pub(super) async fn handle(
     context: Arc<Context>,
     record: Arc<SubscriptionRecord>,

@@ -21,7 +21,7 @@ use weft_runtime::store::InstanceState;
 use super::{ON_DELETE, ON_SET, WATCHERS, WatchSource, position};
 use crate::ingress::triggers::run::{Context, Removed, redelivery_delay, retry_until_admitted};
 
-/// A call of `on-set`, or without a value of `on-delete`.
+/// A call of `on-set`, or of `on-delete` if there is no value.
 struct Notify {
     bucket: OpenBucket,
     key: String,
@@ -118,7 +118,7 @@ async fn try_call(
         key: change.key.clone(),
         value: change.value.clone(),
     };
-    // By the conventions of functions that a data source triggers.
+    // The attributes follow OpenTelemetry's conventions for functions that a data source triggers.
     let ended = |call: &Call, _: Option<&()>| {
         let operation = if change.value.is_some() { "edit" } else { "delete" };
         call.span.describe(|| {
