@@ -34,9 +34,10 @@ use crate::transport::{Served, Transport, TransportError};
 /// The most bytes in one request: large enough that the cost of the message hardly counts, and small enough that calls
 /// of other hosts are not delayed much.
 pub const CHUNK_LEN_MAX: usize = 256 << 10;
-/// What a reply takes besides its data, in bytes.
+/// The size of a reply without its data, in bytes.
 const REPLY_OVERHEAD: usize = 256;
-/// Chunks of one artifact that are requested at once: 2 MiB fill a line of 100 ms and 160 Mbit/s.
+/// The number of chunks of one artifact that are requested at once. 2 MiB saturate a link with 160 Mbit/s and a round
+/// trip of 100 ms.
 pub const WINDOW: usize = 8;
 /// Artifacts that are fetched at once; the others are queued. With the window, this bounds the memory to 8 MiB.
 const FETCHES_AT_ONCE: usize = 4;
@@ -157,7 +158,7 @@ struct Counters {
 pub struct ArtifactStats {
     /// Artifacts that were fetched from other hosts.
     pub fetched: u64,
-    /// Bytes received from other hosts, including those of rejected copies.
+    /// Bytes received from other hosts, including rejected copies.
     pub fetched_bytes: u64,
     /// Fetches that no host could satisfy.
     pub failed: u64,
@@ -175,7 +176,7 @@ pub struct ArtifactStats {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FetchError {
     /// There is no other host to ask.
-    #[error("no other host is known that may have {0}: push it again")]
+    #[error("there is no other host to fetch {0} from: push it again")]
     NoSource(ArtifactDigest),
     /// No host provided it.
     #[error("failed to fetch {digest} from {}", describe_failures(.sources))]
@@ -186,7 +187,7 @@ pub enum FetchError {
         sources: Arc<[(Address, SourceError)]>,
     },
     /// It can't be stored here.
-    #[error("failed to store {digest}: is there space, and may this user write there?")]
+    #[error("failed to store {digest}: check the free disk space and the data folder's permissions")]
     Store {
         /// The artifact.
         digest: ArtifactDigest,
@@ -194,13 +195,13 @@ pub enum FetchError {
         source: Arc<io::Error>,
     },
     /// Too many fetches are running.
-    #[error("{FETCHES_MAX} artifacts are being fetched already: try again when some have come")]
+    #[error("{FETCHES_MAX} artifacts are being fetched already: try again later")]
     Full,
     /// It took too long.
-    #[error("fetching {0} took more than {max} s: is the line to the other hosts slow?", max = FETCH_MAX.as_secs())]
+    #[error("fetching {0} took more than {max} s: is the network between the hosts slow?", max = FETCH_MAX.as_secs())]
     TooLong(ArtifactDigest),
     /// The host is stopping.
-    #[error("fetching {0} was aborted, as the host is stopping")]
+    #[error("fetching {0} was aborted because the host is stopping")]
     Broken(ArtifactDigest),
 }
 
@@ -236,7 +237,7 @@ pub enum ReplicateError {
         failure: Failure,
     },
     /// The host's reply is invalid.
-    #[error("{host} gave no answer that this host understands; is it of another version?")]
+    #[error("{host} sent an invalid reply; does it run another version of Weft?")]
     Answer {
         /// The host.
         host: Address,
@@ -296,7 +297,7 @@ impl Artifacts {
             }
             let (running, own) = self.join(digest, sources)?;
             let outcome = running.wait(digest).await;
-            // The running fetch may have tried other hosts: then there is one more attempt.
+            // A fetch that another caller started may have tried different hosts, so try once more.
             if own || joined || outcome.is_ok() {
                 return outcome;
             }

@@ -131,7 +131,7 @@ impl fmt::Display for Expected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Absent => f.write_str("absent"),
-            Self::Modified(index) => write!(f, "as of commit {index}"),
+            Self::Modified(index) => write!(f, "at commit {index}"),
         }
     }
 }
@@ -330,7 +330,7 @@ pub struct TakeOver {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum CommitError {
     /// A condition did not hold. Nothing was changed.
-    #[error("`{key}` was expected {expected}, and is {}: read it again and retry", found_text(*.found))]
+    #[error("`{key}` was expected to be {expected}, but is {}: read it again and retry", found_text(*.found))]
     Conflict {
         /// The first key whose condition did not hold.
         key: String,
@@ -343,7 +343,7 @@ pub enum CommitError {
     #[error("a key is empty: give it a name")]
     EmptyKey,
     /// A limit of this module was exceeded. Nothing was changed.
-    #[error("{subject} is {len} long and may be at most {max}: make it smaller or split it")]
+    #[error("{subject} has length {len}, but the limit is {max}: make it smaller or split it")]
     TooLarge {
         /// The part that is too large.
         subject: String,
@@ -358,27 +358,27 @@ pub enum CommitError {
     /// The transaction was proposed, but a quorum did not confirm it in time. It may still be applied, so read the keys
     /// again or retry with the same id.
     #[error(
-        "no majority of the controllers confirmed the change in time, so it may still be made: look at it again before you \
+        "no majority of the controllers confirmed the change in time, but it may still be applied: check before you \
          repeat it"
     )]
     Unconfirmed,
     /// The storage failed. Whether the transaction was applied is known once it works again: retry with the same id.
-    #[error("the control store's storage failed: look at the disk, its space first, and try again")]
+    #[error("the control store's storage failed: check the disk and its free space, and try again")]
     Storage(#[source] StorageError),
     /// The store was closed.
-    #[error("the control store is closed, as the host stops")]
+    #[error("the control store is closed because the host is stopping")]
     Closed,
 }
 
 fn found_text(found: Option<Index>) -> String {
-    found.map_or_else(|| "absent".to_owned(), |index| format!("as of commit {index}"))
+    found.map_or_else(|| "absent".to_owned(), |index| format!("at commit {index}"))
 }
 
 /// Why a read failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
     /// The storage failed.
-    #[error("the control store's storage failed: look at the disk")]
+    #[error("the control store's storage failed: check the disk")]
     Storage(#[from] StorageError),
     /// No voter could determine the last commit.
     #[error("the control store is unavailable: {0}; try again later")]

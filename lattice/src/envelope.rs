@@ -34,10 +34,10 @@ pub(crate) use self::records::EVENTS_MAX;
 pub use self::records::{Records, RecordsReply, RecordsRequest};
 use crate::subject::Address;
 
-/// The version that is written, and the only one that is accepted.
+/// The envelope version. This host writes it, and accepts no other version.
 pub const VERSION: u64 = 1;
 
-/// The longest text in an envelope, in bytes: a part of a name has at most 63, a trace state 512.
+/// The maximum length of a string in an envelope, in bytes. A part of a name needs up to 63, and a trace state 512.
 pub const TEXT_LEN_MAX: usize = 1024;
 
 /// The random id of an invocation.
@@ -116,8 +116,8 @@ pub struct Reply {
     pub outcome: Result<Bytes, Failure>,
     /// The load of the callee's host: 0 is idle, 1,000 full, more if calls are queued.
     pub load: u32,
-    /// A timestamp of the callee's clock, to be returned as [`Request::echo_ms`] with the next request to it. If the
-    /// call did not start, that is this request again: the callee does not know the caller's clock.
+    /// A timestamp of the callee's clock, which the caller returns as [`Request::echo_ms`] in its next request. If the
+    /// call did not start, the callee does not know the caller's clock offset, and the caller resends this request.
     pub clock_ms: Option<u64>,
     /// Whether the callee accepts requests in a [`Batch`]. Sent with a timestamp, which every caller gets with its
     /// first reply.
@@ -202,7 +202,7 @@ pub enum EnvelopeError {
     Field {
         /// The field's key.
         field: &'static str,
-        /// What is wrong with it.
+        /// The problem with the field.
         problem: FieldError,
     },
 }
@@ -211,7 +211,7 @@ impl Request {
     /// Encodes the request.
     ///
     /// # Errors
-    /// If a text is longer than [`TEXT_LEN_MAX`].
+    /// If a string is longer than [`TEXT_LEN_MAX`].
     pub fn encode(&self) -> Result<Bytes, EnvelopeError> {
         let trace = self.trace.as_ref();
         let state = trace

@@ -1,16 +1,17 @@
 //! Membership: which hosts are alive.
 //!
-//! Owns every host's view of all hosts, as a state machine: time and messages in, messages and changes out. `driver.rs`
-//! runs it. Must not know what a host is for: its other details are bytes.
+//! Each host keeps a [`View`] of all hosts. The view is a state machine that takes the time and messages, and returns
+//! messages and changes. `driver.rs` runs it. The details that a host announces are opaque bytes here.
 //!
 //! Each host sends a heartbeat a second to its region's leader: the first host by rank, with controllers before others.
 //! Once a second the leader publishes a digest to all hosts, with what changed. If its digests stop, the second host
 //! takes over, and then the next. So a host's traffic does not grow with the number of hosts.
 //!
-//! The leader subscribes to its own heartbeat, the others to digests, and if one is late, also to their own heartbeats.
-//! A host that receives neither is isolated and never marks others as failed. When it is connected again, or becomes
-//! the leader, all timeouts start anew: its own outage says nothing about the others. When a leader's term ends, a full
-//! digest of the next one replaces the statuses that it determined.
+//! The leader checks its connection by receiving its own heartbeat. Other hosts check theirs by receiving digests, and
+//! also subscribe to their own heartbeats if a digest is late. A host that receives neither is isolated, and never
+//! marks other hosts as failed. When it reconnects or becomes the leader, all timeouts restart, because its own outage
+//! says nothing about other hosts. When a leader's term ends, a full digest from the next leader replaces the statuses
+//! that it determined.
 
 mod driver;
 mod region;
@@ -38,8 +39,8 @@ pub(crate) const GONE_AFTER: Duration = Duration::from_secs(6);
 /// A host without its own heartbeat or another's digest for this long is isolated.
 pub(crate) const ISOLATED_AFTER: Duration = Duration::from_secs(2);
 
-/// After a late digest, a host subscribes to its own heartbeat for this long: digests that arrive at about the time of
-/// heartbeats are now early and now late.
+/// After a late digest, a host subscribes to its own heartbeat for this long. Digests that arrive close to the host's
+/// tick alternate between early and late, and the subscription should not flap with them.
 const SELF_CHECK_DURATION: Duration = Duration::from_secs(10);
 
 /// How long the second host by rank waits for a digest before it takes over. Each further rank waits a second longer.
@@ -62,7 +63,7 @@ pub struct View {
     /// When this host last received its own heartbeat or, unless it is the region leader, a digest.
     last_received: Duration,
     isolated: bool,
-    /// When this host last found that neither was in time.
+    /// When this host last found that neither its own heartbeat nor a digest had arrived in time.
     last_late: Duration,
     regions: BTreeMap<String, Region>,
     /// Regions of which a full digest is to be requested.
@@ -72,7 +73,7 @@ pub struct View {
     term: Option<Term>,
     /// Digests that this host has made.
     digests_sent: u64,
-    /// When the last digest arrived that keeps this host from taking over, or its start.
+    /// When the last digest arrived that keeps this host from taking over. Initially derived from the start time.
     last_leader_digest: Duration,
 }
 
@@ -87,15 +88,15 @@ struct Term {
 /// The heartbeats that a host subscribes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HeartbeatSubscription {
-    /// None, as digests arrive.
+    /// No heartbeats, because digests are arriving.
     Nothing,
-    /// Its own.
+    /// Only the host's own heartbeats.
     Own,
-    /// Those of all hosts of its region, including its own.
+    /// The heartbeats of all hosts in the region, including the host's own.
     All,
 }
 
-/// What the driver has to do.
+/// An action that the driver has to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Publish this heartbeat of this host in the named region.
@@ -368,8 +369,8 @@ impl View {
         }
         if self.subscription == HeartbeatSubscription::All && beat.region == self.region {
             let name = self.region.clone();
-            // The first host by rank relies on digests until its term begins: it would not re-check a status from a
-            // heartbeat.
+            // The first host by rank relies on digests until its term begins, because until then nothing would time out
+            // a status that it took from a heartbeat.
             let follows = self.term.is_none() && !self.incomplete_regions.contains(&name);
             self.own_region()
                 .apply_heartbeat(&name, beat, follows, now, &mut effects);
@@ -393,10 +394,11 @@ impl View {
             self.last_leader_digest = self.last_leader_digest.max(now);
         }
         if own && self.term.is_none() {
-            // Only the leader must receive its own heartbeat: others mark nobody as failed.
+            // A digest proves that a follower is connected. Only the leader, which marks hosts as failed, needs to
+            // receive its own heartbeat.
             self.record_own_heartbeat(now);
         }
-        // A leader only learns from this of hosts that it has no heartbeat of.
+        // A leader uses another host's digest only to learn about hosts that it does not know yet.
         let leads = own && self.term.is_some();
         let name = digest.region.clone();
         let me = self.me.address.clone();

@@ -34,15 +34,15 @@ use crate::envelope::{Failure, FailureKind, InvocationId, Trace};
 use crate::stream::Offer;
 use crate::subject::Address;
 
-/// The most calls in a chain of nested calls, as on one host.
+/// The maximum depth of nested calls. The limit within a single host is the same.
 pub const HOPS_MAX: u8 = 32;
 
 /// How long a draining host keeps replying (that it is draining) after its last call ended. A heartbeat and a digest
 /// notify the other hosts within two seconds; another second covers requests in transit.
 pub(crate) const DRAIN_LINGER: Duration = Duration::from_secs(3);
 
-/// The start of the caller's name in a client's call. The host that accepts the call adds it, and keeps it when it
-/// forwards the call, so the next host knows the origin. Hosts of all released versions add it too.
+/// The prefix of the caller's name in a client's call. The host that accepts the call adds the prefix and keeps it when
+/// it forwards the call, so the next host knows the origin. All released versions add it.
 pub const CLIENT_CALLER: &str = "front:";
 
 /// Runs the calls of other hosts.
@@ -51,7 +51,7 @@ pub trait Service: Send + Sync + 'static {
     fn call(&self, invocation: Invocation) -> BoxFuture<'static, Result<Bytes, Failure>>;
 
     /// Whether calls do CPU work. If so, they are not started on the task that receives requests. Otherwise that task
-    /// polls them first, and a call that completes at once needs no task of its own.
+    /// polls them first, which saves spawning a task for a call that completes immediately.
     fn computes(&self) -> bool {
         false
     }
@@ -103,7 +103,7 @@ pub enum CallOrigin {
     Forwarded,
     /// [`Subjects::apis`](crate::subject::Subjects::apis): a tool reads the state of the subject's namespace.
     ApiRead,
-    /// The same, for requests that write.
+    /// Like [`Self::ApiRead`], for requests that write.
     ApiWrite,
 }
 

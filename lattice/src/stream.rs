@@ -40,7 +40,7 @@ pub(crate) const WINDOW_MIN: u64 = 64 << 10;
 /// The most data in a frame, in bytes.
 pub const FRAME_DATA_MAX: usize = 32 << 10;
 
-/// The least that a frame takes of the window, so that the window also bounds the number of frames.
+/// The minimum that a frame counts against the window, so that the window also bounds the number of frames.
 pub(crate) const FRAME_COST_MIN: u64 = 1 << 10;
 
 /// How often an end sends a keep-alive if it has sent nothing else.
@@ -49,13 +49,13 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// An end that received nothing for this long considers the other end gone. Membership usually notices sooner.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-/// How long frames may be missing that keep-alives of the other end mention: those may overtake them.
+/// How long to wait for frames that a keep-alive reports as sent. A keep-alive can overtake data frames.
 const MISSING_FRAMES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The most credits and resets in the queue. A credit that finds no room is repeated with the next keep-alive.
 const CONTROL_FRAMES_MAX: usize = 16_384;
 
-/// What a frame has besides its data, in bytes, rounded up.
+/// The size of a frame without its data, in bytes, rounded up.
 const FRAME_OVERHEAD: usize = 256;
 
 /// Why a stream can't continue.
@@ -65,7 +65,7 @@ pub enum StreamError {
     #[error("the stream was reset: {0}")]
     Reset(Arc<str>),
     /// All memory for streams is reserved.
-    #[error("streams hold {BUFFERED_MAX} bytes already: try again when some have ended")]
+    #[error("all {BUFFERED_MAX} bytes of this host's stream buffers are reserved: try again later")]
     Full,
 }
 
@@ -118,7 +118,7 @@ impl Streams {
     ) -> Result<Self, TransportError> {
         let own = subjects
             .stream(address.as_str())
-            .expect("an address is a token, as it was made as one");
+            .expect("an address is always a valid token");
         let frames_max = usize::try_from(BUFFERED_MAX / FRAME_COST_MIN).unwrap_or(usize::MAX);
         let frames = transport.subscribe(own, frames_max + CONTROL_FRAMES_MAX).await?;
         let (control_frames, queue) = mpsc::channel(CONTROL_FRAMES_MAX);

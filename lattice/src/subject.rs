@@ -17,8 +17,8 @@ pub const TOKEN_LEN_MAX: usize = 64;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Subject(Arc<str>);
 
-/// One run of one host: where messages go, and whose clock a timestamp is of. A host that restarts has another, so that
-/// no message for the previous run reaches it.
+/// Identifies one run of one host, both as a destination and as the owner of a clock. A host gets a new address when it
+/// restarts, so that no message for the previous run reaches it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address(Arc<str>);
 
@@ -92,7 +92,7 @@ impl Subjects {
         Subject(format!("weft.{}.front.*.*.*", self.lattice).into())
     }
 
-    /// The actor that `subject` of [`Subjects::fronts`] names, as `namespace/app/actor`.
+    /// Returns the `namespace/app/actor` that `subject` names. `subject` must match [`Subjects::fronts`].
     pub(crate) fn front_target(&self, subject: &str) -> Option<String> {
         let names = self.rest(subject, "front.")?;
         (names.split('.').count() == 3).then(|| names.replace('.', "/"))
@@ -280,8 +280,9 @@ impl Subject {
         Self(text.into())
     }
 
-    /// Where to reply to a batch of calls that arrived on `call`, if `reply` is a host's subject for that in the same
-    /// lattice. The sender chooses `reply`, so it could be any subject that this host may publish to.
+    /// Returns the subject for replies to a batch that arrived on `call`, or `None` unless `reply` is a host's answer
+    /// subject in the same lattice. The check is needed because the sender chooses `reply`, and could name any subject
+    /// that this host may publish to.
     pub(crate) fn of_answers(call: &str, reply: &str) -> Option<Self> {
         let (mut call, (answers, _number)) = (call.split('.'), reply.rsplit_once('.')?);
         let mut tokens = answers.split('.');
@@ -295,7 +296,7 @@ impl Subject {
         fits.then(|| Self(answers.into()))
     }
 
-    /// A wildcard for all that are one token longer.
+    /// A wildcard for all subjects that extend this subject by one token.
     pub(crate) fn below(&self) -> Self {
         Self(format!("{}.*", self.0).into())
     }

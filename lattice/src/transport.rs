@@ -34,7 +34,7 @@ pub const WAITING_MAX: usize = 65_536;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
     /// Nobody serves the subject. The request did not start: try another host.
-    #[error("nobody serves `{0}`")]
+    #[error("no responders on `{0}`: the process that serves this subject is down or unreachable")]
     NoResponders(Subject),
     /// There was no reply in time.
     #[error("no reply on `{subject}` in time")]
@@ -62,7 +62,7 @@ pub enum TransportError {
         len: usize,
         /// The longest that can be sent.
         len_max: usize,
-        /// Whether the callee has run, as it is the reply that is too long.
+        /// Whether the callee may have run, which is the case if the reply is the message that is too long.
         may_have_started: bool,
     },
 }
@@ -153,7 +153,7 @@ pub trait Transport: Send + Sync + 'static {
         handler: Arc<dyn Handler>,
     ) -> BoxFuture<'static, Result<Served, TransportError>>;
 
-    /// Sends `payload` to all subscribers of `subject`, if there are any. One whose queue is full loses it.
+    /// Sends `payload` to all subscribers of `subject`, if there are any. A subscriber with a full queue misses it.
     fn publish(&self, subject: &Subject, payload: Bytes) -> BoxFuture<'static, Result<(), TransportError>>;
 
     /// Subscribes to `subject`, which may be a wildcard ([`Subject::is_wildcard`]), with a queue of at most `queue_len`
@@ -209,9 +209,9 @@ impl Served {
         }
     }
 
-    /// Stops serving. Returns when all requests that arrived are answered, which takes some tenths of a second, or at
-    /// once if the transport can't tell. If requests are rare, one that arrives just when the subscription ends may be
-    /// lost.
+    /// Stops serving. Returns when all requests that arrived are answered, which takes some tenths of a second, or
+    /// immediately if the transport can't tell. If requests are rare, a request that arrives just as the subscription
+    /// ends may be lost.
     pub async fn finish(self) {
         let Some((finish, ended)) = self.finish else {
             return;
@@ -270,7 +270,7 @@ impl Subscriber {
 }
 
 impl Subscription {
-    /// The next message; `None` when the connection is closed for good. Dropping the future loses none.
+    /// Returns the next message, or `None` once the connection is permanently closed. Cancel-safe.
     pub async fn next(&mut self) -> Option<Bytes> {
         self.queue.recv().await
     }

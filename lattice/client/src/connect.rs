@@ -19,7 +19,7 @@ use weft_tls::{Identity, TlsError, Trust, Verify};
 use crate::handshake;
 use crate::login::{Auth, read_credentials};
 
-/// How long the second login may take, beside a server that has just accepted the first.
+/// The timeout of the extra login that learns `max_payload`. The server has just accepted the first login.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(3);
 
 /// How the connection is encrypted.
@@ -27,7 +27,7 @@ const HANDSHAKE_WAIT: Duration = Duration::from_secs(3);
 pub struct Tls {
     /// Whether TLS is required. A URL that begins with `tls://` requires it too.
     pub required: bool,
-    /// Whether TLS begins before the server's first message, as some proxies need.
+    /// Whether the TLS handshake precedes the server's first message. Some proxies require that.
     pub first: bool,
     /// The authorities for the server's certificate, in PEM; if empty, the system's.
     pub authorities: Vec<PathBuf>,
@@ -40,7 +40,7 @@ pub struct Tls {
 pub struct Settings {
     /// Servers of one cluster. One that can be reached is enough.
     pub servers: Vec<ServerAddr>,
-    /// Further ones, which a server has announced before.
+    /// Additional servers, which the cluster announced earlier.
     pub announced: Vec<ServerAddr>,
     /// The credentials.
     pub auth: Auth,
@@ -48,7 +48,7 @@ pub struct Settings {
     pub tls: Tls,
     /// The prefix of subjects that the user may subscribe to.
     pub inbox: String,
-    /// Sets all other options, for this number of servers.
+    /// Sets all other options. The second argument is the number of servers.
     pub options: Arc<dyn Fn(ConnectOptions, usize) -> ConnectOptions + Send + Sync>,
 }
 
@@ -76,7 +76,7 @@ pub enum ConnectError {
 pub enum Unsent {
     /// It is larger than the server or the account allows.
     TooLarge,
-    /// The connection is closed for good.
+    /// The connection is permanently closed.
     Closed,
 }
 
@@ -86,7 +86,8 @@ pub(crate) type OnEvent = Arc<dyn Fn(&Event) + Send + Sync>;
 pub(crate) struct Connector {
     pub(crate) settings: Settings,
     tls: ClientConfig,
-    /// Whether the library can use `tls`: it then reads the system's certificates too, and fails if one is unreadable.
+    /// Whether async-nats can use `tls`. Given a custom configuration, it also reads the system's certificates, and
+    /// fails if any of them is unreadable.
     takes_tls: bool,
     on_event: OnEvent,
 }
@@ -113,7 +114,7 @@ impl Connector {
         })
     }
 
-    /// Connects to one of its servers, or of `others`. The connection sends nothing before it is opened.
+    /// Connects to a configured server or to one of `others`. Publishing waits until the connection is opened.
     pub(crate) async fn connect(&self, others: Vec<ServerAddr>) -> Result<Connection, ConnectError> {
         let mut servers = self.settings.servers.clone();
         for server in self.settings.announced.iter().cloned().chain(others) {
@@ -169,7 +170,7 @@ impl Connector {
         if matches!(self.settings.auth, Auth::None) && !client.server_info().auth_required {
             return;
         }
-        // The library does not tell which of these is the current one.
+        // async-nats does not report which of these servers it is connected to.
         let pool = timeout(HANDSHAKE_WAIT, client.server_pool()).await;
         let mut failure = None;
         for server in pool
@@ -197,22 +198,22 @@ impl Connector {
     }
 }
 
-/// A connection to one server at a time. The library reconnects it, if its options say so.
+/// A connection to one server at a time. async-nats reconnects it if its options allow that.
 pub struct Connection {
     pub(crate) client: async_nats::Client,
     pub(crate) status: Arc<Status>,
     account_payload_max: AtomicUsize,
-    /// Set when the messages of the connection before it have reached their server.
+    /// Set once the messages sent on the previous connection have reached their server.
     opened: SetOnce<()>,
 }
 
 #[derive(Default)]
 pub(crate) struct Status {
-    /// Also set at each reconnection.
+    /// Whether the server is in lame duck mode. Reset on each reconnection.
     pub(crate) is_lame_duck: watch::Sender<bool>,
     pub(crate) was_lost: AtomicBool,
     pub(crate) is_replaced: AtomicBool,
-    /// The library calls a connection that was drained connected.
+    /// Needed because async-nats reports a drained connection as connected.
     pub(crate) is_closed: AtomicBool,
 }
 

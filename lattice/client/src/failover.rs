@@ -1,7 +1,8 @@
 //! Leaves a server that announces lame duck mode, before it closes its connections.
 //!
-//! A second connection gets all subscriptions, and then all new messages. The first one stays until the cluster knows the
-//! new subscriptions, and until the requests that arrived on it are answered.
+//! The client opens a second connection, repeats all subscriptions on it, and then sends all new messages over it. The
+//! first connection stays open until the cluster knows the new subscriptions, and until the requests that arrived on it
+//! are answered.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -36,7 +37,7 @@ pub(crate) async fn run(connector: Connector, shared: Arc<Shared>) {
         let old = shared.current.load_full();
         until_lame_duck(&connector, &old).await;
         let known = timeout(BARRIER_WAIT, old.servers()).await.unwrap_or_default();
-        // Such a server accepts no connections, so it need not be left out.
+        // A server in lame duck mode accepts no connections, so it can stay in the list.
         match connector.connect(known).await {
             Ok(new) => {
                 replace(&shared, &old, Arc::new(new), &connector.settings.inbox).await;
@@ -50,14 +51,14 @@ pub(crate) async fn run(connector: Connector, shared: Arc<Shared>) {
     }
 }
 
-/// Meanwhile learns the account's limit anew whenever the library has reconnected.
+/// Waits until the server enters lame duck mode. Meanwhile, rereads the account's limit after each reconnection.
 async fn until_lame_duck(connector: &Connector, connection: &Connection) {
     let mut is_lame_duck = connection.status.is_lame_duck.subscribe();
     while !*is_lame_duck.borrow_and_update() {
         if connection.is_connected() && connection.status.was_lost.swap(false, Relaxed) {
             connector.learn_payload_max(connection).await;
         }
-        // The sender is part of the connection.
+        // This can't fail, because the connection owns the sender.
         let _ = is_lame_duck.changed().await;
     }
 }
@@ -70,7 +71,7 @@ async fn replace(shared: &Shared, old: &Arc<Connection>, new: Arc<Connection>, i
         shared.current.store(new.clone());
         moving
     };
-    // So that no message overtakes an earlier one of its sender.
+    // Wait for the old server, so that no new message overtakes a message that was sent earlier.
     barrier(old, inbox).await;
     sleep(SEND_PAUSE).await;
     new.open();

@@ -1,6 +1,6 @@
-//! A login of our own, to learn the `max_payload` of the user's account.
+//! A separate, hand-written login that learns the `max_payload` of the user's account.
 //!
-//! A server tells it in a second `INFO`, after its first `PONG`. async-nats ignores that message.
+//! The server reports that limit in a second `INFO`, after its first `PONG`. async-nats ignores that message.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::Settings;
 /// The longest line: an `INFO` with the addresses of a large cluster has some kilobytes.
 const LINE_LEN_MAX: u64 = 64 << 10;
 
-/// `None` if the account has no limit of its own. Has no timeout.
+/// Returns the account's `max_payload`, or `None` if the account sets no limit. The caller must apply a timeout.
 pub(crate) async fn payload_max(
     server: &ServerAddr,
     settings: &Settings,

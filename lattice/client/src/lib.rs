@@ -59,12 +59,12 @@ impl Client {
         })
     }
 
-    /// The connection for new messages. One that was replaced stays open while it is held, until its server ends.
+    /// The connection for new messages. A replaced connection stays open while it is held, until its server shuts down.
     pub fn current(&self) -> Arc<Connection> {
         self.shared.current.load_full()
     }
 
-    /// Whether there is a connection, as far as is known: a line that is cut silently is noticed late.
+    /// Whether the client believes that it is connected. A silent network failure is noticed only after a delay.
     pub fn is_connected(&self) -> bool {
         self.shared.current.load().is_connected()
     }
@@ -74,15 +74,15 @@ impl Client {
         self.shared.current.load().payload_max()
     }
 
-    /// The servers that it was given, and those that they announced.
+    /// The configured servers, and the servers that the cluster announced.
     pub async fn servers(&self) -> Vec<ServerAddr> {
         self.current().servers().await
     }
 
-    /// Subscribes, as one member of a `group` if there is one.
+    /// Subscribes to `subject`, and joins the queue group `group` if it is given.
     ///
     /// # Errors
-    /// If the connection is closed for good.
+    /// If the connection is permanently closed.
     pub async fn subscribe(&self, subject: &str, group: Option<&str>) -> Result<Subscriber, SubscribeError> {
         let mut subscriptions = self.shared.subscriptions.lock().await;
         subscriptions.add(self.current(), subject, group).await

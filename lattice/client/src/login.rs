@@ -1,4 +1,4 @@
-//! Credentials, and what a client sends of them.
+//! Credentials, and the login that a client derives from them.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,12 @@
 //! Subscriptions that move to another connection, without losing or repeating a message.
 //!
-//! For a while a subscription is on both. A group gets each message on one of them, so in any order. Any other subscription
-//! gets it on both: it reads the old one to its end, and then skips on the new one what it has seen.
+//! During a move, a subscription exists on both connections. A queue group receives each message on only one
+//! connection, in any order. Any other subscription receives each message on both. It reads the old connection to its
+//! end, and then skips the messages on the new connection that it has already seen.
 //!
-//! NATS has no message ids, so copies are known by their content. If a message is sent before the new subscription has
-//! reached its sender, one with the same subject, reply, headers and payload in the second after the move is skipped too.
+//! NATS has no message ids, so duplicates are recognized by content. This can skip a real message: if a message arrived
+//! only on the old connection, a later message with the same subject, reply, headers and payload is skipped if it
+//! arrives within a second after the move.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
@@ -33,12 +35,12 @@ struct State {
     group: Option<String>,
     /// The oldest first.
     sources: Vec<Source>,
-    /// What sources that were left had received.
+    /// Messages that were taken from a source during a move, and have not been read yet.
     backlog: VecDeque<(Message, Arc<Connection>)>,
     /// The hashes of messages of the old source that the new one may have too, with their counts.
     seen: HashMap<u64, u32>,
     waker: Waker,
-    /// Whether it ends, and so does not move.
+    /// Whether the subscription is ending, in which case it is not moved.
     is_ending: bool,
 }
 
@@ -106,7 +108,8 @@ impl State {
         Poll::Pending
     }
 
-    /// Remembers a message of the old source. False for one of the new source that the old one had too.
+    /// Returns false if `message` comes from the new source and duplicates a message from the old source. Remembers
+    /// each message from the old source.
     fn is_new(&mut self, message: &Message, is_of_old: bool) -> bool {
         if self.group.is_some() || !is_of_old && self.seen.is_empty() {
             return true;
@@ -169,15 +172,15 @@ impl Subscriber {
     /// Unsubscribes. Messages that have arrived can still be read; those in transit are lost.
     ///
     /// # Errors
-    /// If the connection is closed for good.
+    /// If the connection is permanently closed.
     pub async fn drain(&mut self) -> Result<(), UnsubscribeError> {
         self.end(None).await
     }
 
-    /// Has the server end it when `count` more messages than were read have been sent.
+    /// Asks the server to unsubscribe after it has sent `count` more messages than have been read so far.
     ///
     /// # Errors
-    /// If the connection is closed for good.
+    /// If the connection is permanently closed.
     pub async fn unsubscribe_after(&mut self, count: u64) -> Result<(), UnsubscribeError> {
         self.end(Some(count)).await
     }
@@ -228,7 +231,7 @@ impl Subscriptions {
             waker: Waker::noop().clone(),
             is_ending: false,
         }));
-        // Only in place of growing, so that each subscription pays for one look.
+        // Prune dropped subscriptions only when the vector would grow, which keeps the amortized cost constant.
         if self.0.len() == self.0.capacity() {
             self.0.retain(|state| state.strong_count() > 0);
             self.0.reserve(self.0.len());
@@ -242,7 +245,7 @@ impl Subscriptions {
         for state in self.0.iter().filter_map(Weak::upgrade) {
             let (subject, group) = {
                 let mut state = state.lock();
-                // What has arrived by now has no copy on `new`.
+                // Messages that have already arrived have no duplicate on `new`.
                 if let Some(source) = state.empty_newest() {
                     source.is_old = true;
                 }
@@ -265,7 +268,7 @@ impl Subscriptions {
 pub(crate) struct Moving(Vec<Weak<Mutex<State>>>);
 
 impl Moving {
-    /// Ends them on `old`. After `barrier`, its server has processed what was sent before.
+    /// Unsubscribes on `old`. `barrier` must complete once the old server has processed everything sent before it.
     pub(crate) async fn leave(&self, old: &Arc<Connection>, barrier: impl Future<Output = ()>) {
         let mut groups = Vec::new();
         for shared in self.0.iter().filter_map(Weak::upgrade) {
@@ -294,7 +297,7 @@ impl Moving {
         }
     }
 
-    /// Skips the duplicates that have arrived, however much later a subscription is read, and expects no more.
+    /// Removes the duplicates that have arrived and stops looking for more, so that a slow reader needs no history.
     pub(crate) fn finish(self) {
         for state in self.0.iter().filter_map(Weak::upgrade) {
             let mut state = state.lock();

@@ -69,7 +69,7 @@ const QUEUE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The reason that callers get while the file is closed after a disk failure.
 fn closed() -> String {
-    "its disk failed, and the host tries to reopen it each second".to_owned()
+    "its disk failed, and the host tries to reopen the store every second".to_owned()
 }
 
 /// Sends messages to other controllers. Messages may be lost, duplicated or delayed.
@@ -161,10 +161,10 @@ struct Opened {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The file is already open in another process, or elsewhere in this process.
-    #[error("`{}` is open already: stop the other host, or give this one a data folder of its own", .0.display())]
+    #[error("`{}` is already open: stop the other host, or give this host a separate data folder", .0.display())]
     InUse(PathBuf),
     /// The file is not a control store.
-    #[error("`{}` is not a control store: move it away, and a new one is made", .0.display())]
+    #[error("`{}` is not a control store: move the file away, and the host creates a new store", .0.display())]
     Foreign(PathBuf),
     /// The file was written by a later version.
     #[error("`{}` has format {found}, and this version knows up to {known}: use the newer version", .path.display())]
@@ -177,7 +177,7 @@ pub enum OpenError {
         known: u64,
     },
     /// The file is damaged.
-    #[error("`{}` is damaged: put a copy of it in its place, or move it away and deploy again", .path.display())]
+    #[error("`{}` is damaged: restore the file from a backup, or move it away and deploy again", .path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -186,7 +186,7 @@ pub enum OpenError {
         source: redb::Error,
     },
     /// The file could not be read or created.
-    #[error("failed to open `{}`: look at the folder's rights and the disk's space", .path.display())]
+    #[error("failed to open `{}`: check the folder's permissions and the free disk space", .path.display())]
     Storage {
         /// The file.
         path: PathBuf,
@@ -523,7 +523,7 @@ impl Store {
             Err(TrySendError::Full(())) => {
                 match tokio::time::timeout(QUEUE_WAIT_MAX, queue.reserve()).await {
                     Ok(place) => place.map_err(|_| CommitError::Closed)?,
-                    Err(_) => return Err(CommitError::Unavailable("its disk doesn't keep up".to_owned())),
+                    Err(_) => return Err(CommitError::Unavailable("its write queue is full".to_owned())),
                 }
             }
         };

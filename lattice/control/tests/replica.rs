@@ -174,7 +174,7 @@ async fn another_store_is_refused_though_its_index_fits_until_it_takes_the_place
     assert_eq!(replica.position().index, second.index());
     assert!(
         watch.next().now_or_never().unwrap().is_err(),
-        "a watcher has to read it anew"
+        "a watcher has to read it again"
     );
     // The first store has replaced nothing.
     assert_eq!(

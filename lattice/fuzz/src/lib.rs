@@ -1,7 +1,7 @@
 //! Properties of this crate that hold for any untrusted bytes and names.
 //!
-//! Has no inputs: the fuzz targets pass those of the fuzzer, and `tests/it/fuzz.rs`, which has this file as a module,
-//! those of proptest.
+//! The fuzz targets call these functions with the fuzzer's inputs. `tests/it/fuzz.rs` includes this file as a module
+//! and calls them with inputs from proptest.
 
 use bytes::Bytes;
 use weft_lattice::codec::{Limits, Type, decode, encode};
@@ -11,7 +11,7 @@ use weft_lattice::envelope::{
 };
 use weft_lattice::subject::{Subjects, TOKEN_LEN_MAX};
 
-/// Any bytes as a value are rejected, or decoded to one that survives encoding and decoding.
+/// Checks that `bytes` are either rejected or decode to a value that survives a round trip.
 pub fn value(ty: &Type, bytes: &[u8]) {
     let limits = Limits {
         depth: 32,
@@ -25,7 +25,7 @@ pub fn value(ty: &Type, bytes: &[u8]) {
     assert_eq!(encode(ty, &again).expect("what was read is of the type"), written);
 }
 
-/// The same for any bytes as a request and as a reply.
+/// Checks that `bytes`, decoded as a request and as a reply, are either rejected or survive a round trip.
 pub fn envelope(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     if let Ok(request) = Request::decode(&bytes) {
@@ -37,7 +37,7 @@ pub fn envelope(bytes: &[u8]) {
     }
 }
 
-/// The same for any bytes as a message between hosts.
+/// Checks that `bytes`, decoded as each other message between hosts, are either rejected or survive a round trip.
 pub fn message(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     if let Ok(frame) = Frame::decode(&bytes) {
@@ -69,7 +69,7 @@ pub fn message(bytes: &[u8]) {
     }
 }
 
-/// Any names as parts of a subject are rejected, or become one token each.
+/// Checks that each name is either rejected or becomes exactly one token of a subject.
 pub fn subject(lattice: &str, host: &str, namespace: &str) {
     let made = Subjects::new(lattice)
         .and_then(|of| Ok([of.call(host, namespace)?, of.front(namespace, host, host)?]));

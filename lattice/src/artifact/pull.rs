@@ -1,4 +1,4 @@
-//! Fetches one artifact: chunks of one host after the other, until the digest matches.
+//! Fetches one artifact in chunks, trying one host after another until the digest matches.
 //!
 //! If a host fails midway, the next one continues after the part that has arrived. If the digest of such a mix is
 //! wrong, it is unknown which host sent bad bytes, so the last one is asked for the whole artifact. So one host that
@@ -41,7 +41,7 @@ pub enum SourceError {
     #[error("{0}")]
     Refused(Failure),
     /// Its reply can't be decoded.
-    #[error("its answer can't be read: {0}; is it of another version?")]
+    #[error("its reply can't be decoded: {0}; does it run another version of Weft?")]
     Unreadable(EnvelopeError),
     /// Its reply does not fit the request, or contradicts an earlier one.
     #[error("its reply does not match the request: {0}")]
@@ -55,7 +55,7 @@ pub enum SourceError {
         len_max: u64,
     },
     /// All of its bytes arrived, and their digest does not match.
-    #[error("its copy is damaged: look at its disk")]
+    #[error("its copy is damaged: check its disk")]
     Damaged,
 }
 
@@ -166,7 +166,7 @@ async fn copy(
     // The first reply has the length, and shows how much the source sends at once.
     let mut first = chunks.read(building.len, len_max as u64).await?;
     if building.size.is_some_and(|size| size != first.size) || building.len > first.size {
-        // One of the two hosts is wrong.
+        // The two hosts disagree about the size, so start over.
         building.restart().await.map_err(Stop::Store)?;
         first = chunks.read(0, len_max as u64).await?;
     }
@@ -180,7 +180,7 @@ async fn copy(
     building.size = Some(size);
     let step = first.data.len() as u64;
     if step == 0 && building.len < size {
-        return Err(SourceError::Contradiction("nothing, before the end").into());
+        return Err(SourceError::Contradiction("an empty chunk before the end").into());
     }
     building.append(first.data).await?;
     let parts = (building.len..size).step_by(usize::try_from(step).unwrap_or(len_max).max(1));
@@ -214,7 +214,7 @@ struct ChunkReader<'s> {
 }
 
 impl ChunkReader<'_> {
-    /// Reads at most `len` bytes. Retries without a reply, which may be lost.
+    /// Reads at most `len` bytes. Retries if no reply arrives, because messages can be lost.
     async fn read(&self, offset: u64, len: u64) -> Result<Stored, SourceError> {
         let operation = ArtifactOperation::Read { offset, len };
         let digest = self.digest;
@@ -258,7 +258,7 @@ impl ChunkReader<'_> {
     async fn read_exactly(&self, offset: u64, len: u64, size: u64) -> Result<Bytes, SourceError> {
         let part = self.read(offset, len).await?;
         if part.size != size {
-            return Err(SourceError::Contradiction("another length than before"));
+            return Err(SourceError::Contradiction("the artifact's size changed"));
         }
         if part.data.len() as u64 != len {
             return Err(SourceError::Contradiction("fewer bytes than before"));

@@ -22,20 +22,20 @@ use crate::transport::{Handler, Served, Serving, TransportError};
 const SERVED_MAX: usize = 64;
 /// The most requests to fetch that wait for the result. Further ones are told to ask again.
 const WAITING_MAX: usize = 16;
-/// How long one waits: less than its sender does.
+/// How long a fetch request waits for the result. This is shorter than the sender's timeout.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 struct Serve {
     artifacts: Artifacts,
     wait_permits: Arc<Semaphore>,
-    /// Copies are verified one at a time, as that reads all of their bytes.
+    /// Copies are verified one at a time, because verification reads all of their bytes.
     verify_permit: Arc<Semaphore>,
 }
 
 pub(super) async fn serve(artifacts: &Artifacts) -> Result<Served, TransportError> {
     let shared = &artifacts.0.shared;
     let subject = shared.subjects.artifact(shared.address.as_str());
-    let subject = subject.expect("an address is a token, as it was parsed");
+    let subject = subject.expect("an address is always a valid token");
     let handler = Serve {
         artifacts: artifacts.clone(),
         wait_permits: Arc::new(Semaphore::new(WAITING_MAX)),
@@ -75,13 +75,14 @@ impl Handler for Serve {
     }
 
     fn shed(&self, _: Bytes) -> Option<Bytes> {
-        let detail = format!("{SERVED_MAX} requests for artifacts run here already");
+        let detail = format!("the host is already serving {SERVED_MAX} artifact requests");
         Some(ArtifactReply::failed(FailureKind::Overloaded, detail).encode())
     }
 }
 
 impl Serve {
-    /// Verifies a copy, unless one is being verified: the damage will be reported again.
+    /// Verifies a copy in the background. Does nothing during another verification, because the damage will be reported
+    /// again.
     fn verify_reported(&self, digest: ArtifactDigest) {
         let shared = &self.artifacts.0.shared;
         let Ok(permit) = self.verify_permit.clone().try_acquire_owned() else {

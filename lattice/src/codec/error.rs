@@ -17,15 +17,15 @@ enum Step {
     Index(usize),
 }
 
-/// What is wrong at that position.
+/// The reason why a value could not be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     /// A value of another kind.
     #[error("expected {expected}, found {found}")]
     Kind {
-        /// What the type requires.
+        /// The kind that the type requires.
         expected: &'static str,
-        /// What was found.
+        /// The kind that was found.
         found: String,
     },
     /// A number that does not fit the type.
@@ -34,9 +34,9 @@ pub enum Problem {
     /// More or fewer elements than the type has.
     #[error("expected {expected} elements, found {found}")]
     Count {
-        /// What the type requires.
+        /// The number of elements that the type requires.
         expected: usize,
-        /// What was found.
+        /// The number of elements that were found.
         found: u64,
     },
     /// A field of the type is missing.
@@ -46,12 +46,12 @@ pub enum Problem {
     #[error("the field `{0}` is unknown here: are both sides built against the same interface?")]
     Unknown(String),
     /// A field or flag occurs twice.
-    #[error("`{0}` is there twice")]
+    #[error("`{0}` occurs twice")]
     Repeated(String),
     /// A case or flag that the type does not have.
-    #[error("`{0}` is none of the cases here: are both sides built against the same interface?")]
+    #[error("`{0}` is not a case of this type: are both sides built against the same interface?")]
     Case(String),
-    /// A case lacks its payload, or has one that the type does not allow.
+    /// A case lacks its payload, or has a payload although the type allows none.
     #[error("the case `{case}` {}", if *.wanted { "needs a payload" } else { "takes no payload" })]
     Payload {
         /// The case.
@@ -59,17 +59,17 @@ pub enum Problem {
         /// Whether the type has a payload for this case.
         wanted: bool,
     },
-    /// Text that is not UTF-8.
-    #[error("the text is not UTF-8")]
+    /// A string that is not UTF-8.
+    #[error("the string is not UTF-8")]
     Utf8,
-    /// A text that is not one character.
-    #[error("a char is a text of one character")]
+    /// A string for a `char` that is not exactly one character.
+    #[error("a char must be a string of one character")]
     Char,
     /// An indefinite length.
     #[error("the length is indefinite: send a definite one")]
     Indefinite,
     /// The bytes end inside the value.
-    #[error("the bytes end here")]
+    #[error("unexpected end of input")]
     End,
     /// Bytes come after the value.
     #[error("{0} bytes are left over")]
@@ -108,7 +108,7 @@ impl CodecError {
         path
     }
 
-    /// What is wrong at that position.
+    /// The problem at the position that [`Self::path`] returns.
     pub fn problem(&self) -> &Problem {
         &self.problem
     }

@@ -187,7 +187,7 @@ pub struct Names(Fields<()>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fields<T> {
     fields: Vec<(String, T)>,
-    /// Indexes into `fields` in wire order, which is that of the encoded keys: shorter names first.
+    /// Indexes into `fields`, sorted like the encoded keys on the wire: shorter names first.
     sorted: Vec<usize>,
 }
 
@@ -195,7 +195,7 @@ pub struct Fields<T> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TypeError {
     /// A name occurs twice.
-    #[error("the name `{0}` is there twice in one type: rename one")]
+    #[error("the name `{0}` occurs twice in one type: rename one")]
     Repeated(String),
 }
 

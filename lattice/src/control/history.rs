@@ -101,13 +101,13 @@ pub struct Watch {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
     /// The next event is not retained, or never existed: read the range again and watch from its index.
-    #[error("the control store no longer has the changes after commit {from}: read the range anew")]
+    #[error("the control store no longer has the changes after commit {from}: read the range again")]
     Compacted {
         /// The index after which the watch was to continue.
         from: Index,
     },
     /// The store was closed, and all its events were returned.
-    #[error("the control store is closed, as the host stops")]
+    #[error("the control store is closed because the host is stopping")]
     Closed,
 }
 

@@ -267,7 +267,7 @@ impl Replica {
 
 impl ControlStore for Replica {
     fn sync(&self) -> BoxFuture<'_, Result<(), ReadError>> {
-        let reason = "this host has a copy of it only, which may be behind".to_owned();
+        let reason = "this host has only a read-only copy, which may be stale".to_owned();
         future::ready(Err(ReadError::Unavailable(reason))).boxed()
     }
 
@@ -296,7 +296,7 @@ impl ControlStore for Replica {
     }
 
     fn commit(&self, _: Transaction) -> BoxFuture<'_, Result<Index, CommitError>> {
-        let reason = "this host has a copy of it only, and changes are made by the controller".to_owned();
+        let reason = "this host has only a read-only copy, and changes must go to a controller".to_owned();
         future::ready(Err(CommitError::Unavailable(reason))).boxed()
     }
 

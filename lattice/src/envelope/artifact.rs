@@ -16,17 +16,17 @@ pub struct ArtifactRequest {
     pub operation: ArtifactOperation,
 }
 
-/// What to do with the artifact.
+/// The operation that an [`ArtifactRequest`] asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ArtifactOperation {
     /// Read a part of the artifact.
     Read {
-        /// The position of the first one.
+        /// The position of the first byte.
         offset: u64,
         /// The most bytes to return.
         len: u64,
     },
-    /// Fetch it from this host, unless it is present. Repeated until it is.
+    /// Fetch the artifact from the given host, unless it is present. The sender repeats this until it is present.
     Fetch(Address),
     /// The requester received all bytes, and they do not match the digest: verify the stored copy.
     Damaged,
@@ -42,7 +42,7 @@ pub enum ArtifactReply {
         /// The bytes: fewer than requested at the end, or if the holder limits them.
         data: Bytes,
     },
-    /// The reply to the others: whether the whole artifact is present.
+    /// The reply to `Fetch` and `Damaged`: whether the whole artifact is present.
     Have(bool),
     /// The operation failed.
     Failed(Failure),
@@ -89,7 +89,7 @@ impl ArtifactRequest {
             _ => {
                 return Err(field(
                     "sha",
-                    FieldError::Kind("beside one of `at` and `len`, `from`, `bad`"),
+                    FieldError::Kind("sent with either `at` and `len`, or `from`, or `bad`"),
                 ));
             }
         };
@@ -146,7 +146,7 @@ impl ArtifactReply {
             )),
             _ => Err(field(
                 "v",
-                FieldError::Kind("beside one of `size` and `data`, `have`, `err`"),
+                FieldError::Kind("sent with either `size` and `data`, or `have`, or `err`"),
             )),
         }
     }

@@ -12,8 +12,8 @@ const PARTS_MAX: u64 = 256;
 /// The most bytes that a part takes besides its payload: its number, two lengths and an array header.
 const PART_OVERHEAD: usize = 16;
 
-/// Requests that were ready at the same time, or replies to such. Each has a number chosen by the sender of the
-/// requests.
+/// Requests that were ready at the same time, or the replies to such requests. The sender of the requests gives each
+/// part a number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
     /// Numbers and encoded envelopes.

@@ -43,7 +43,7 @@ pub struct Frame {
 pub enum FrameKind {
     /// The next bytes.
     Data(Bytes),
-    /// How much the receiver of this frame may have sent in total since the stream began. Repeated as a keep-alive.
+    /// The total number of bytes that the receiver of this frame is allowed to send. Repeated as a keep-alive.
     Credit(u64),
     /// No bytes follow.
     End,

@@ -46,7 +46,7 @@ impl HttpRequest {
     /// Encodes the head.
     ///
     /// # Errors
-    /// If a text is too long.
+    /// If the method is too long.
     pub fn encode(&self) -> Result<Bytes, EnvelopeError> {
         let optional = [self.secure, self.body.is_some()];
         let len = 4 + optional.into_iter().map(u64::from).sum::<u64>();

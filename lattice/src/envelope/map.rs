@@ -15,16 +15,16 @@ const FIELDS_MAX: usize = 32;
 /// The usual size of an envelope without its body, in bytes.
 const LEN_TYPICAL: usize = 256;
 
-/// What is wrong with a field.
+/// The reason why a field is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FieldError {
     /// A required field is missing.
     #[error("is missing")]
     Missing,
     /// The field occurs twice.
-    #[error("is there twice")]
+    #[error("occurs twice")]
     Repeated,
-    /// The field excludes another one that is also present.
+    /// The field can't be combined with another field that is present.
     #[error("can't be combined with `{0}`")]
     Excluded(&'static str),
     /// The value is of another kind or out of range.
@@ -120,7 +120,7 @@ impl<'b> Reader<'b> {
         };
         let text = cbor
             .str()
-            .map_err(|_| field(name, FieldError::Kind("a text of definite length")))?;
+            .map_err(|_| field(name, FieldError::Kind("a string of definite length")))?;
         check(name, text)?;
         Ok(Some(text.to_owned()))
     }
@@ -170,7 +170,7 @@ impl<'b> Reader<'b> {
         let wrong = || {
             field(
                 name,
-                FieldError::Kind("an array that is not too long, of its elements"),
+                FieldError::Kind("an array of valid elements within the length limit"),
             )
         };
         let len = cbor.array().ok().flatten().filter(|len| *len <= len_max);

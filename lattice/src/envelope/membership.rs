@@ -16,7 +16,7 @@ const HOSTS_MAX: u64 = 8_192;
 /// The longest details of a host, in bytes.
 pub(crate) const DETAILS_LEN_MAX: usize = 4_096;
 
-/// What a host announces about itself every second.
+/// The status that a host announces every second.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The host.
@@ -65,7 +65,7 @@ pub struct Record {
     pub controller: bool,
 }
 
-/// What changed in a region since the previous digest, or the whole region.
+/// The changes in a region since the previous digest, or all hosts of the region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Digest {
     /// The host that sent it.

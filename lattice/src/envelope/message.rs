@@ -7,7 +7,7 @@ use super::{EnvelopeError, TEXT_LEN_MAX, VERSION};
 
 /// The most headers of one message.
 const HEADERS_LEN_MAX: u64 = 64;
-/// The longest value of a header, in bytes, as of all headers together.
+/// The maximum length of a header value, in bytes. It equals the limit for all headers together.
 const HEADER_LEN_MAX: usize = 16 << 10;
 
 /// A published message without its subjects, which the transport carries.

@@ -16,7 +16,7 @@ pub(crate) const EVENTS_MAX: usize = 1_000;
 /// A follower's request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordsRequest {
-    /// The position of its copy: it requests what follows.
+    /// The position of the follower's copy. The follower requests the changes after it.
     pub copy: Position,
     /// If set, it requests a page of all entries, from the first key after this one; an empty key for the first page.
     pub page: Option<String>,
@@ -33,7 +33,7 @@ pub struct RecordsReply {
     pub epoch: u64,
     /// How the follower's copy relates to the store. Weft 0.1.0 does not send it.
     pub relation: Option<Relation>,
-    /// What was requested.
+    /// The requested changes or entries.
     pub records: Records,
 }
 
@@ -54,7 +54,7 @@ pub enum Records {
         more: bool,
         /// The stores that this one replaced, for a copy that becomes a store itself. Weft 0.1.0 does not send them.
         replaced: Vec<(String, Index)>,
-        /// How many controllers decide on the store; 0 if that is unknown.
+        /// The number of voters of the store; 0 if it is unknown.
         voters: usize,
     },
 }
@@ -175,7 +175,7 @@ impl RecordsReply {
         Ok(Self {
             store,
             epoch: fields.number("epoch")?.unwrap_or_default(),
-            // A relation that only a later version knows is one that this version can't follow.
+            // Treat a relation from a later version as unrelated history, which the copy does not follow.
             relation: relation.map(|text| relation_of(&text).unwrap_or(Relation::Other)),
             records,
         })

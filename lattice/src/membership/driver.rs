@@ -66,7 +66,7 @@ pub enum MembershipError {
     #[error(transparent)]
     Transport(#[from] TransportError),
     /// The host's details are too long.
-    #[error("a host's details have {0} bytes and may have {DETAILS_LEN_MAX}: shorten them")]
+    #[error("a host's details are {0} bytes long, but the limit is {DETAILS_LEN_MAX}: shorten them")]
     Details(usize),
 }
 

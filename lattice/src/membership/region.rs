@@ -16,8 +16,8 @@ const GONE_RETENTION: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct Region {
     hosts: BTreeMap<Address, Host>,
-    /// The sender and number of the last digest that was applied. `None` while this host is the region leader, as the
-    /// next digest does not continue anything that it has.
+    /// The sender and number of the last digest that was applied. `None` while this host is the region leader, because
+    /// the next digest from another host does not continue this host's view.
     last_digest: Option<(Address, u64)>,
     /// When the last digest arrived.
     last_digest_at: Duration,
@@ -40,7 +40,7 @@ struct Host {
     record: Record,
     /// When the host was last heard from, by a heartbeat or otherwise.
     last_seen: Duration,
-    /// The number of its last heartbeat; the highest number after one that says that it has left.
+    /// The number of the host's last heartbeat, or `u64::MAX` after it announced that it has left.
     last_number: u64,
 }
 
@@ -55,8 +55,8 @@ impl Region {
         }
     }
 
-    /// Begins this host's term as the leader. Restarts all timeouts but that of the previous leader, which was silent
-    /// since its last digest.
+    /// Begins this host's term as the leader. Restarts the timeouts of all hosts except the previous leader, which has
+    /// been silent since its last digest.
     pub(super) fn begin_term(&mut self, now: Duration) {
         let last_digest_at = self.last_digest_at;
         let last_digest = self.last_digest.take();
@@ -65,7 +65,7 @@ impl Region {
             && let Some(host) = self.hosts.get_mut(&by)
             && host.record.standing != Standing::Gone
         {
-            // It must not be gone at once, however long nobody took over.
+            // The previous leader must not count as gone immediately, however long the takeover took.
             host.last_seen = last_digest_at.max(now.saturating_sub(SUSPECT_AFTER));
         }
     }
@@ -94,7 +94,7 @@ impl Region {
         self.hosts.values().map(|host| host.record.clone()).collect()
     }
 
-    /// For another region: its hosts are suspect while its digests don't arrive.
+    /// Marks the hosts of another region as suspect while that region's digests don't arrive.
     pub(super) fn check_timeouts(&mut self, name: &str, now: Duration, effects: &mut Vec<Effect>) {
         let silent = now.saturating_sub(self.last_digest_at) > SUSPECT_AFTER;
         if silent != self.silent {
@@ -111,7 +111,7 @@ impl Region {
         }
     }
 
-    /// For this host's own region, by heartbeats.
+    /// Marks hosts of this host's region as suspect or gone if their heartbeats have stopped.
     pub(super) fn update_statuses(
         &mut self,
         name: &str,

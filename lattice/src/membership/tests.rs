@@ -125,9 +125,9 @@ fn a_failed_leader_is_suspect_and_gone_as_soon_as_any_other_host() {
     assert_eq!(lattice.alive(3), 4);
 }
 
-/// A host took over as the leader's messages were late, and marked others as suspect. When digests arrived again, it
-/// first took their sender for one of lower rank, and recorded their number. So the next digest, which ended its term,
-/// seemed to continue its view, and its statuses stayed: the leader had no change to report for those hosts.
+/// A host takes over because the leader's messages are late, and marks other hosts as suspect. When digests arrive
+/// again, they must not seem to continue its view. Otherwise the wrong statuses would stay, because the real leader has
+/// no change to report for those hosts.
 #[test]
 fn a_leader_whose_term_ends_drops_the_statuses_that_it_determined() {
     let mut lattice = Lattice::new(3);
@@ -277,8 +277,8 @@ fn changed_details_reach_all_hosts_and_a_controller_leads_first() {
     assert!(members[2].controller);
 }
 
-/// Two overtaken digests arrived one after the other. As the second continued the first, nothing seemed to be missing,
-/// and their outdated statuses stayed. Late digests must be ignored, and only a full one makes up for a missed one.
+/// Two overtaken digests arrive in sequence, so nothing seems to be missing although their statuses are outdated. Late
+/// digests must be ignored, and only a full digest makes up for a missed digest.
 #[test]
 fn a_late_digest_is_ignored_and_a_missed_one_replaced_by_a_full_one() {
     let mut view = View::new(address(1), "eu", false, Bytes::new(), Duration::ZERO);
@@ -309,9 +309,9 @@ fn a_late_digest_is_ignored_and_a_missed_one_replaced_by_a_full_one() {
     assert!(is_known(&view) && !view.incomplete_regions.contains("us"));
 }
 
-/// A host that was next in rank was suspended, and then got a digest that a host is gone and an older heartbeat of that
-/// host, which it applied. As it was not the leader, and the leader had no change to report, the host stayed in its
-/// view for ever.
+/// The host that is next in rank is suspended. It then receives a digest which says that another host is gone, followed
+/// by an older heartbeat from that host. Applying the heartbeat would keep the host in its view indefinitely, because
+/// the leader has no further change to report.
 #[test]
 fn a_removed_host_stays_removed_when_a_stale_heartbeat_arrives() {
     let mut lattice = Lattice::new(4);

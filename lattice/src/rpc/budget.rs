@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// What a retry costs; a call adds 1.
+/// The cost of a retry. Each call adds 1 to the budget.
 const RETRY: u32 = 10;
 
-/// The most that accumulates: a hundred retries at once, for a burst of calls that fail at the same host.
+/// The maximum budget: a hundred retries at once, for a burst of calls that fail at the same host.
 const SAVED_MAX: u32 = 100 * RETRY;
 
 /// The initial budget of a client, which has made few calls.

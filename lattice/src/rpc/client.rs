@@ -24,7 +24,7 @@ use crate::stream::Binder;
 use crate::subject::{Address, Subject, SubjectError, Subjects};
 use crate::transport::{Transport, TransportError};
 
-/// Hosts that one call is tried at: a few that are draining, and one that is not.
+/// The maximum number of hosts that one call tries. This is enough to get past a few draining hosts.
 const ATTEMPTS_MAX: usize = 8;
 
 /// The most cancels in the queue. If it is full, a cancel is dropped, and the call runs on until its deadline.
@@ -126,7 +126,7 @@ pub struct Answer {
     pub attempts: u32,
 }
 
-/// What to do after a failed attempt.
+/// The next step after a failed attempt.
 enum Next {
     /// Retry the same host with this timestamp of its clock: it asked for an echo, and only accepts the call with one.
     Same(u64),
@@ -270,7 +270,7 @@ impl Client {
                 .then(|| targets.choose(&tried, shared.clock.now_ms(), shared.random()))
                 .flatten();
             let Some(at) = chosen else {
-                let detail = format!("no host that could be reached runs `{}`", pending.request.target);
+                let detail = format!("no reachable host runs `{}`", pending.request.target);
                 break Err(last.unwrap_or_else(|| Failure::not_started(FailureKind::Unavailable, detail)));
             };
             let more = tried.len() + 1 < targets.rows.len();
@@ -321,8 +321,8 @@ impl Client {
             return first;
         };
         self.0.shared.counters.resent.fetch_add(1, Relaxed);
-        // Not the timestamp that the peer stores: another call may have taken that, and without one this is dropped as
-        // a duplicate.
+        // Pass the timestamp from this reply explicitly. Another call may have taken the timestamp stored in the peer,
+        // and the callee would drop a resend without an echo as a duplicate.
         match self.send(row, pending, stream, more, Some(stamp)).await {
             Err((failure, Next::Same(_))) => Err((failure, Next::OtherForBudget)),
             answered => answered,
@@ -586,7 +586,7 @@ impl Drop for Cancel<'_> {
     }
 }
 
-/// Maps a number to one that looks random (splitmix64).
+/// Maps a number to a pseudo-random number (splitmix64).
 pub(crate) fn mix(number: u64) -> u64 {
     let mut z = number
         .wrapping_mul(0x9e37_79b9_7f4a_7c15)

@@ -1,9 +1,10 @@
 //! How late a request is, without wall clocks.
 //!
-//! A request has a timestamp of its sender's clock. Its difference to the receiver's clock is the transit time plus an
-//! offset, which is the same for all requests of that sender. An echo bounds the offset: the receiver sends a timestamp
-//! of its own, the next request returns it, and that request can't have taken longer than the echo. So lateness is
-//! never underestimated while the clocks run at the same speed, and overestimated by at most the time of the echo.
+//! A request carries a timestamp from its sender's clock. The difference to the receiver's clock is the transit time
+//! plus an offset, which is the same for all requests from that sender. An echo bounds the offset: the receiver sends
+//! its current time, the next request returns it, and that request can't have taken longer than the echo. So lateness
+//! is never underestimated while the clocks run at the same speed, and is overestimated by at most the duration of the
+//! echo.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -45,7 +46,7 @@ impl MonotonicClock {
     }
 }
 
-/// What the timestamps of a request say.
+/// The result of checking a request's timestamps.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum DeadlineCheck {
     /// The request has this much time left. `wants_echo` tells whether the reply should ask the sender for an echo.
@@ -108,7 +109,7 @@ impl Clocks {
     }
 
     fn update_offset(&mut self, from: &Address, difference: i64, took: u64, now: u64) {
-        // Not a timestamp of ours: it is from an earlier run, or made up.
+        // The echo is not a timestamp from this clock: it comes from an earlier run, or is forged.
         let Ok(took) = i64::try_from(took) else { return };
         let base = difference.wrapping_sub(took).wrapping_sub(1);
         match self.0.get_mut(from) {

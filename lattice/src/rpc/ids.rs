@@ -1,8 +1,9 @@
 //! Ids of the calls that a host has seen, so that none runs twice.
 //!
-//! An id is retained while its caller waits, but of a host for at most [`RETENTION_MAX_MS`]: a duplicate later than
-//! [`LATE_MAX_MS`] is rejected anyway. Requests of other clients, and all to external providers, have no timestamp that
-//! shows this. So their ids are retained for longer, in a table of their own. If it is full, hosts are not affected.
+//! An id is retained while its caller waits. An id from a host is retained for at most [`RETENTION_MAX_MS`], because a
+//! duplicate that is later than [`LATE_MAX_MS`] is rejected anyway. Requests from other clients, and all requests to
+//! external providers, have no timestamp that shows how late they are. Their ids are therefore retained for longer, in
+//! a separate table. If that table fills up, calls from hosts are not affected.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -15,24 +16,24 @@ pub(super) const LATE_MAX_MS: u64 = 10_000;
 /// Longer than [`LATE_MAX_MS`] by more than the clocks drift.
 const RETENTION_MAX_MS: u64 = LATE_MAX_MS + 100;
 
-/// The same for requests without a sender's clock: as long as most callers wait. Duplicates of running calls are
-/// recognized anyway. `docs/wire.md` and `docs/providers.md` name this time.
+/// The maximum retention for requests without a sender's clock, which is as long as most callers wait. Duplicates of
+/// running calls are always recognized. `docs/wire.md` and `docs/providers.md` quote this value.
 const CLIENT_RETENTION_MAX_MS: u64 = 60_000;
 
 /// Ids expire in steps of this length, and so up to this much late. That saves a search for the next id to expire among
 /// a million.
 const STEP_MS: u64 = 100;
 
-/// Ids to retain: ten seconds at 100,000 calls a second, some 60 bytes each. Beyond, calls are rejected, as duplicates
-/// could not be detected.
+/// The maximum number of retained ids: ten seconds at 100,000 calls a second, at about 60 bytes each. Further calls are
+/// rejected, because their duplicates could not be detected.
 const IDS_MAX: usize = 1 << 20;
 
 /// Whether a request has been seen before.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum DedupResult {
-    /// It has not.
+    /// The request is new.
     New,
-    /// Once, and it was asked for an echo. This is the retry with one.
+    /// The request was seen once and its caller was asked for an echo. This is the retry with the echo.
     RetryWithEcho,
     /// It is a duplicate, to be dropped.
     Duplicate,
@@ -58,12 +59,12 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    /// For hosts, whose timestamps show what is late.
+    /// Creates the table for calls from hosts, whose timestamps reveal late duplicates.
     pub(super) fn of_hosts() -> Self {
         Self::with_retention(RETENTION_MAX_MS)
     }
 
-    /// For all other clients.
+    /// Creates the table for calls from all other clients.
     pub(super) fn of_clients() -> Self {
         Self::with_retention(CLIENT_RETENTION_MAX_MS)
     }

@@ -1,4 +1,4 @@
-//! What a client knows about one host that it calls.
+//! A client's record of the load and health of one host that it calls.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
@@ -11,8 +11,8 @@ use crate::subject::{Address, Subject};
 /// Consecutive calls without a reply after which a host is ejected.
 const UNANSWERED_MAX: u32 = 2;
 
-/// Calls in flight from which on they are batched. Fewer are rarely ready at the same time, and each would wait for the
-/// sending task.
+/// Calls are batched once this many are in flight. Fewer calls are rarely ready at the same time, so each would only
+/// wait for the sending task.
 const BATCH_FROM: u32 = 8;
 
 /// A host with this load is skipped if another one has room.
@@ -21,7 +21,8 @@ const LOAD_FULL: u32 = 1_000;
 /// The half-life of a reported load, which says less the older it is.
 const LOAD_HALVED_MS: u64 = 100;
 
-/// What each of our own calls in flight adds to a host's load of 0 to 1,000. Other hosts call it too.
+/// The amount that each of this client's calls in flight adds to a host's load of 0 to 1,000. Other hosts call that
+/// host too.
 const IN_FLIGHT_WEIGHT: u32 = 8;
 
 pub(super) struct Peer {
@@ -29,7 +30,7 @@ pub(super) struct Peer {
     /// The subject for probes and cancels; `None` if the peer is no host.
     pub(super) control: Option<Subject>,
     in_flight: AtomicU32,
-    /// Of those, the long polls, which get a reply when something changes.
+    /// The number of calls in flight that are long polls, which get a reply only when something changes.
     long_poll: AtomicU32,
     load: AtomicU32,
     unanswered: AtomicU32,
@@ -39,7 +40,8 @@ pub(super) struct Peer {
     /// When the last probe was sent.
     probed_ms: AtomicU64,
     ejected: AtomicBool,
-    /// It or the membership said so. Final: an address that leaves does not return.
+    /// Set when the peer or the membership reports that the peer is leaving. Never cleared, because an address that
+    /// leaves does not return.
     leaving: AtomicBool,
     /// The membership considers it gone, until it is seen again.
     gone: AtomicBool,

@@ -1,6 +1,8 @@
 //! The callee's side: runs each request at most once, and only before its deadline.
 //!
-//! Owns the ids of seen requests and the running calls. A call that completes in the first poll needs no task.
+//! Each request passes through `admit`, which drops duplicates by id (`ids.rs`), rejects late requests (`clocks.rs`),
+//! and checks that the subject allows the target. An admitted call is registered, so that a cancel or the loss of the
+//! calling host can abort it. A call that completes in its first poll needs no task.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -123,7 +125,7 @@ pub struct ServerStats {
     pub running: u64,
 }
 
-/// What to do with a request.
+/// The decision about an incoming request.
 enum Admitted {
     Run(Box<Request>, CallOrigin, Instant, Option<u64>),
     Answer(Reply),
@@ -131,8 +133,8 @@ enum Admitted {
 }
 
 impl Server {
-    /// Creates a server for `service` on the host at `address`. Its timestamps are those of `clock`. Calls that have a
-    /// stream need `streams`.
+    /// Creates a server for `service` on the host at `address`. It takes timestamps from `clock`. Without `streams`, it
+    /// rejects calls that have a stream.
     pub fn new(
         address: Address,
         clock: MonotonicClock,
@@ -169,7 +171,7 @@ impl Server {
             .await?)
     }
 
-    /// Serves calls on `subject`, which several servers may share, as those of an external provider do.
+    /// Serves calls on `subject`, which several servers may share, such as the processes of an external provider.
     ///
     /// # Errors
     /// If there is no connection.
@@ -181,7 +183,7 @@ impl Server {
         self.serve_of(transport, subject, None).await
     }
 
-    /// The same for targets in `namespace` only, whoever may publish to the subject.
+    /// Like [`Server::serve_at`], but rejects targets outside `namespace`, whoever sent the request.
     ///
     /// # Errors
     /// If there is no connection.
@@ -425,18 +427,18 @@ impl Server {
         }
         if !scope.allows(&request.target) {
             let detail = match scope.origin() {
-                CallOrigin::Front => "this subject is another actor's",
-                _ => "this subject is another namespace's",
+                CallOrigin::Front => "the subject belongs to another actor",
+                _ => "the subject belongs to another namespace",
             };
             return self.refuse(id, FailureKind::Denied, detail);
         }
         if self.is_draining() {
             stats.refused_draining.fetch_add(1, Relaxed);
-            return self.refuse(id, FailureKind::Unavailable, "this host drains");
+            return self.refuse(id, FailureKind::Unavailable, "the host is draining");
         }
         if !room {
             stats.shed.fetch_add(1, Relaxed);
-            let detail = format!("{RUNNING_MAX} calls from other hosts run already");
+            let detail = format!("{RUNNING_MAX} calls from other hosts are already running");
             return self.refuse(id, FailureKind::Overloaded, detail);
         }
         if request.hops > HOPS_MAX {
@@ -528,11 +530,12 @@ impl Server {
         async move {
             let call = async move {
                 if computes {
-                    // Before the timeout, which registers a timer once the call is pending: most calls never are.
+                    // Yield before the timeout is first polled, because it registers a timer as soon as the call is
+                    // pending. Most calls then complete without a timer.
                     tokio::task::yield_now().await;
                     // The process may have been suspended in the meantime.
                     if Instant::now() >= deadline {
-                        let detail = "the request had no time left when its turn came";
+                        let detail = "the deadline passed before the call could start";
                         return Err(Failure::not_started(FailureKind::Deadline, detail));
                     }
                 }
@@ -559,7 +562,8 @@ impl Server {
             running.abort.abort();
             self.0.stats.cancelled.fetch_add(1, Relaxed);
         }
-        // It may have overtaken its call, which is then dropped as a duplicate. Only hosts send cancels.
+        // The cancel may have overtaken its call. Recording the id makes that call a duplicate. Only hosts send
+        // cancels.
         let now = self.0.clock.now_ms();
         call_table.of_hosts.check_duplicate(id, false, LATE_MAX_MS, now);
     }
@@ -601,7 +605,7 @@ impl Scope<'_> {
     }
 }
 
-/// Serves one subject. Whoever may publish to a namespace's reaches no other.
+/// Serves one subject. Permission to publish to a namespace's subject gives no access to other namespaces.
 struct ScopedHandler {
     server: Server,
     /// The prefix that targets must have.
@@ -788,8 +792,8 @@ mod tests {
         assert!(started.load(Relaxed));
     }
 
-    /// The envelope's description said that the target must have the revision that a request names. No callee checks
-    /// that: a call must not fail because its caller learned of a deploy earlier or later.
+    /// A callee does not check the revision that a request names. A call must not fail because its caller learned of a
+    /// deploy earlier or later than the callee.
     #[tokio::test]
     async fn a_call_runs_whatever_revision_its_caller_names() {
         for revision in [None, Some(0), Some(7), Some(u64::MAX)] {

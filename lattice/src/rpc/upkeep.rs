@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A host is probed if calls in flight have waited for this long without any reply from it.
 const SILENCE_MAX_MS: u64 = 250;
 
-/// How long a host has to answer a probe. No guest takes part in the answer.
+/// The timeout of a probe. It can be short, because the reply involves no guest code.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(350);
 
 /// How often an ejected host is probed.

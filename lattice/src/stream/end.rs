@@ -1,4 +1,8 @@
 //! One end of a stream: received data, credit for sending, and how the stream ends.
+//!
+//! Flow control uses cumulative credit. The receiver grants the bytes that were read plus its window, and the sender
+//! waits when it has used that credit. A lost grant is harmless, because the next keep-alive repeats it. Data frames
+//! are numbered and never resent: a duplicate is ignored, and a gap resets the stream.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -46,7 +50,7 @@ struct State {
     unread: VecDeque<Bytes>,
     /// The number of the next frame with data or an end.
     expected: u64,
-    /// What was received, read, and granted to the other end as credit, in total.
+    /// The total bytes that were received, read, and granted to the other end as credit.
     received: u64,
     read: u64,
     granted: u64,
@@ -74,12 +78,12 @@ struct State {
 struct MissingFrames {
     /// The number that the other end has reached.
     claimed: u64,
-    /// The number of the first one that is missing.
+    /// The number of the first missing frame.
     at: u64,
     since: Instant,
 }
 
-/// What a frame of `len` bytes takes of the window.
+/// The credit that a frame of `len` bytes consumes.
 pub(super) fn cost(len: usize) -> u64 {
     (len as u64).max(FRAME_COST_MIN)
 }
@@ -120,7 +124,7 @@ impl End {
     /// Binds this end to the stream `id` with `peer`, in place of an earlier one. Fails if that stream exists already.
     pub(super) fn route_to(self: &Arc<Self>, id: StreamId, peer: &Address) -> bool {
         let subject = self.shared.subjects.stream(peer.as_str());
-        let subject = subject.expect("an address is a token, as it was made as one");
+        let subject = subject.expect("an address is always a valid token");
         let mut state = self.state.lock();
         let mut table = self.shared.table();
         if let Some(old) = state.route.take() {
@@ -169,7 +173,7 @@ impl End {
             kind: kind(state.granted),
         };
         state.last_sent = Instant::now();
-        // If the queue is full, the next keep-alive repeats a credit; a reset shows by silence.
+        // If the queue is full, the next keep-alive repeats a credit. The other end notices a lost reset by timeout.
         let _ = self
             .shared
             .control_frames
@@ -202,7 +206,7 @@ impl End {
                 state.expected += 1;
                 state.received += cost(data.len());
                 if state.received > state.granted {
-                    return self.fail(&mut state, "more was sent than there was credit for");
+                    return self.fail(&mut state, "the sender exceeded its flow-control credit");
                 }
                 self.shared.received.fetch_add(data.len() as u64, Relaxed);
                 state.unread.push_back(data);
@@ -271,7 +275,7 @@ impl End {
     pub(super) fn discard(&self) {
         let mut state = self.state.lock();
         if !state.used && state.reset.is_none() {
-            state.reset = Some("it was not taken".into());
+            state.reset = Some("the callee did not accept it".into());
         }
     }
 
@@ -323,7 +327,8 @@ impl End {
         self.next_frame(&mut state, FrameKind::Data(data.clone())).map(Ok)
     }
 
-    /// The message that ends this direction. It needs no credit, but the other end must be there.
+    /// Returns the message that ends this direction. It consumes no credit, but the other end must have accepted the
+    /// stream.
     pub(super) fn end_frame(&self) -> Option<Result<(Subject, Bytes), StreamError>> {
         let mut state = self.state.lock();
         if let Some(why) = &state.reset {

@@ -85,8 +85,8 @@ impl Reader {
 }
 
 impl Writer {
-    /// Writes `data` as fast as the other end reads. Dropping the future before it completes resets the stream: the
-    /// other end would take the part that was sent for the whole.
+    /// Writes `data` as fast as the other end reads. Dropping the future before it completes resets the stream, because
+    /// the other end would otherwise mistake a partial write for a complete write.
     ///
     /// # Errors
     /// If the stream was reset, or if there is no connection, which resets it.
@@ -169,7 +169,7 @@ impl Binder {
         self.0.is_unused()
     }
 
-    /// Resets the stream, as its call failed.
+    /// Resets the stream because its call failed.
     pub fn fail(&self, why: &str) {
         self.0.reset_here(why);
     }

@@ -16,7 +16,7 @@ use crate::transport::{Subscription, Transport};
 /// How often streams are checked for keep-alives and silence.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Delivers each frame to its stream. This never waits, as credit bounds what a stream may hold.
+/// Delivers each frame to its stream. This never waits, because credit limits the data that a stream can hold.
 pub(super) async fn receive(shared: Arc<Shared>, mut frames: Subscription) {
     let mut check = tokio::time::interval(CHECK_INTERVAL);
     check.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -41,7 +41,7 @@ fn deliver(shared: &Shared, frame: &Bytes) {
         shared.strays.fetch_add(1, Relaxed);
         return;
     };
-    // Not locked while the stream processes it.
+    // Release the table's lock before the stream processes the frame.
     let end = shared.table().get(&(frame.stream, frame.side.other())).cloned();
     match end {
         Some(end) => end.receive(frame.number, frame.kind),
@@ -56,7 +56,7 @@ pub(super) async fn send(
     mut control_frames: mpsc::Receiver<(Subject, Bytes)>,
 ) {
     while let Some((subject, frame)) = control_frames.recv().await {
-        // A lost credit is repeated; a lost reset shows by silence.
+        // A lost credit is repeated, and the other end notices a lost reset by timeout.
         let _ = transport.publish(&subject, frame).await;
     }
 }

@@ -25,7 +25,7 @@ struct Inner {
     /// Parts that are being written.
     parts: usize,
     reads: u64,
-    /// What is added to reported lengths, and from which read on.
+    /// The error that is added to reported lengths, and the number of the first read that it affects.
     length_error: (i64, u64),
     on_read: Option<Arc<dyn Fn(u64) + Send + Sync>>,
 }
@@ -44,7 +44,7 @@ impl MemoryStore {
         digest
     }
 
-    /// Stores `bytes` under any digest, as a damaged disk has them.
+    /// Stores `bytes` under any digest, to simulate a damaged disk.
     pub fn put_as(&self, digest: ArtifactDigest, bytes: impl Into<Bytes>) {
         self.lock().kept.insert(digest, bytes.into());
     }

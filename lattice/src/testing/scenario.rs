@@ -1,6 +1,6 @@
 //! Simulations of whole lattices under faults, each from one seed, with checks of what must hold.
 //!
-//! A scenario returns a report or panics; [`replay`] adds the seed. The same seed gives the same run.
+//! A scenario returns a report or panics, and [`replay`] prints the seed of a failed run. Runs are deterministic.
 
 pub mod artifacts;
 pub mod calls;
@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::sim::Faults;
 
-/// Runs `scenario` with `seed` on a runtime of its own with paused time. Prints how to repeat it if it fails.
+/// Runs `scenario` with `seed` on a new runtime with paused time. Prints how to repeat the run if it fails.
 ///
 /// # Panics
 /// If a check of the scenario fails.
@@ -38,12 +38,12 @@ pub fn replay<F: Future>(name: &str, seed: u64, scenario: impl FnOnce(u64) -> F)
     })
 }
 
-/// The random numbers of a scenario, apart from those of its network.
+/// The scenario's random number generator, which is independent of the network's generator.
 fn chances(seed: u64) -> StdRng {
     StdRng::seed_from_u64(seed ^ 0x5eed)
 }
 
-/// From a calm network to one that is worse than any real one.
+/// Chooses faults that range from a calm network to a network worse than any in production.
 fn some_faults(rng: &mut StdRng) -> Faults {
     let chance = |rng: &mut StdRng, most: f64| rng.random_range(0.0..1.0_f64).powi(3) * most;
     let shortest = Duration::from_micros(rng.random_range(20..2_000));

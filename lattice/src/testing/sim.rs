@@ -32,7 +32,7 @@ use crate::transport::{
     subscription,
 };
 
-/// What happens to messages. By default they only have a short delay.
+/// The faults that affect messages. The default is only a short delay.
 #[derive(Debug, Clone)]
 pub struct Faults {
     /// The share of messages that are lost.
@@ -103,7 +103,7 @@ impl Sim {
         }))
     }
 
-    /// Joins a host, or a new run of one that crashed.
+    /// Adds a host, or a new run of a crashed host.
     pub fn join(&self) -> SimTransport {
         let replies = Replies::default();
         SimTransport {
@@ -160,7 +160,7 @@ impl Sim {
         }
     }
 
-    /// Delivers what is due. Returns when more is.
+    /// Delivers the messages that are due. Returns the time at which the next message is due.
     fn deliver_due(&self) -> Option<Instant> {
         loop {
             // Not locked during the delivery: woken tasks may send.
@@ -237,8 +237,8 @@ impl SimTransport {
         self.sim.0.sooner.notify_one();
     }
 
-    /// Whether the host has a connection, as it knows. Without one, what it sends is refused, and messages to it are
-    /// lost.
+    /// Connects or disconnects the host. Unlike a cut, the host notices this: while it is disconnected, sending fails,
+    /// and messages to it are lost.
     pub fn set_connected(&self, connected: bool) {
         self.sim.lock().set_connected(self.host, connected);
         if !connected {

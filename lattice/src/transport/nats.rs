@@ -1,12 +1,12 @@
 //! The lattice over NATS.
 //!
-//! Owns the use of a [`Client`]: its events, and the gaps of async-nats. The client queues 2,048
-//! messages while there is no connection; here they are refused. Its sending can block for ever; here it has a timeout.
-//! Its requests leak if they get no reply; here replies have an inbox and a table of their own. It panics on line
-//! breaks in header values; here there are no headers.
+//! This module wraps a [`Client`], handles its events and works around four behaviours of async-nats. async-nats queues
+//! 2,048 messages while it is disconnected, so this module rejects messages instead. Its sends can block indefinitely,
+//! so each send has a timeout. It leaks requests that get no reply, so replies use a separate inbox and table. It
+//! panics on line breaks in header values, so no headers are sent.
 //!
 //! A host has a connection for each [`Role`], so that bulk data does not delay heartbeats. A request is sent on the
-//! connection that receives its reply, as only that one is notified if nobody serves the subject.
+//! connection that receives its reply, because NATS reports "no responders" only to that connection.
 
 mod batches;
 mod messages;
@@ -93,7 +93,7 @@ pub struct NatsStats {
     pub server_errors: u64,
     /// Messages that were not sent since the client's queue was full for too long.
     pub send_timeouts: u64,
-    /// Messages refused without a connection, or as too many were queued.
+    /// Messages that were rejected because there was no connection or the queue was full.
     pub refused: u64,
     /// Replies that no request waited for.
     pub strays: u64,
@@ -179,7 +179,7 @@ impl NatsTransport {
         }
     }
 
-    /// Whether there is a connection, as far as is known: a line that is cut silently is noticed late.
+    /// Whether the client believes that it is connected. A silent network failure is noticed only after a delay.
     pub fn is_connected(&self) -> bool {
         self.0.sender.client.is_connected()
     }
@@ -188,7 +188,7 @@ impl NatsTransport {
     pub async fn close(&self) {
         self.0.answers.flush().await;
         let connection = self.0.sender.client.current();
-        // What the server does not accept within this time is lost.
+        // Messages that the server does not accept within this time are lost.
         let _ = tokio::time::timeout(SEND_WAIT, connection.flush()).await;
         self.tasks().shutdown_now();
         let _ = tokio::time::timeout(SEND_WAIT, connection.drain()).await;
@@ -270,7 +270,7 @@ fn on_event(role: Role, replies: &Replies, counters: &Counters, event: &Event) {
             count(&counters.slow_consumers);
             warn!(
                 role = role.as_str(),
-                "messages were dropped, as a subscription's queue was full"
+                "messages were dropped because a subscription's queue was full"
             );
         }
         Event::ServerError(error) => {
@@ -298,7 +298,7 @@ struct Path {
 }
 
 impl Path {
-    /// Measures the round trip. What was sent before has reached the server then.
+    /// Measures the round trip. When this returns, all earlier messages have reached the server.
     async fn round_trip(&self) -> Result<Duration, TransportError> {
         let begin = Instant::now();
         let own = Subject::of_inbox(&self.inbox);

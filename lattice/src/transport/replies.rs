@@ -77,7 +77,7 @@ impl Replies {
         waiting.is_some_and(|waiting| waiting.sender.send(arrived).is_ok())
     }
 
-    /// Marks those of `parts` that still wait as one batch. Returns its number and them.
+    /// Marks the `parts` that are still waiting as one batch. Returns the batch's number and those parts.
     pub(crate) fn batch(&self, mut parts: Vec<(u64, Bytes)>) -> (u64, Vec<(u64, Bytes)>) {
         let mut table = self.lock();
         let batch = table.next;
@@ -104,7 +104,7 @@ impl Replies {
         }
     }
 
-    /// Fails all waiting requests, as their replies can't arrive any more.
+    /// Fails all waiting requests, because their replies can no longer arrive.
     pub(crate) fn connection_lost(&self) {
         let waiting = std::mem::take(&mut self.lock().waiting);
         for waiter in waiting.into_values() {

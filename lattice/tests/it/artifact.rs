@@ -173,7 +173,7 @@ async fn the_next_source_continues_when_one_fails_midway() {
         .await
         .unwrap();
     assert_eq!(host.store.get(digest).unwrap(), whole);
-    // What arrived from the first host is not fetched again. Its last reply was sent just when it left.
+    // Chunks from the first host are not fetched again. Its last reply was sent just when it left.
     let again = lives.store.reads() + 40;
     let all = whole.len().div_ceil(CHUNK_LEN_MAX) as u64;
     assert!(

@@ -14,7 +14,7 @@ fn names() -> impl Strategy<Value = Names> {
 }
 
 fn fields<T: std::fmt::Debug>(field: impl Strategy<Value = T>) -> impl Strategy<Value = Fields<T>> {
-    // A hash map, so that the order of the type differs from that of the wire.
+    // A hash map, so that the declared order differs from the wire order.
     proptest::collection::hash_map("[a-z][a-z0-9-]{0,30}", field, 1..5)
         .prop_map(|fields| Fields::new(fields).expect("a map"))
 }
@@ -297,17 +297,17 @@ fn an_error_names_the_position_and_the_problem() {
         ),
         (
             "82 01 a1 656974656d73 81 a2 626964 07 626964 07",
-            "`args[1].items[0]`: `id` is there twice",
+            "`args[1].items[0]`: `id` occurs twice",
         ),
         ("81 01", "`args`: expected 2 elements, found 1"),
-        ("82 18 01", "`args[1]`: the bytes end here"),
+        ("82 18 01", "`args[1]`: unexpected end of input"),
         (
             "9f 01 ff",
             "`args`: the length is indefinite: send a definite one",
         ),
         (
             "82 01 a1 656974656d73 9b0000000000ffffff",
-            "`args[1].items`: the bytes end here",
+            "`args[1].items`: unexpected end of input",
         ),
         ("82 c1 01", "`args[0]`: expected a u8, found CBOR tag"),
     ] {

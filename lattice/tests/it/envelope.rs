@@ -74,7 +74,7 @@ pub(crate) fn tool_request() -> Request {
     }
 }
 
-/// The same without optional fields.
+/// A request without optional fields.
 pub(crate) fn smallest_request() -> Request {
     Request {
         trace: None,
@@ -203,7 +203,7 @@ fn an_error_names_the_invalid_field() {
     );
     assert_eq!(
         text(&[("v", &[1]), ("ok", &[0x40]), ("ok", &[0x40])]),
-        "the envelope's field `ok` is there twice"
+        "the envelope's field `ok` occurs twice"
     );
     assert_eq!(
         text(&[("v", &[1]), ("ok", &[0x40]), ("id", &[0x40])]),

@@ -306,7 +306,7 @@ async fn a_host_that_drains_under_load_loses_no_call() {
     let d = Host::start(server.join("h4").await, "one", "h4").await;
     let refused = d.call(&d.targets(&[&b]), "echo", "x", LONG).await.unwrap_err();
     assert!(
-        !refused.may_have_started && refused.detail.contains("drains"),
+        !refused.may_have_started && refused.detail.contains("is draining"),
         "{refused}"
     );
     let at_the_end = b.echo.executed.load(Ordering::Relaxed);

@@ -24,12 +24,12 @@ async fn stream() -> (Duplex, Duplex, [Streams; 2]) {
     (own, other, hosts)
 }
 
-/// A write that was dropped while it waited for credit left no trace: the next write or the end followed what had been
-/// sent, and the reader took a part of the data for the whole.
+/// A write that is dropped while it waits for credit must reset the stream. Otherwise the next write or the end would
+/// follow the partial data, and the reader would mistake it for the whole.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_is_dropped_resets_the_stream() {
     let window = usize::try_from(WINDOW).unwrap();
-    // What was written before, and what the dropped write had: it has sent nothing, or a part.
+    // The bytes written earlier, and the size of the dropped write, which has sent either nothing or a part.
     for (written, dropped) in [(window, 1), (0, 2 * window), (1, 2 * window)] {
         let (mut own, mut other, _hosts) = stream().await;
         own.writer.write(vec![7; written].into()).await.unwrap();

@@ -2,7 +2,7 @@
 
 use weft_lattice::codec::{Fields, Names, Type, Value};
 
-/// A type and a value, with the texts that docs/wire.md has for them.
+/// A type and a value, with their notation in docs/wire.md.
 pub(crate) struct Vector {
     pub(crate) type_text: &'static str,
     pub(crate) value_text: &'static str,

@@ -37,7 +37,7 @@ fn the_documented_values_match_the_codec() {
         .iter()
         .map(|vector| {
             let bytes = encode(&vector.ty, &vector.value).unwrap();
-            // Not compared as values, as NaN does not equal itself.
+            // Compare the debug output, because NaN does not equal itself.
             let read = decode(&vector.ty, &bytes, &Limits::default()).unwrap();
             assert_eq!(format!("{read:?}"), format!("{:?}", vector.value));
             format!(

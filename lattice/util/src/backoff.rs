@@ -23,7 +23,8 @@ impl Backoff {
         self.next_of(0.5..1.5)
     }
 
-    /// The same for a few clients that compete for one value: from none to the current one, which spreads them most.
+    /// Like [`Self::next_pause`], but between zero and the current pause. This spreads out a few clients that compete
+    /// for one value the most.
     pub fn next_spread(&mut self) -> Duration {
         self.next_of(0.0..1.0)
     }

@@ -293,7 +293,7 @@ impl Driver {
             NodeError::Unknown | NodeError::Raft(_) | NodeError::Damaged => {
                 tracing::error!(
                     error = text,
-                    "this host takes no part in the control store until it restarts"
+                    "this controller has stopped participating in the control store until the host restarts"
                 );
                 self.end_with(text);
             }
@@ -308,7 +308,7 @@ impl Driver {
     }
 
     fn end(&mut self) {
-        self.end_with("its part on this host has failed: restart the host".to_owned());
+        self.end_with("its Raft node on this host has crashed: restart the host".to_owned());
     }
 
     fn end_with(&mut self, reason: String) {

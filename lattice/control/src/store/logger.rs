@@ -9,7 +9,7 @@ impl Drain for Tracing {
     type Err = Never;
 
     fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
-        // Info is lowered to debug, because the store logs the events that matter to operators itself.
+        // Warnings and errors reach operators as log lines of the store. Info is lowered to debug.
         match record.level() {
             Level::Critical | Level::Error => {
                 tracing::error!(target: "weft_control::raft", "{}", record.msg())

@@ -401,8 +401,8 @@ impl Node {
             return Ok(());
         }
         if self.waiting.len() >= WAITING_MAX {
-            let reason = "too many changes wait for a majority of the controllers".to_owned();
-            // Sending fails only if the caller has gone. The same holds for all results in this file.
+            let reason = "too many changes are waiting for a majority of the controllers".to_owned();
+            // Here and below, sending a result fails only if the caller has gone.
             answer.send(Err(CommitError::Unavailable(reason))).ok();
             return Ok(());
         }

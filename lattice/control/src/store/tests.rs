@@ -45,7 +45,7 @@ async fn a_conflict_says_what_was_found_and_changes_nothing() {
         .unwrap_err();
     assert_eq!(
         error.to_string(),
-        "`a` was expected absent, and is as of commit 1: read it again and retry"
+        "`a` was expected to be absent, but is at commit 1: read it again and retry"
     );
     let error = store
         .commit(by().expect("c", Expected::Modified(Index(1))).delete("a"))
@@ -53,7 +53,7 @@ async fn a_conflict_says_what_was_found_and_changes_nothing() {
         .unwrap_err();
     assert_eq!(
         error.to_string(),
-        "`c` was expected as of commit 1, and is absent: read it again and retry"
+        "`c` was expected to be at commit 1, but is absent: read it again and retry"
     );
     assert_eq!(keys(&store, "", None, 10), ["a"]);
     let entry = store.get("a").await.unwrap().unwrap();
@@ -163,10 +163,10 @@ async fn what_is_too_large_is_refused_by_name() {
         (by().expect(&long, Expected::Absent), "the key `kkkk"),
         (
             by().put("a", over),
-            "the value of `a` is 65537 long and may be at most 65536",
+            "the value of `a` has length 65537, but the limit is 65536",
         ),
-        (many, "the transaction's list of operations is 1001 long"),
-        (heavy, "the transaction is "),
+        (many, "the transaction's list of operations has length 1001"),
+        (heavy, "the transaction has length "),
         (by().put("", ""), "a key is empty"),
         (Transaction::by(&long), "the transaction's sender"),
     ] {

@@ -63,7 +63,7 @@ enum FollowError {
     Reply(#[from] EnvelopeError),
     #[error("the control store's reply does not match the request")]
     Other,
-    #[error("the control store {0} has other records")]
+    #[error("the history of the control store {0} does not match this host's copy")]
     Refused(String),
 }
 

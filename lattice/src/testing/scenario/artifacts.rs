@@ -1,8 +1,8 @@
 //! Fetches of artifacts under faults, from hosts of which some lie, crash or have damaged copies.
 //!
-//! What must hold: a fetch brings the bytes with the requested digest, or it fails; a failed fetch leaves nothing
-//! behind; and if nothing goes wrong between a host and an honest holder, the host gets the artifact, whatever the
-//! other holders do.
+//! Invariants: a fetch returns the bytes with the requested digest or fails, and a failed fetch leaves nothing behind.
+//! If nothing goes wrong between a host and an honest holder, the host gets the artifact, whatever the other holders
+//! do.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::testing::artifacts::{MemoryStore, digest_of};
 use crate::testing::sim::{Faults, Sim, SimTransport};
 use crate::transport::Served;
 
-/// By this time a fetch has ended, and also one that waited for it.
+/// The time limit for a fetch, including the wait for an earlier fetch of the same artifact.
 const END_WITHIN: Duration = Duration::from_secs(2 * 600 + 60);
 
 /// The result of a run.

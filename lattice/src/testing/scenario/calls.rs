@@ -1,7 +1,7 @@
 //! Calls between hosts that crash, stop, drain and lose their connections.
 //!
-//! What must hold: no call runs twice unless it is idempotent, none starts after its deadline, each ends by its
-//! deadline with a reply or a typed error, one that is reported as not started never ran, and calls succeed again when
+//! Invariants: no call runs twice unless it is idempotent, and no call starts after its deadline. Each call ends by its
+//! deadline with a reply or a typed error. A call that is reported as not started never ran. Calls succeed again when
 //! the faults end.
 
 use std::collections::BTreeMap;
@@ -35,11 +35,11 @@ const SLACK: Duration = Duration::from_millis(3);
 pub struct Report {
     /// Hosts at the beginning.
     pub hosts: usize,
-    /// Calls that ended, except those of hosts that crashed.
+    /// Calls that ended, excluding calls made by hosts that crashed.
     pub calls: u64,
-    /// Of these, those that succeeded.
+    /// Calls that succeeded.
     pub answered: u64,
-    /// Of the others, those that were reported as not started.
+    /// Failed calls that were reported as not started.
     pub not_started: u64,
     /// How often calls ran.
     pub executed: u64,
@@ -305,7 +305,8 @@ pub async fn run(seed: u64, hosts: Option<usize>) -> Report {
     run_shared(seed, hosts, mpsc::channel().0).await
 }
 
-/// The same for a caller that runs more on these hosts, under the same faults.
+/// Like [`run`], but reports each started host to `started`, so that the caller can run more on it under the same
+/// faults.
 ///
 /// # Panics
 /// If a check fails.

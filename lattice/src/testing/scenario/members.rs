@@ -1,7 +1,7 @@
 //! Membership under faults.
 //!
-//! What must hold: within a bound after all faults have ended, all hosts have the same view, with exactly the hosts
-//! that exist; and an isolated host never marks others as failed. Also measures the traffic of an idle lattice.
+//! Invariants: within a bounded time after the last fault, all hosts have the same view, which lists exactly the hosts
+//! that exist. An isolated host never marks others as failed. This module also measures the traffic of an idle lattice.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -142,7 +142,7 @@ async fn check_isolated_host(sim: &Sim, hosts: &[Host], rng: &mut rand::rngs::St
         sim.cut(&hosts[at].transport);
     }
     sleep(GONE_AFTER * 3).await;
-    // Hosts of other regions may become suspect, as their digests don't arrive.
+    // Hosts of other regions may become suspect, because their digests don't arrive.
     let own = |members: Vec<crate::membership::Member>| -> Vec<_> {
         members
             .into_iter()

@@ -1,7 +1,7 @@
 //! Bidirectional streams between hosts under faults.
 //!
-//! What must hold: a reader gets exactly the written bytes in order and then the end of the stream, or a part of them
-//! and a reset. Nothing hangs, no window is exceeded, and at the end no stream is left.
+//! Invariants: a reader gets either exactly the written bytes in order and then the end of the stream, or a prefix of
+//! them and a reset. Nothing hangs, no window is exceeded, and no stream is left at the end.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,7 +99,7 @@ async fn one_end(
 /// If a check fails.
 pub async fn run(seed: u64) -> Report {
     let mut rng = chances(seed);
-    // Streams need order. Without it all are reset, as a few runs check.
+    // Streams need ordered delivery. A few runs check that reordering resets them.
     let mut faults = some_faults(&mut rng);
     faults.ordered = rng.random_bool(0.9);
     if rng.random_bool(0.5) {

@@ -77,7 +77,7 @@ impl Flight {
         }
     }
 
-    /// A duplicate. That nobody serves a subject is reported once.
+    /// Returns a duplicate of this message. A "no responders" notice is never duplicated.
     fn again(&self) -> Option<Self> {
         Some(match self {
             Self::Request {

@@ -28,15 +28,15 @@ use crate::subject::Subject;
 /// does not wait long for the last.
 const PARTS_MAX: usize = 32;
 
-/// The bytes at which a batch is full, and the longest payload that is batched: with a longer one, the message is the
-/// smaller part of the cost.
+/// The size at which a batch is full, and also the largest payload that is batched. For larger payloads, the cost per
+/// message matters little.
 const LEN_MAX: usize = 16 << 10;
 
-/// The most bytes in the queue, besides as many that are being sent: what a connection of 130 Mbit/s transfers before
-/// an unsent message is given up.
+/// The maximum bytes in the queue; as many again may be in the process of being sent. A connection with 130 Mbit/s
+/// transfers this much within the send timeout.
 const WAITING_LEN_MAX: usize = 16 << 20;
 
-/// What a part takes besides its payload, in bytes.
+/// The overhead of a part, in bytes.
 const PART_LEN: usize = 64;
 
 /// The last token of the subject for batches of replies. A single reply has the number of its request there.
@@ -51,11 +51,11 @@ pub(super) struct Outbox {
     ready: Notify,
 }
 
-/// What the queue holds.
+/// The kind of message in the queue.
 enum Kind {
     /// Requests, with this host's subject for replies.
     Requests { answers: Subject, replies: Replies },
-    /// Replies, to such subjects of other hosts.
+    /// Replies, addressed to the answer subjects of other hosts.
     Answers,
 }
 
@@ -102,7 +102,8 @@ impl Outbox {
         len <= self.len_max()
     }
 
-    /// The last part may double the length of a batch, and the numbers of all parts take some hundred bytes.
+    /// The size at which a batch is full. It is at most a quarter of `max_payload`, because the last part may double
+    /// the size of a batch, and the part numbers add some hundred bytes.
     fn len_max(&self) -> usize {
         LEN_MAX.min(self.sender.client.payload_max() / 4)
     }

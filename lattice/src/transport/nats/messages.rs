@@ -82,7 +82,7 @@ impl NatsSubscription {
 
     /// Unsubscribes. Messages that have arrived can still be read.
     pub async fn end(&mut self) {
-        // An error means that the connection is closed for good, and then nothing arrives either.
+        // An error means that the connection is permanently closed, so no more messages arrive anyway.
         let _ = self.0.drain().await;
     }
 }

@@ -66,7 +66,7 @@ impl Sender {
             .await
     }
 
-    /// The same on a certain connection, unless that is gone.
+    /// Like [`Self::send`], but uses `connection` if it is still connected.
     pub(super) async fn send_on(
         &self,
         mut connection: Arc<Connection>,

@@ -1,4 +1,4 @@
-//! Serves one subject: requests arrive in order, run concurrently, and are answered where they ask.
+//! Serves one subject: requests arrive in order, run concurrently, and are answered on their reply subjects.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -26,9 +26,9 @@ use crate::transport::{Handler, Served, Serving};
 /// may publish to.
 const INBOX: &str = "_INBOX";
 
-/// Requests that are still accepted when serving is to finish: more than may be in transit or unread. After an ordinary
-/// unsubscribe, the client drops messages that arrive later; if it takes effect after this number, client and server
-/// count the same ones.
+/// The number of requests that are still accepted during a graceful stop, which exceeds the number in transit or
+/// unread. After a plain unsubscribe, the client drops messages that are in transit. With an unsubscribe after a count,
+/// the client and the server agree on the last message.
 const FINISH_REQUESTS_MAX: u64 = 64;
 /// How long to wait for those requests. After that, hardly any are in transit.
 const FINISH_WAIT: Duration = Duration::from_millis(300);
@@ -49,7 +49,7 @@ enum ReplyTarget {
     Host(To, u64),
 }
 
-/// A task that serves `requests`, and what ends it: then no new request is accepted, and running ones complete.
+/// Returns a task that serves `requests`, and the handle that stops it. After the stop, running requests complete.
 pub(super) fn begin(
     transport: &NatsTransport,
     requests: Subscriber,
@@ -213,11 +213,12 @@ impl Answers {
                 (format!("{answers}.{number}").into(), self.sender.client.current())
             }
         };
-        // Boxed, as the task of each request would have room for it. The caller notices a missing reply by its deadline.
+        // Boxed, because the future would otherwise enlarge the task of every request. The caller notices a missing
+        // reply by its deadline.
         if let Err(Unsent::TooLarge) =
             Box::pin(self.sender.send_on(connection, message(reply, None, answer))).await
         {
-            warn!(len, "could not send a reply that is longer than a message may be");
+            warn!(len, "dropped a reply that exceeds the NATS max_payload");
         }
     }
 }

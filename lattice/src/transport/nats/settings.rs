@@ -10,7 +10,7 @@ use weft_nats_client::{ConnectError, Settings};
 
 use super::super::TransportError;
 
-/// What a connection is for.
+/// The kind of traffic that a connection carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// Membership and the control store: little data, which is urgent.
@@ -63,11 +63,11 @@ pub enum NatsError {
     #[error("failed to set up the connection to NATS")]
     Subscribe(#[from] async_nats::SubscribeError),
     /// The server does not allow this user to subscribe to its inbox.
-    #[error("the NATS server does not answer on this host's inbox: may the user subscribe to it?")]
+    #[error("the NATS server does not answer on this host's inbox: check the NATS user's permissions for it")]
     Inbox(#[from] TransportError),
     /// The prefix of an inbox is invalid.
     #[error(
-        "`{0}` can't be the inbox: it begins with `_INBOX` and has letters, digits, `-`, `_` and `.` only"
+        "`{0}` can't be the inbox: it must begin with `_INBOX` and contain only letters, digits, `-`, `_` and `.`"
     )]
     InboxName(String),
 }
@@ -104,7 +104,7 @@ impl Role {
 /// Checks the URL of a server.
 ///
 /// # Errors
-/// What is wrong with it, and what was expected.
+/// A message that names the problem and the expected form.
 pub fn check_server(url: &str) -> Result<(), String> {
     match url.parse::<ServerAddr>() {
         Ok(_) => Ok(()),

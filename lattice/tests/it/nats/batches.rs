@@ -22,7 +22,7 @@ use crate::hosts::{Host, call};
 /// Enough that most of them are batched.
 const AT_ONCE: usize = 256;
 
-/// `AT_ONCE` calls at once, each with a body of its own.
+/// Makes `AT_ONCE` concurrent calls, each with a different body.
 async fn call_at_once(a: &Host, targets: &Targets, function: &str) -> Vec<(Bytes, Result<Answer, Failure>)> {
     let calls = (0..AT_ONCE).map(|number| {
         let body = Bytes::from(number.to_string());
@@ -38,7 +38,7 @@ async fn batched_calls_run_once_and_get_their_own_replies() {
     let (near, far) = (server.join("h1").await, server.join("h2").await);
     let a = Host::start(near.clone(), "one", "h1").await;
     let b = Host::start(far.clone(), "one", "h2").await;
-    // What the client knows about a host is dropped with the last target on it.
+    // Keep the targets alive, because the client forgets a host when the last target on it is dropped.
     let targets = a.targets(&[&b]);
     a.call(&targets, "echo", "first", LONG).await.unwrap();
     for function in ["echo", "sleep", "pause"] {

@@ -1,4 +1,4 @@
-//! Who may connect, and to which subjects.
+//! Tests authentication and subject permissions.
 
 use std::time::Duration;
 

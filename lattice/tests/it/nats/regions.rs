@@ -156,7 +156,7 @@ async fn calls_stay_in_their_region_until_it_has_no_host() {
     proxy.set(Mode::Drop);
     let lost = until_answered_from(Ring::Far, &west[0], &from_west).await;
     eprintln!("{lost} calls were not answered before they left the region");
-    // Its client finds another server of the cluster by itself, and then calls stay in the region again.
+    // Its client finds another server of the cluster automatically, and then calls stay in the region again.
     until_answered_from(Ring::Region, &west[0], &from_west).await;
 
     // A host that crashes.

@@ -138,7 +138,7 @@ impl Drop for Server {
     }
 }
 
-/// What a proxy does with bytes.
+/// How a proxy treats the traffic.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
     Pass,

@@ -72,7 +72,7 @@ fn of_version(message: &Bytes, version: u8) -> Bytes {
     other.into()
 }
 
-/// Those of `all` that `read` rejects. A host might send the others.
+/// Returns the messages that `read` rejects. The other messages are valid, so a real host might send them.
 fn refused<T>(all: &[Bytes], read: impl Fn(&Bytes) -> Result<T, EnvelopeError>) -> Vec<Bytes> {
     all.iter().filter(|bytes| read(bytes).is_err()).cloned().collect()
 }

@@ -95,7 +95,7 @@ impl Node {
             let name = names.get(node).map_or("", String::as_str);
             tracing::error!(
                 controller = name,
-                "a controller's records differ from those of the others: it gets theirs"
+                "a controller's records differ from the majority: replacing them with the leader's records"
             );
         }
         if own != digest && wrong.is_empty() {
@@ -164,7 +164,7 @@ impl Node {
         self.shared.origin.store(Arc::new(origin));
         self.shared.history.reset(index);
         self.committed.send_replace(index);
-        tracing::info!(%index, "this controller has the records of the others");
+        tracing::info!(%index, "replaced this controller's records with the leader's records");
         // One transaction per key, so that a conflict on a key that has changed meanwhile skips only that key.
         for again in wrong {
             self.commit(again, oneshot::channel().0)?;

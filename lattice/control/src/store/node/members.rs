@@ -148,7 +148,7 @@ impl Node {
             members: names.iter().map(member).collect(),
             home: self.home.clone(),
             fault: is_resyncing.then(|| {
-                "its records differ from those of the others, and are replaced by theirs".to_owned()
+                "its records differ from the majority, and are being replaced from the leader".to_owned()
             }),
         }
     }

@@ -160,7 +160,7 @@ impl Node {
         match self.raft.apply_conf_change(&changes.as_conf_change()) {
             Ok(conf) => next.members.change(conf, changes),
             // The rejection is deterministic, so every controller skips the same change.
-            Err(error) => tracing::warn!(%error, "a change of the controllers was not possible"),
+            Err(error) => tracing::warn!(%error, "skipped an invalid Raft membership change"),
         }
         if self.is_leader() && !self.raft.raft.promotable() {
             // raft-rs does not make a leader step down after it has applied its own removal.
