@@ -8,7 +8,7 @@
 //! PREFIX/apps/NAMESPACE/APP/CONTAINER/container    an empty object: marks that the container exists
 //! PREFIX/apps/NAMESPACE/APP/CONTAINER/o/NAME       names as in `name.rs`
 //! PREFIX/shared/CONTAINER/...                      containers that apps share
-//! PREFIX/CONTAINER/NAME                            the same with plain keys, which have no marker
+//! PREFIX/CONTAINER/NAME                            shared containers with plain keys, which have no marker
 //! ```
 
 mod client;
@@ -45,17 +45,19 @@ use crate::staging::Staging;
 pub(crate) use self::open::OpenError;
 pub use self::open::{CloudOptions, Service};
 
-/// How often objects are deleted if the connection ends before the answer, as when the server closes an idle one.
+/// The maximum number of attempts to delete objects. A delete is retried if the connection ends before the response,
+/// for example because the server closed an idle connection.
 const DELETE_TRIES_MAX: usize = 3;
-/// The most objects that are written at once. Each holds up to two parts in memory.
+/// The maximum number of objects that are written at once. Each holds up to two parts in memory.
 const WRITERS_MAX: usize = 32;
 /// How many containers are checked for their marker at once.
 const MARKER_CHECKS_MAX: usize = 8;
-/// The most chunks that are read ahead of the reader. Each is what arrived in one piece from the connection.
+/// The maximum number of chunks that are read ahead of the reader. Each is what arrived in one piece from the
+/// connection.
 const CHUNKS_AHEAD: usize = 4;
 
-/// The cursor after a page that only has the object named exactly like the requested prefix. No server returns this
-/// one.
+/// The cursor after a page that contains only the object whose name equals the requested prefix. No server returns this
+/// value.
 const AFTER_EXACT: &str = ".";
 
 /// The interface of a cloud's client.
@@ -288,7 +290,8 @@ impl Inner {
     async fn delete(&self, keys: Vec<Path>) -> Result<(), BlobError> {
         let mut tries = 1;
         loop {
-            // Some clouds take many keys in one POST, which their client does not repeat: it can't know that this is harmless.
+            // Some clouds delete many keys in one POST. Their client does not retry it, because it can't know that a
+            // retry is safe.
             match self.try_delete(keys.clone()).await {
                 Err(BlobError::Unavailable(_)) if tries < DELETE_TRIES_MAX => tries += 1,
                 deleted => return deleted,
@@ -384,7 +387,7 @@ impl BlobStore for CloudBlobStore {
         let container = container.clone();
         self.run(async move |inner: Arc<Inner>| {
             if inner.layout.has_plain_keys {
-                // Plain containers reach every key, so an app's own would not be its own.
+                // A plain container can reach every key, so an app's private container would not be private.
                 let refused = || {
                     BlobError::Backend(
                         "a provider with `layout: plain` needs links with `shared: true`".into(),
@@ -396,7 +399,8 @@ impl BlobStore for CloudBlobStore {
                     .then_some(())
                     .ok_or_else(refused);
             }
-            // For servers without conditional writes. With others, one of two concurrent calls wins.
+            // This check is for servers without conditional writes. On other servers, exactly one of two concurrent
+            // calls succeeds.
             match inner.container(&container).await {
                 Ok(_) => return Err(BlobError::ContainerExists),
                 Err(BlobError::NoSuchContainer) => {}
@@ -414,7 +418,7 @@ impl BlobStore for CloudBlobStore {
         let container = container.clone();
         self.run(async move |inner: Arc<Inner>| {
             inner.container(&container).await?;
-            // The marker last: if this fails, the container can be deleted again.
+            // Delete the marker last, so that a failed deletion of the container can be repeated.
             inner.clear(&container).await?;
             if inner.layout.is_plain(&container) {
                 return Ok(());

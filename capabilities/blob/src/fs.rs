@@ -36,9 +36,10 @@ pub(crate) use crate::fs::disk::failed;
 pub use crate::fs::mirror::mirror;
 use crate::staging::Staged;
 
-/// The most file operations at once. Each occupies one of the 512 blocking threads that the whole process shares.
+/// The maximum number of file operations at once. Each occupies one of the 512 blocking threads that the whole process
+/// shares.
 const OPERATIONS_MAX: u32 = 32;
-/// The most objects that are read and written at once. Each has an open file.
+/// The maximum number of objects that are read and written at once. Each has an open file.
 const FILES_MAX: usize = 512;
 /// How long an operation waits for a permit.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -48,7 +49,7 @@ const PIECE_LEN: usize = 256 << 10;
 /// The options of a store.
 #[derive(Debug, Clone, Copy)]
 pub struct FsOptions {
-    /// The largest object, in bytes. Values above [`OBJECT_SIZE_MAX`] count as that.
+    /// The maximum size of an object, in bytes. Larger values are capped at [`OBJECT_SIZE_MAX`].
     pub object_size_max: u64,
 }
 

@@ -15,7 +15,7 @@ pub(crate) fn container(scope: Option<(&str, &str)>, name: &str) -> Option<Conta
     .ok()
 }
 
-/// The most bytes of one step of a path, without the prefix of its kind: file systems allow 255.
+/// The maximum number of bytes of one step of a path, without the prefix of its kind: file systems allow 255.
 const STEP_LEN_MAX: usize = 200;
 
 /// Which letters stay unencoded.

@@ -1,7 +1,7 @@
 //! Files that are not complete yet.
 //!
-//! Owns a folder below `staging/`, and keeps it locked. When a store is opened, folders that killed processes left
-//! behind are removed, but not those of running ones.
+//! Each process owns a folder below `staging/` and keeps it locked. Opening a store removes the folders that killed
+//! processes left behind, and keeps the folders of running processes.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -20,7 +20,7 @@ impl Staging {
     /// Creates a folder below `parent`, and removes those whose owners have ended.
     pub(crate) fn open(parent: &Path) -> io::Result<Self> {
         fs::create_dir_all(parent)?;
-        // One at a time: a folder that was just created is not locked yet, and would be removed by another one.
+        // Stores are opened one at a time, because another store would remove a new folder that is not locked yet.
         let turn = File::open(parent)?;
         turn.lock()?;
         for entry in fs::read_dir(parent)? {
@@ -115,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    /// A folder was removed as abandoned in the moment between its creation and its lock.
+    /// Regression test: a folder was removed as abandoned between its creation and its locking.
     #[test]
     fn stores_that_are_opened_at_once_keep_their_folders() {
         const STORES: usize = 8;

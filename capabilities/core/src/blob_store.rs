@@ -1,7 +1,7 @@
 //! Blob store: objects of any size under names, in containers.
 //!
-//! Owns the trait, its limits and its errors. Names are checked when a [`Container`] or an [`Object`] is made, so
-//! backends only get valid ones. How a backend encodes them is its own matter.
+//! This module defines the trait, its limits and its errors. Names are validated when a [`Container`] or an [`Object`]
+//! is constructed, so backends only receive valid names. Each backend chooses how to encode them.
 
 use std::error::Error;
 use std::fmt;
@@ -16,24 +16,26 @@ use futures::stream::BoxStream;
 
 /// The longest name of a container, in bytes.
 pub const CONTAINER_LEN_MAX: usize = 128;
-/// The longest name of an object, in bytes: S3 keys have up to 1,024, and start with scope and container.
+/// The maximum length of an object's name, in bytes. An S3 key is limited to 1,024 bytes, and must also hold the scope
+/// and the container.
 pub const OBJECT_LEN_MAX: usize = 512;
 /// The largest object, in bytes: the limit of S3's copy in one request.
 pub const OBJECT_SIZE_MAX: u64 = 5 << 30;
 /// The largest chunk that is read or written at once, in bytes.
 pub const CHUNK_LEN_MAX: usize = 1 << 20;
-/// Why a store does not list its containers, if it never does.
+/// The error message of a store that does not support listing its containers.
 pub const CANNOT_LIST_CONTAINERS: &str = "an external store can't list its containers";
 
-/// The most names in one page of a listing, and the most objects deleted at once: the limit of one S3 request.
+/// The maximum number of names in one page of a listing, and the most objects deleted at once: the limit of one S3
+/// request.
 pub const PAGE_LEN_MAX: usize = 1_000;
-/// The most containers that a backend lists at once: a megabyte or two of names.
+/// The maximum number of containers that a backend lists at once: a megabyte or two of names.
 pub const CONTAINERS_LEN_MAX: usize = 10_000;
 
 /// A namespace for objects. Cheap to clone.
 ///
-/// A scoped container belongs to one app: apps on one backend can't see each other's. A shared one is open to every app
-/// that names it.
+/// A scoped container belongs to one app, so apps on one backend can't see each other's containers. A shared container
+/// is open to every app that names it.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Container(Arc<ContainerName>);
 
@@ -55,7 +57,7 @@ impl Container {
         Self::of(Some((namespace.to_owned(), app.to_owned())), name)
     }
 
-    /// The container `name` that all apps share whose links say `shared`.
+    /// The shared container `name`, which is open to every app whose link sets `shared`.
     ///
     /// # Errors
     /// [`BlobError::InvalidName`].
@@ -69,18 +71,18 @@ impl Container {
         Ok(Self(Arc::new(ContainerName { scope, name })))
     }
 
-    /// Namespace and app; `None` if it is shared.
+    /// The namespace and the app that own the container; `None` if the container is shared.
     pub fn scope(&self) -> Option<(&str, &str)> {
         let (namespace, app) = self.0.scope.as_ref()?;
         Some((namespace, app))
     }
 
-    /// Its name within its scope.
+    /// The container's name within its scope.
     pub fn name(&self) -> &str {
         &self.0.name
     }
 
-    /// The object `name` in it.
+    /// The object `name` in this container.
     ///
     /// # Errors
     /// [`BlobError::InvalidName`].
@@ -122,7 +124,7 @@ impl Object {
         &self.container
     }
 
-    /// Its name.
+    /// The object's name within its container.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -192,9 +194,9 @@ pub struct ContainerInfo {
 /// Metadata of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ObjectInfo {
-    /// Its size in bytes.
+    /// The object's size in bytes.
     pub size: u64,
-    /// When it was written.
+    /// When the object was written.
     pub created_at: SystemTime,
 }
 
@@ -205,7 +207,7 @@ pub struct Listing<'a> {
     pub prefix: &'a str,
     /// The cursor of the previous page.
     pub cursor: Option<&'a str>,
-    /// The most names to return; values above [`PAGE_LEN_MAX`] count as that.
+    /// The maximum number of names to return. Larger values are capped at [`PAGE_LEN_MAX`].
     pub limit: usize,
 }
 
@@ -224,11 +226,12 @@ impl Default for Listing<'_> {
 pub struct ObjectPage {
     /// The names, in the backend's order.
     pub names: Vec<String>,
-    /// The cursor of the next page, if there may be one. Its format is the backend's.
+    /// The cursor for the next page, if there may be more names. The backend chooses the format.
     pub cursor: Option<String>,
 }
 
-/// A read of an object, or of a part. It returns one version, even if the object is replaced or deleted meanwhile.
+/// A read of all or part of an object. It returns a single version, even if the object is replaced or deleted during
+/// the read.
 pub struct BlobRead {
     /// The number of bytes that the read returns.
     pub size: u64,
@@ -236,15 +239,15 @@ pub struct BlobRead {
     pub chunks: BoxStream<'static, Result<Bytes, BlobError>>,
 }
 
-/// An object that is being written. Unless it is committed, nothing remains.
+/// An object that is being written. Dropping the writer without a commit discards the written bytes.
 pub trait BlobWriter: Send {
     /// Adds a chunk of at most [`CHUNK_LEN_MAX`]. Returns when there is room for the next one. After an error, or after
     /// the future of a write was dropped, the object can't be committed.
     fn write(&mut self, chunk: Bytes) -> BoxFuture<'_, Result<(), BlobError>>;
 
-    /// Atomically makes the written bytes the object `to`, which replaces an existing one. Returns when it is as
-    /// durable as the backend makes it. `to` must match the object given to [`BlobStore::write`], if any. If the future
-    /// is dropped, the commit may still happen.
+    /// Atomically stores the written bytes as the object `to`, replacing any existing object. Returns when the object
+    /// is as durable as the backend can make it. `to` must match the object given to [`BlobStore::write`], if any. If
+    /// the future is dropped, the commit may still happen.
     fn commit<'a>(self: Box<Self>, to: &'a Object) -> BoxFuture<'a, Result<(), BlobError>>;
 }
 
@@ -291,8 +294,8 @@ pub trait BlobStore: Send + Sync + 'static {
     /// them until the commit, large objects on disk.
     fn write<'a>(&'a self, to: Option<&'a Object>) -> BoxFuture<'a, Result<Box<dyn BlobWriter>, BlobError>>;
 
-    /// Deletes at most [`PAGE_LEN_MAX`] objects. It is no error if one does not exist. Not atomic: a call that fails
-    /// may have deleted some.
+    /// Deletes at most [`PAGE_LEN_MAX`] objects. A missing object is not an error. The operation is not atomic, so a
+    /// call that fails may have deleted some of the objects.
     fn delete_objects<'a>(&'a self, objects: &'a [Object]) -> BoxFuture<'a, Result<(), BlobError>>;
 
     /// Copies `from` to `to`.
@@ -302,31 +305,34 @@ pub trait BlobStore: Send + Sync + 'static {
     /// fails.
     fn move_object<'a>(&'a self, from: &'a Object, to: &'a Object) -> BoxFuture<'a, Result<(), BlobError>>;
 
-    /// Lists the containers of one app (namespace and name), or with `None` the shared ones, in any order, including
-    /// empty ones. One that is created or deleted meanwhile may be listed or not. At most [`CONTAINERS_LEN_MAX`].
+    /// Lists the containers of one app (given by namespace and name), or the shared containers if the scope is `None`.
+    /// The list is unordered, includes empty containers, and is limited to [`CONTAINERS_LEN_MAX`]. A container that is
+    /// created or deleted during the call may or may not be listed.
     ///
-    /// For migrations. An external store fails with [`BlobError::Unavailable`] and [`CANNOT_LIST_CONTAINERS`].
+    /// Data migrations use this method. An external store fails with [`BlobError::Unavailable`] and
+    /// [`CANNOT_LIST_CONTAINERS`].
     fn containers<'a>(
         &'a self,
         scope: Option<(&'a str, &'a str)>,
     ) -> BoxFuture<'a, Result<Vec<Container>, BlobError>>;
 
-    /// Whether another process has the store open. Writes that began before a migration are then up to that process.
+    /// Whether the store runs in another process. If so, that process handles the writes that began before a migration.
     fn is_elsewhere(&self) -> bool {
         false
     }
 
-    /// How full it is; `None` if the backend does not know, or does not answer.
+    /// Returns how full the store is; `None` if the backend does not know or does not respond.
     fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
         Box::pin(async { None })
     }
 
-    /// Refuses new operations, and returns when all accepted writes are durable. May be called twice.
+    /// Refuses new operations, and returns when all accepted writes are durable. Calling it again is safe.
     fn close(&self) -> BoxFuture<'_, ()>;
 }
 
 /// Copies an object to the same address in another store, where it appears when the caller commits the returned writer.
-/// Also returns its size. Memory holds one chunk, and the writer's buffer. If the writer is dropped, nothing remains.
+/// Also returns the object's size. Only one chunk and the writer's buffer are in memory at a time. Dropping the writer
+/// discards the copy.
 ///
 /// # Errors
 /// The first error of either store.
@@ -356,11 +362,11 @@ pub enum BlobError {
     #[error("no such object")]
     NoSuchObject,
     /// A name is empty or too long.
-    #[error("the name of the {what} is invalid: it has 1 to {len_max} bytes")]
+    #[error("the name of the {what} is invalid: it must be 1 to {len_max} bytes long")]
     InvalidName {
-        /// The kind of the name.
+        /// The kind of item whose name is invalid.
         what: &'static str,
-        /// How long it may be.
+        /// The maximum length in bytes.
         len_max: usize,
     },
     /// The requested range is not within the object.
@@ -368,22 +374,22 @@ pub enum BlobError {
     OutOfRange {
         /// Where the range begins.
         start: u64,
-        /// Where it ends.
+        /// Where the range ends.
         end: u64,
         /// The object's size.
         size: u64,
     },
-    /// The caller may not do this.
+    /// The caller lacks permission for the operation.
     #[error("access to the container is denied")]
     AccessDenied,
-    /// Something is over its limit.
+    /// A size or a count exceeds its limit.
     #[error("the {what} is too large: {len}, at most {len_max}")]
     TooLarge {
-        /// What is too large: a chunk, an object.
+        /// The item that is too large, such as a chunk or an object.
         what: &'static str,
-        /// How large it is.
+        /// The actual size.
         len: u64,
-        /// How large it may be.
+        /// The maximum size.
         len_max: u64,
     },
     /// The store has reached its size limit.

@@ -1,7 +1,8 @@
 //! Key-value: byte values under text keys, in buckets.
 //!
-//! Owns the trait, its limits, its errors, and how a bucket and a key form the one key that a backend stores. [`watch`]
-//! owns the notifications of changes, and `limits` what backends on servers share.
+//! This module defines the trait, its limits and its errors, and how a bucket and a key combine into the key that a
+//! backend stores. [`watch`] contains change notifications, and `limits` contains the limits that server-based backends
+//! share.
 
 mod limits;
 pub mod watch;
@@ -24,27 +25,27 @@ pub const KEY_LEN_MAX: usize = 1_024;
 pub const VALUE_LEN_MAX: usize = 8 << 20;
 /// The longest name of a bucket, in bytes.
 pub const BUCKET_LEN_MAX: usize = 255;
-/// Why a backend does not list its buckets, if it never does.
+/// The error message of a backend that does not support listing its buckets.
 pub const CANNOT_LIST_BUCKETS: &str = "this backend can't list its buckets";
 
-/// The most keys in one page of a listing: a megabyte of the longest ones.
+/// The maximum number of keys in one page of a listing. A page of the longest keys takes about a megabyte.
 pub const PAGE_LEN_MAX: usize = 1_000;
-/// The most keys in one batch.
+/// The maximum number of keys in one batch.
 pub const BATCH_LEN_MAX: usize = 1_000;
-/// The most bytes of keys and values in one batch: two of the largest values.
+/// The maximum number of bytes of keys and values in one batch: two of the largest values.
 pub const BATCH_BYTES_MAX: usize = 16 << 20;
 
-/// The most buckets that a backend lists at once: a megabyte or two of names.
+/// The maximum number of buckets that a backend lists at once: a megabyte or two of names.
 pub(crate) const BUCKETS_LEN_MAX: usize = 10_000;
 
-/// Ends each part of a stored key. Only the last part, the caller's key, may contain one.
+/// Terminates each part of a stored key. Only the last part, the caller's key, may contain this character.
 const SEPARATOR: char = '\0';
 
 /// A namespace for keys. Cheap to clone.
 ///
-/// A scoped bucket belongs to one app: apps on one backend can't see each other's. A shared one is open to every app
-/// that names it. If the name is invalid (over [`BUCKET_LEN_MAX`] bytes, or with a NUL), every operation fails with
-/// [`KeyValueError::NoSuchStore`].
+/// A scoped bucket belongs to one app, so apps on one backend can't see each other's buckets. A shared bucket is open
+/// to every app that names it. If the name is invalid (over [`BUCKET_LEN_MAX`] bytes, or with a NUL), every operation
+/// fails with [`KeyValueError::NoSuchStore`].
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Bucket(Arc<str>);
 
@@ -57,7 +58,7 @@ impl Bucket {
         Self::of([namespace, app, name])
     }
 
-    /// The bucket `name` that all apps share whose links say `shared`.
+    /// The shared bucket `name`, which is open to every app whose link sets `shared`.
     pub fn shared(name: &str) -> Self {
         Self::of(["", "", name])
     }
@@ -85,7 +86,7 @@ impl Bucket {
         (*bucket.0 == *prefix).then_some(bucket)
     }
 
-    /// Its name, as actors open it.
+    /// The name by which actors open the bucket.
     pub fn name(&self) -> &str {
         self.0.split(SEPARATOR).nth(2).unwrap_or_default()
     }
@@ -101,7 +102,7 @@ impl Bucket {
         Ok(&self.0)
     }
 
-    /// Checks `key` against the limits. No other code does.
+    /// Checks `key` against the limits. This is the only place where keys are validated.
     ///
     /// # Errors
     /// [`KeyValueError::NoSuchStore`], [`KeyValueError::EmptyKey`] or [`KeyValueError::TooLarge`].
@@ -194,7 +195,7 @@ pub struct Page {
 pub enum Swap {
     /// The new value is stored.
     Done,
-    /// Nothing was stored: the key has this value.
+    /// Nothing was stored, because the key's value was not the expected value. Contains the current value.
     Changed(Option<Bytes>),
 }
 
@@ -219,7 +220,7 @@ pub trait KeyValue: Send + Sync + 'static {
         value: Bytes,
     ) -> BoxFuture<'a, Result<(), KeyValueError>>;
 
-    /// Deletes `key` and its value. It is no error if the key does not exist.
+    /// Deletes `key` and its value. A missing key is not an error.
     fn delete<'a>(&'a self, bucket: &'a Bucket, key: &'a str) -> BoxFuture<'a, Result<(), KeyValueError>>;
 
     /// Whether `key` has a value.
@@ -238,8 +239,8 @@ pub trait KeyValue: Send + Sync + 'static {
 
     /// Adds `delta` to the number in `key` and returns the sum. A key without a value counts as 0.
     ///
-    /// The value is decimal text, or else this fails with [`KeyValueError::NotANumber`]; if the sum exceeds an `i64`,
-    /// with [`KeyValueError::OutOfRange`].
+    /// The value must be a decimal string, or the call fails with [`KeyValueError::NotANumber`]. If the sum does not
+    /// fit in an `i64`, the call fails with [`KeyValueError::OutOfRange`].
     fn increment<'a>(
         &'a self,
         bucket: &'a Bucket,
@@ -256,7 +257,7 @@ pub trait KeyValue: Send + Sync + 'static {
         new: Bytes,
     ) -> BoxFuture<'a, Result<Swap, KeyValueError>>;
 
-    /// Returns the values of `keys`, in their order. They may be from different moments of the call.
+    /// Returns the values of `keys`, in the same order. The values need not come from a single snapshot.
     fn get_many<'a>(
         &'a self,
         bucket: &'a Bucket,
@@ -265,26 +266,27 @@ pub trait KeyValue: Send + Sync + 'static {
 
     /// Sets all entries. If a key occurs twice, the last value counts.
     ///
-    /// Atomic where the backend supports it (memory and redb do), and otherwise for each key.
+    /// The whole batch is atomic if the backend supports that (memory and redb do). Otherwise each key is set
+    /// atomically.
     fn set_many<'a>(
         &'a self,
         bucket: &'a Bucket,
         entries: Vec<(String, Bytes)>,
     ) -> BoxFuture<'a, Result<(), KeyValueError>>;
 
-    /// Deletes all `keys`, as atomically as [`KeyValue::set_many`].
+    /// Deletes all `keys`, with the same atomicity as [`KeyValue::set_many`].
     fn delete_many<'a>(
         &'a self,
         bucket: &'a Bucket,
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<(), KeyValueError>>;
 
-    /// Lists the buckets that have a key, in any order: those of one app (namespace and name), or with `None` the
-    /// shared ones. One that gets its first key or loses its last one meanwhile may be listed or not. At most
-    /// [`BUCKETS_LEN_MAX`].
+    /// Lists the non-empty buckets of one app (given by namespace and name), or the shared buckets if the scope is
+    /// `None`. The list is unordered and limited to [`BUCKETS_LEN_MAX`]. A bucket that gains its first key or loses its
+    /// last key during the call may or may not be listed.
     ///
-    /// For migrations. Backends without support fail with [`KeyValueError::Unavailable`], whose text begins with
-    /// [`CANNOT_LIST_BUCKETS`].
+    /// Data migrations use this method. Backends without support fail with [`KeyValueError::Unavailable`], whose
+    /// message begins with [`CANNOT_LIST_BUCKETS`].
     fn buckets<'a>(
         &'a self,
         scope: Option<(&'a str, &'a str)>,
@@ -294,11 +296,11 @@ pub trait KeyValue: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(cannot)))
     }
 
-    /// Watches a bucket's keys. Every write that begins after this has returned is notified.
+    /// Watches a bucket's keys. The watch reports every write that begins after this method has returned.
     ///
-    /// A change is notified when it is as durable as the backend makes it, and changes of one key in the order of its
-    /// writes. Whether changes can be lost or repeated depends on the backend. The stream ends if the backend is closed
-    /// or the watch fails; the caller may start a new one. Backends without support fail with
+    /// A change is reported once it is as durable as the backend can make it. Changes to one key are reported in the
+    /// order of the writes. Whether changes can be lost or repeated depends on the backend. The stream ends if the
+    /// backend is closed or the watch fails; the caller may start a new one. Backends without support fail with
     /// [`KeyValueError::Unavailable`].
     fn watch<'a>(
         &'a self,
@@ -310,13 +312,14 @@ pub trait KeyValue: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(KeyValueError::Unavailable(cannot))))
     }
 
-    /// Whether the store answers. While this fails, a host refuses all calls of it, so a store that has several
-    /// servers passes as long as one does. By default, it looks up a key of `bucket`, which need not exist.
+    /// Checks whether the store responds. While this check fails, a host rejects all calls to the store, so a store
+    /// with several servers should pass as long as one server responds. The default implementation looks up a key of
+    /// `bucket`, which need not exist.
     fn check_health<'a>(&'a self, bucket: &'a Bucket) -> BoxFuture<'a, Result<(), KeyValueError>> {
         Box::pin(async move { self.exists(bucket, "health").await.map(drop) })
     }
 
-    /// How full it is; `None` if the backend does not know, or does not answer.
+    /// Returns how full the store is; `None` if the backend does not know or does not respond.
     fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
         Box::pin(async { None })
     }
@@ -331,11 +334,11 @@ pub trait KeyValue: Send + Sync + 'static {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Refuses new operations, and returns when all accepted writes are durable. May be called twice.
+    /// Refuses new operations, and returns when all accepted writes are durable. Calling it again is safe.
     fn close(&self) -> BoxFuture<'_, ()>;
 }
 
-/// The common prefix of the prefixes of an app's buckets, or of the shared ones.
+/// Returns the prefix that all buckets of an app have in common, or the prefix of all shared buckets.
 ///
 /// # Errors
 /// [`KeyValueError::NoSuchStore`] if the app's name is invalid.
@@ -363,29 +366,29 @@ pub enum KeyValueError {
     /// The backend has no such bucket, and can't create it.
     #[error("no such bucket: its name is up to {BUCKET_LEN_MAX} bytes without NUL")]
     NoSuchStore,
-    /// The caller may not do this.
+    /// The caller lacks permission for the operation.
     #[error("access to the bucket is denied")]
     AccessDenied,
     /// The key is empty.
     #[error("the key is empty: a key has 1 to {KEY_LEN_MAX} bytes")]
     EmptyKey,
-    /// Something is over its limit.
+    /// A size or a count exceeds its limit.
     #[error("the {what} is too large: {len}, at most {len_max}")]
     TooLarge {
-        /// What is too large: a key, a value, a batch.
+        /// The item that is too large, such as a key, a value or a batch.
         what: &'static str,
-        /// How large it is.
+        /// The actual size.
         len: usize,
-        /// How large it may be.
+        /// The maximum size.
         len_max: usize,
     },
-    /// The value to add to is not decimal text.
+    /// The value to increment is not a decimal number.
     #[error("the value of `{key}` is not a number: increments need decimal text")]
     NotANumber {
         /// The key.
         key: String,
     },
-    /// The sum does not fit.
+    /// The sum does not fit in an `i64`.
     #[error("the sum for `{key}` is out of range: it must fit in 64 bits")]
     OutOfRange {
         /// The key.
@@ -394,7 +397,7 @@ pub enum KeyValueError {
     /// The store has reached its size limit.
     #[error("the store is full: {bytes_max} bytes; delete keys or raise its limit")]
     Full {
-        /// That limit.
+        /// The size limit in bytes.
         bytes_max: usize,
     },
     /// The queue of writes is full. Retry later.

@@ -21,11 +21,12 @@ use parking_lot::{RwLock, RwLockReadGuard};
 
 /// The default limit of a store's size, in bytes: a part of a small machine's memory, and enough for tests.
 pub(crate) const BYTES_MAX_DEFAULT: usize = 256 << 20;
-/// The memory of an entry beside its key and value: the map's slots and the headers of both.
+/// The memory that an entry uses in addition to its key and value: the map's slots and the headers of key and value.
 const ENTRY_OVERHEAD: usize = 96;
-/// The additional memory of an entry that expires, beside the second copy of its key.
+/// The extra memory that an expiring entry uses, not counting the second copy of its key.
 const DUE_OVERHEAD: usize = 96;
-/// The most expired entries that one write removes: more than it adds, and few enough not to delay other operations.
+/// The maximum number of expired entries that one write removes: more than it adds, and few enough not to delay other
+/// operations.
 const EXPIRED_PER_WRITE_MAX: usize = 1_024;
 
 /// An in-memory key-value store.

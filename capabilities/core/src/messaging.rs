@@ -1,7 +1,7 @@
 //! Messaging on subjects, to all subscribers or to one member of a group.
 //!
-//! Owns the trait, its limits and its errors. [`subject`] owns the grammar of subjects and their scopes; [`delivery`]
-//! the path from a backend to its subscribers; [`memory`] is the in-process backend.
+//! This module defines the trait, its limits and its errors. [`subject`] defines the grammar and the scopes of
+//! subjects, [`delivery`] carries messages from a backend to its subscribers, and [`memory`] is the in-process backend.
 
 pub(crate) mod delivery;
 pub mod memory;
@@ -19,9 +19,9 @@ pub use subject::{INBOX, Scope, SubjectFault, matches};
 
 /// The longest body, in bytes: with headers and subjects a message stays below a megabyte, the default limit of NATS.
 pub const BODY_LEN_MAX: usize = 960 << 10;
-/// The most headers of one message.
+/// The maximum number of headers of one message.
 pub const HEADERS_LEN_MAX: usize = 64;
-/// The most bytes of all header names and values of one message.
+/// The maximum number of bytes of all header names and values of one message.
 pub(crate) const HEADERS_BYTES_MAX: usize = 16 << 10;
 /// The longest name of a group, in bytes.
 pub const GROUP_LEN_MAX: usize = 255;
@@ -37,8 +37,8 @@ pub struct Message {
     pub body: Bytes,
     /// The subject for a reply, if one is expected.
     pub reply_to: Option<String>,
-    /// Names and values, in order. A name may occur twice. At most [`HEADERS_LEN_MAX`] of [`HEADERS_BYTES_MAX`] bytes
-    /// in all.
+    /// The headers' names and values, in order. A name may be repeated. A message is limited to [`HEADERS_LEN_MAX`]
+    /// headers and [`HEADERS_BYTES_MAX`] bytes of headers in total.
     pub headers: Vec<(String, String)>,
 }
 
@@ -147,7 +147,7 @@ impl Listen {
     }
 }
 
-/// What a backend guarantees for a message that is published while there are subscribers.
+/// A backend's delivery guarantee for a message that is published while there are subscribers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guarantee {
     /// The message is delivered once or not at all. It is lost if a queue is full or a connection fails.
@@ -157,14 +157,14 @@ pub enum Guarantee {
     AtLeastOnce,
 }
 
-/// A message that a group has failed to handle as often as its backend tries.
+/// A message that a group failed to handle in every delivery attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetter {
-    /// Its number among the dead letters of the backend. Later ones have higher numbers.
+    /// The dead letter's number within the backend. Later dead letters have higher numbers.
     pub id: u64,
-    /// When it was given up, as in RFC 3339.
+    /// When the backend gave up on the message, in RFC 3339 format.
     pub at: String,
-    /// How often it was delivered.
+    /// How many times the message was delivered.
     pub attempts: u32,
     /// Why the last attempt failed.
     pub reason: String,
@@ -174,7 +174,7 @@ pub struct DeadLetter {
 
 /// The dead letters of a backend, each of which belongs to the group of one subscription.
 pub trait DeadLetters: Send + Sync {
-    /// The first one of the subscription whose id is at least `from`.
+    /// Returns the subscription's first dead letter whose id is at least `from`.
     fn next<'a>(
         &'a self,
         scope: &'a Scope,
@@ -182,8 +182,8 @@ pub trait DeadLetters: Send + Sync {
         from: u64,
     ) -> BoxFuture<'a, Result<Option<DeadLetter>, MessagingError>>;
 
-    /// Delivers one again, to its group alone and with all attempts, and then deletes it. Returns `false` if the
-    /// subscription has none with this id.
+    /// Redelivers a dead letter to its group only, with a fresh count of attempts, and then deletes the dead letter.
+    /// Returns `false` if the subscription has no dead letter with this id.
     fn retry<'a>(
         &'a self,
         scope: &'a Scope,
@@ -201,8 +201,8 @@ pub trait Messaging: Send + Sync + 'static {
     /// The delivery guarantee of this backend.
     fn guarantee(&self) -> Guarantee;
 
-    /// Publishes `message`. When this returns, it was handed over, or, with [`Guarantee::AtLeastOnce`], stored. There
-    /// may be no subscribers.
+    /// Publishes `message`, even if there are no subscribers. Returns when the message has been handed to the broker
+    /// or, with [`Guarantee::AtLeastOnce`], stored.
     fn publish<'a>(&'a self, scope: &'a Scope, message: Message)
     -> BoxFuture<'a, Result<(), MessagingError>>;
 
@@ -217,7 +217,7 @@ pub trait Messaging: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Message, MessagingError>>;
 
-    /// Subscribes. Messages published afterwards are delivered. It survives outages of the backend.
+    /// Subscribes. Messages published afterwards are delivered. The subscription survives outages of the backend.
     fn subscribe<'a>(
         &'a self,
         scope: &'a Scope,
@@ -228,17 +228,17 @@ pub trait Messaging: Send + Sync + 'static {
     /// never with [`MessagingError::NoResponders`], since subscribers don't matter here.
     fn check(&self) -> BoxFuture<'_, Result<(), MessagingError>>;
 
-    /// Its dead letters, if it stores any.
+    /// Returns the backend's dead letters, if it stores any.
     fn dead_letters(&self) -> Option<&dyn DeadLetters> {
         None
     }
 
-    /// How full it is; `None` if the backend does not know, or does not answer.
+    /// Returns how full the backend is; `None` if it does not know or does not respond.
     fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
         Box::pin(async { None })
     }
 
-    /// Refuses new operations, and ends pending requests and all subscriptions. May be called twice.
+    /// Refuses new operations, and ends pending requests and all subscriptions. Calling it again is safe.
     fn close(&self) -> BoxFuture<'_, ()>;
 }
 
@@ -250,35 +250,35 @@ pub enum MessagingError {
     BadSubject {
         /// The subject or pattern.
         subject: String,
-        /// What is wrong with it.
+        /// The reason why the subject or pattern is invalid.
         fault: SubjectFault,
     },
     /// The name of a group is invalid.
-    #[error("`{group}` can't be a group: expected 1 to {GROUP_LEN_MAX} letters, digits, `-` or `_`")]
+    #[error("`{group}` is not a valid group: expected 1 to {GROUP_LEN_MAX} letters, digits, `-` or `_`")]
     BadGroup {
         /// The name.
         group: String,
     },
     /// The name or the value of a header is invalid.
-    #[error("the header `{name}` can't be one: a name is a token, and a value has no control characters")]
+    #[error("invalid header `{name}`: expected a token as its name, and no control characters in its value")]
     BadHeader {
         /// The header's name.
         name: String,
     },
-    /// The caller may not do this.
+    /// The caller lacks permission for the operation.
     #[error("access to `{subject}` is denied")]
     Denied {
         /// The subject.
         subject: String,
     },
-    /// Something is over its limit.
+    /// A size or a count exceeds its limit.
     #[error("the {what} is too large: {len}, at most {len_max}")]
     TooLarge {
-        /// What is too large.
+        /// The item that is too large.
         what: &'static str,
-        /// How large it is.
+        /// The actual size.
         len: usize,
-        /// How large it may be.
+        /// The maximum size.
         len_max: usize,
     },
     /// There are no subscribers, so there will be no reply.

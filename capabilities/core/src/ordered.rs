@@ -68,7 +68,7 @@ pub enum Write {
     Increment {
         /// The stored key.
         key: Vec<u8>,
-        /// What to add.
+        /// The amount to add.
         delta: i64,
     },
     /// Sets one key if it has the expected value.
@@ -93,7 +93,8 @@ pub enum Written {
     Swap(Swap),
 }
 
-/// A map during a write. `Error` covers failures of the map; refusals of a write are [`KeyValueError`]s.
+/// The view of a map during a write. Its `Error` represents both a failure of the map and a rejected write, which is a
+/// [`KeyValueError`].
 pub trait Table {
     /// Why the map failed, or why it refused the write.
     type Error: From<KeyValueError>;
@@ -126,7 +127,7 @@ impl Write {
     /// Applies the write to `table`, and records its changes in `effects`. A refused write changes nothing.
     ///
     /// # Errors
-    /// The table's, and [`KeyValueError::NotANumber`] and [`KeyValueError::OutOfRange`].
+    /// The table's error, [`KeyValueError::NotANumber`] or [`KeyValueError::OutOfRange`].
     pub fn apply<T: Table>(self, table: &mut T, effects: &mut Effects) -> Result<Written, T::Error> {
         match self {
             Self::Set(entries) => {
@@ -401,5 +402,5 @@ fn page(
 }
 
 fn unexpected(written: &Written) -> KeyValueError {
-    KeyValueError::Backend(format!("the backend answered another write: {written:?}").into())
+    KeyValueError::Backend(format!("the backend returned the wrong result type: {written:?}").into())
 }

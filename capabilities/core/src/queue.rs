@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use tokio::sync::{Notify, mpsc};
 
-/// The most bytes that wait in one queue, whatever the number of items.
+/// The maximum number of bytes that wait in one queue, whatever the number of items.
 pub(crate) const QUEUE_BYTES_MAX: usize = 16 << 20;
 
 /// An item of a queue.
@@ -96,7 +96,8 @@ impl<T: Queued> Receiver<T> {
         self.guard = None;
     }
 
-    /// How many items were dropped because the queue was full. It drops the newest, since the others were accepted.
+    /// How many items were dropped because the queue was full. A full queue drops the newest item, because it has
+    /// already accepted the others.
     pub fn dropped(&self) -> u64 {
         self.counts.dropped.load(Ordering::Relaxed)
     }
@@ -108,7 +109,7 @@ impl<T: Queued> Sender<T> {
     /// # Errors
     /// Returns the item if the queue is full or its receiver was dropped.
     pub fn try_send(&self, piece: T) -> Result<(), Refused<T>> {
-        // First, because items left in a closed queue still count as bytes.
+        // Check this first, because items left in a closed queue still count towards the byte limit.
         if self.queue.is_closed() {
             return Err(Refused::Gone(Box::new(piece)));
         }

@@ -1,7 +1,6 @@
 //! Whether a server can be reached: the reason if not, the pause before the next attempt, and the log lines.
 //!
-//! Who connects, and when, is up to the caller: [`crate::supervised`] keeps one connection up, a pool connects on
-//! demand.
+//! The caller decides when to connect: [`crate::supervised`] keeps one connection up, and a pool connects on demand.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,10 +11,10 @@ use crate::Backoff;
 
 /// The first pause after a failed attempt to connect.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-/// The longest one: a server that is back is used within seconds.
+/// The longest pause. It is short so that a server that has recovered is used again within seconds.
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// What is known of a server from the attempts to connect to it.
+/// The state of a server, based on the attempts to connect to it.
 pub struct Reachability<R> {
     /// The name of the server in log lines.
     server: &'static str,
@@ -27,12 +26,12 @@ struct Outage<R> {
     /// The reason of the last attempt that failed.
     reason: R,
     backoff: Backoff,
-    /// Nobody tries again before.
+    /// The earliest time for the next attempt.
     until: Instant,
 }
 
 impl<R: PartialEq + fmt::Display> Reachability<R> {
-    /// Nothing is known yet. `logs` enables the log lines.
+    /// Creates the state of a server that has not been tried yet. `logs` enables the log lines.
     pub fn new(server: &'static str, logs: bool) -> Self {
         Self {
             server,
@@ -41,15 +40,15 @@ impl<R: PartialEq + fmt::Display> Reachability<R> {
         }
     }
 
-    /// An attempt to connect succeeded.
+    /// Records that an attempt to connect succeeded.
     pub fn connected(&mut self) {
         if self.outage.take().is_some() && self.logs {
             tracing::info!("{} is reachable again", self.server);
         }
     }
 
-    /// An attempt to connect failed, or the connection was lost. Returns when to try again. The pause grows with each
-    /// failure, where those of attempts that ran at the same time count as one.
+    /// Records that an attempt to connect failed or the connection was lost, and returns when to try again. The pause
+    /// grows with each failure, but failures of concurrent attempts count as one.
     pub fn failed(&mut self, reason: R) -> Instant {
         let now = Instant::now();
         let before = self.outage.take();
@@ -77,7 +76,7 @@ impl<R: PartialEq + fmt::Display> Reachability<R> {
         self.outage.as_ref().map(|outage| &outage.reason)
     }
 
-    /// The same, but only until it is time to try again.
+    /// Like [`Self::reason`], but returns `None` once it is time to try again.
     pub fn pause(&self) -> Option<&R> {
         let outage = self.outage.as_ref()?;
         (Instant::now() < outage.until).then_some(&outage.reason)

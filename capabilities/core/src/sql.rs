@@ -17,15 +17,15 @@ use futures::future::BoxFuture;
 use self::schema::Script;
 use self::tables::SqlTables;
 
-/// The most bytes of one result. It is held in memory, here and in the guest.
+/// The maximum number of bytes of one result. It is held in memory, here and in the guest.
 pub const RESULT_BYTES_MAX: usize = 8 << 20;
-/// The most rows of one result.
+/// The maximum number of rows of one result.
 pub(crate) const RESULT_ROWS_MAX: usize = 100_000;
-/// The most bytes of one statement's text.
+/// The maximum number of bytes of one statement's text.
 pub const STATEMENT_LEN_MAX: usize = 64 << 10;
-/// The most parameters of one statement: SQLite's limit, and half of that of Postgres.
+/// The maximum number of parameters in one statement. This is SQLite's limit, and half of Postgres's limit.
 pub const PARAMS_LEN_MAX: usize = 32_766;
-/// The most bytes of one statement's parameters.
+/// The maximum number of bytes of one statement's parameters.
 pub const PARAMS_BYTES_MAX: usize = 16 << 20;
 
 /// One value of a row or a parameter.
@@ -46,7 +46,7 @@ pub enum SqlValue {
 }
 
 impl SqlValue {
-    /// The value's size in bytes, as it counts towards the limits on results and parameters.
+    /// The number of bytes that the value counts towards the limits on results and parameters.
     pub fn len(&self) -> usize {
         let variable = match self {
             Self::Text(text) => text.len(),
@@ -68,7 +68,7 @@ pub struct Rows {
     /// The columns' names.
     pub columns: Vec<String>,
     /// The columns' types as Postgres names them, with the prefix `_` for arrays. Empty for other backends, and for
-    /// those on other hosts.
+    /// providers on other hosts.
     pub types: Vec<String>,
     /// The rows, in the backend's order.
     pub rows: Vec<Vec<SqlValue>>,
@@ -83,9 +83,9 @@ pub struct Executed {
 
 /// A SQL backend.
 ///
-/// Every statement outside a transaction is a transaction of its own. A statement whose future is dropped is
-/// interrupted, and has either happened as a whole or not at all. `deadline` limits both waiting and running; without
-/// one, the backend's own limit applies.
+/// A statement outside a transaction is committed automatically. A statement whose future is dropped is interrupted,
+/// and has either happened as a whole or not at all. `deadline` limits both waiting and running; without one, the
+/// backend's own limit applies.
 pub trait Sql: Send + Sync + 'static {
     /// Runs a statement and returns its rows.
     fn query<'a>(
@@ -106,7 +106,7 @@ pub trait Sql: Send + Sync + 'static {
     /// Starts a transaction, isolated from the unfinished changes of others. It is rolled back at `deadline`.
     fn begin(&self, deadline: Option<Instant>) -> BoxFuture<'_, Result<Box<dyn SqlTransaction>, SqlError>>;
 
-    /// Refuses new operations, waits for accepted ones, and closes the database. May be called twice.
+    /// Refuses new operations, waits for accepted ones, and closes the database. Calling it again is safe.
     fn close(&self) -> BoxFuture<'_, ()>;
 
     /// Whether a statement certainly changes nothing, so that it may run during the switch of a migration.
@@ -114,9 +114,10 @@ pub trait Sql: Send + Sync + 'static {
         false
     }
 
-    /// Runs an operator's script, with statements that actors may not use. Nothing that it sets outlasts it.
+    /// Runs an operator's script, which may contain statements that actors may not use. Any settings that the script
+    /// changes end with the script.
     fn run_script(&self, _script: Script, _deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
-        let message = "it runs no migrations on this host".to_owned();
+        let message = "it can't run migrations on this host".to_owned();
         Box::pin(std::future::ready(Err(SqlError::Unavailable { message })))
     }
 
@@ -160,7 +161,7 @@ pub enum ConstraintKind {
     Unique,
     /// A column that must have a value.
     NotNull,
-    /// A row refers to one that does not exist, or is referred to by another.
+    /// A foreign key: the referenced row does not exist, or another row still references this row.
     ForeignKey,
     /// A check, or a value whose type the column does not accept.
     Check,
@@ -191,18 +192,18 @@ pub enum SqlError {
     /// The deadline passed.
     #[error("the statement exceeded its deadline and was undone")]
     DeadlineExceeded,
-    /// Something is over its limit.
+    /// A size or a count exceeds its limit.
     #[error("the {what} is too large: at most {len_max}")]
     TooLarge {
-        /// What is too large: a result's bytes or rows, a statement, parameters.
+        /// The item that is too large: a result's bytes or rows, a statement, or its parameters.
         what: &'static str,
-        /// How large it may be.
+        /// The maximum size.
         len_max: usize,
     },
     /// Actors may not run this statement.
     #[error("{what} is denied to actors")]
     Denied {
-        /// What the statement tried to do.
+        /// The operation that was denied.
         what: String,
     },
     /// The transaction was already rolled back.

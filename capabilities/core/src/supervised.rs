@@ -1,8 +1,8 @@
 //! A supervised connection to a server: connects, reconnects after a pause, and tells callers the state at once.
 //!
-//! Owns the state that callers see; [`Reachability`] owns the pauses and the log lines. How a connection is made and
-//! checked is each backend's ([`Connect`]). Callers never wait for a server that does not answer: they get the reason
-//! of the last failure.
+//! This module holds the state that callers see. [`Reachability`] computes the pauses and writes the log lines, and
+//! each backend implements [`Connect`] to open and check a connection. Callers never wait for an unresponsive server:
+//! they get the reason for the last failure.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ pub trait Connect: Send + 'static {
     /// A connection. Clones share it.
     type Connection: Clone + Send + Sync + 'static;
 
-    /// Why there is none.
+    /// The reason why there is no connection.
     type Reason: Clone + PartialEq + fmt::Display + Send + Sync + 'static;
 
     /// The name of the server in log lines.
@@ -35,7 +35,7 @@ pub trait Connect: Send + 'static {
 pub enum NoConnection<R> {
     /// The last attempt failed.
     Down(R),
-    /// The connection was closed for good.
+    /// The connection was closed permanently.
     Closed,
 }
 
@@ -97,7 +97,7 @@ impl<C: Clone + Send + Sync + 'static, R: Clone + PartialEq + fmt::Display + Sen
         known.unwrap_or(Err(NoConnection::Closed))
     }
 
-    /// Waits until there is a connection that `is_usable`; `None` if it is closed for good.
+    /// Waits for a connection that satisfies `is_usable`. Returns `None` if the connection is closed permanently.
     pub async fn up(&self, is_usable: impl Fn(&C) -> bool) -> Option<C> {
         let mut state = self.state.subscribe();
         let known = state.wait_for(|state| match state {
@@ -108,12 +108,12 @@ impl<C: Clone + Send + Sync + 'static, R: Clone + PartialEq + fmt::Display + Sen
         known.await.ok()?.known()?.ok()
     }
 
-    /// Whether it is closed for good.
+    /// Whether the connection is closed permanently.
     pub fn is_closed(&self) -> bool {
         matches!(*self.state.borrow(), State::Closed)
     }
 
-    /// Refuses new callers. Those that have the connection go on.
+    /// Rejects new callers. Callers that already hold the connection can continue to use it.
     pub fn refuse(&self) {
         self.state.send_replace(State::Closed);
     }
@@ -135,7 +135,7 @@ impl<C, R> Drop for CloseOnDrop<C, R> {
 }
 
 impl<C, R> CloseOnDrop<C, R> {
-    /// Returns false if it is closed for good.
+    /// Sets the state. Returns false if the connection is closed permanently.
     fn set(&self, new: State<C, R>) -> bool {
         self.0.send_if_modified(|state| {
             let is_open = !matches!(state, State::Closed);
@@ -154,7 +154,7 @@ pub struct Connected<'a, C, R> {
 }
 
 impl<C, R: PartialEq + fmt::Display> Connected<'_, C, R> {
-    /// Gives the connection to callers, in place of one that was published before.
+    /// Makes the connection available to callers, replacing any earlier connection.
     pub fn publish(&mut self, connection: C) {
         self.server.connected();
         self.state.set(State::Up(connection));
@@ -185,7 +185,7 @@ mod tests {
 
     use super::*;
 
-    /// Connects as the test says: to a number, or not, with a reason.
+    /// A scripted connector: each attempt yields a number as its connection, or fails with a reason.
     struct Scripted(VecDeque<Result<u32, &'static str>>, mpsc::Receiver<&'static str>);
 
     impl Connect for Scripted {

@@ -1,6 +1,6 @@
 //! How full a store is.
 
-/// The size of a store, as its backend counts it.
+/// The size that a backend reports for its store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
     /// Bytes in use.

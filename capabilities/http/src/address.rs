@@ -1,11 +1,10 @@
 //! Checks for public IP addresses.
 //!
-//! Special are all addresses in IANA's registries for special purposes, and those that embed such an address.
+//! An address is not public if it is in one of IANA's special-purpose registries, or if it embeds such an address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Whether `address` is on the Internet: not of this machine, its network or its cloud's metadata service, and not
-/// reserved.
+/// Whether `address` is on the Internet. Loopback, private and reserved addresses and cloud metadata services are not.
 pub fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => is_public_v4(address),

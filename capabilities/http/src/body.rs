@@ -30,7 +30,7 @@ pub struct ResponseBody {
     exchange: Exchange,
 }
 
-/// What remains of an exchange after its response.
+/// The state of an exchange that is still needed after the response's head has arrived.
 pub(crate) struct Exchange {
     /// The connection, unless others share it.
     pub(crate) kept: Option<(Arc<Pool>, Key, Connection)>,

@@ -26,11 +26,11 @@ use crate::error::{HttpError, of_connect, of_tls};
 use crate::pool::{Connection, Key};
 use crate::proxy::Proxy;
 
-/// The most open connections: a part of the file descriptors that a process may have.
+/// The maximum number of open connections: a part of the file descriptors that a process may have.
 const CONNECTIONS_MAX: usize = 1_024;
-/// The most bytes of a response's headers.
+/// The maximum number of bytes of a response's headers.
 const HEADERS_LEN_MAX: u32 = 64 << 10;
-/// The most headers of a response.
+/// The maximum number of headers of a response.
 const HEADERS_MAX: usize = 128;
 
 /// How long a pooled connection may take to become ready: much less than a new connection takes.
@@ -118,8 +118,8 @@ impl Connector {
         }
     }
 
-    /// Connects to the first of `addresses` that accepts: those of `proxy`, or else the target's, which the
-    /// caller has checked.
+    /// Connects to the first of `addresses` that accepts. With `proxy`, they are the proxy's addresses. Otherwise they
+    /// are the target's addresses, which the caller has checked.
     pub(crate) async fn connect(
         &self,
         addresses: &[SocketAddr],
@@ -222,7 +222,7 @@ impl Connector {
     }
 }
 
-/// Says that it is the proxy that can't be reached, if there is one.
+/// Attributes a connection error to the proxy, if the request uses a proxy.
 pub(crate) fn through(proxy: Option<&Proxy>, error: HttpError) -> HttpError {
     match proxy {
         Some(proxy) => proxy.failure(&format!("can't be used ({error})")),

@@ -11,7 +11,7 @@ pub enum HttpError {
     /// No allow-list entry for the scheme, host and port.
     #[error("the request is denied: no entry of the actor's allow-list matches its scheme, host and port")]
     HttpRequestDenied,
-    /// The host's addresses are all private or reserved, and not in the allow-list. Has the first one.
+    /// The host's addresses are all private or reserved, and not in the allow-list. Contains the first address.
     #[error(
         "the request is denied: the host has no public address, and the allow-list does not name a private one"
     )]
@@ -61,7 +61,7 @@ pub enum HttpError {
     /// The response's headers are too large.
     #[error("the response's headers are too large")]
     HttpResponseHeaderSectionSize,
-    /// The host's answer is no valid HTTP of the connection's version.
+    /// The host's response is not valid in the connection's HTTP version.
     #[error("the host does not speak HTTP correctly: {0}")]
     HttpProtocolError(String),
     /// The request's own body failed.
@@ -98,8 +98,8 @@ impl From<hyper::Error> for HttpError {
     }
 }
 
-/// Whether the server reported that it did not process the request. For requests that it may have processed, HTTP/2 has
-/// no error of its own: the connection just ends (RFC 9113, sections 6.8 and 8.7).
+/// Whether the server reported that it did not process the request. HTTP/2 has no specific error for a request that the
+/// server may have processed: the connection just ends (RFC 9113, sections 6.8 and 8.7).
 pub(crate) fn is_refused(error: &hyper::Error) -> bool {
     find_cause::<h2::Error>(error).is_some_and(|error| {
         let is_refused = error.is_reset() && error.reason() == Some(h2::Reason::REFUSED_STREAM);

@@ -62,11 +62,11 @@ const CONNECTION_HEADERS: [&str; 6] = [
     "transfer-encoding",
     "upgrade",
 ];
-/// The most bytes of a request's headers. Most servers refuse more.
+/// The maximum number of bytes of a request's headers. Most servers refuse more.
 const REQUEST_HEADERS_LEN_MAX: usize = 64 << 10;
 /// How many pooled connections are tried before a new one is opened: a restarted server has closed all of them.
 const REUSE_TRIES_MAX: usize = 3;
-/// The most bytes of a request's path and query.
+/// The maximum number of bytes of a request's path and query.
 const TARGET_LEN_MAX: usize = 16 << 10;
 
 /// The timeouts of a request.
@@ -90,16 +90,16 @@ impl Default for Options {
     }
 }
 
-/// What a client trusts, who it is, and how it reaches servers.
+/// The client's trusted authorities, certificate, proxies and resolver.
 #[derive(Clone, Default)]
 pub struct Settings {
     /// Certificate authorities besides the system's.
     pub extra_roots: Vec<CertificateDer<'static>>,
-    /// Its own certificate.
+    /// The client certificate.
     pub identity: Option<Identity>,
-    /// Its proxies.
+    /// The forward proxies.
     pub proxies: Proxies,
-    /// What looks up names; `None` for the system.
+    /// The DNS resolver; `None` for the system's resolver.
     pub resolver: Option<Arc<dyn Resolve>>,
 }
 
@@ -141,11 +141,11 @@ impl HttpClient {
     /// Sends a request with an absolute `http` or `https` URI, if `policy` allows it.
     ///
     /// Returns when the response's head has arrived. Dropping the future aborts the exchange. Dropping the response's
-    /// body ends it after the request has been sent. A request that the server has not processed is retried. One that
-    /// it may have processed is retried once if its method is idempotent.
+    /// body ends it after the request has been sent. A request that the server has not processed is retried. A request
+    /// that the server may have processed is retried once if its method is idempotent.
     ///
     /// # Errors
-    /// [`HttpError`], whose variants match those of `wasi:http`.
+    /// An [`HttpError`], whose variants match the error codes of `wasi:http`.
     pub async fn send<B>(
         &self,
         policy: &dyn Policy,
@@ -165,7 +165,7 @@ impl HttpClient {
         };
         key.is_h2c = !key.tls && policy.speaks_h2c(key.bare_host(), key.port);
         let proxy = self.0.proxies.of(request.uri());
-        // Only the proxy sees the address of a name.
+        // The proxy resolves the name, so the address can't be checked here. The policy must therefore name the host.
         if proxy.is_some() && !named && !policy.names_host(key.scheme(), key.bare_host(), key.port) {
             return Err(HttpError::HttpRequestDenied);
         }
@@ -267,10 +267,10 @@ impl HttpClient {
         self.0.tasks.wait().await;
     }
 
-    /// The addresses of a host, which may be an address itself.
+    /// Resolves a host, which may be a name or an IP address.
     ///
     /// # Errors
-    /// If it has none.
+    /// Fails if the host has no address.
     pub async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, HttpError> {
         if let Ok(address) = host.trim_matches(['[', ']']).parse() {
             return Ok(vec![address]);
@@ -376,7 +376,8 @@ fn target<B>(request: &Request<B>) -> Result<Key, HttpError> {
     })
 }
 
-/// A proxy may read anything else in another way than the policy does, such as `[::1%25.example.com]`.
+/// Whether `host` is a plain name or IP address. A proxy might parse anything else, such as `[::1%25.example.com]`,
+/// differently from the policy.
 fn is_name_or_address(host: &str) -> bool {
     match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),

@@ -17,7 +17,8 @@ pub enum Verdict {
     Private,
 }
 
-/// Decides for one caller. Called for every request and connection, so it may change.
+/// Decides where one caller's requests may go. The client asks for every request and connection, so the answers may
+/// change.
 pub trait Policy: Send + Sync {
     /// Decides whether a request may go to `host` (a lower-case name, or an address without brackets).
     fn allows(&self, scheme: &str, host: &str, port: u16) -> Verdict;

@@ -9,9 +9,9 @@ use tokio::time::Instant;
 
 use crate::connect::Sender;
 
-/// The most idle connections to one host.
+/// The maximum number of idle connections to one host.
 const IDLE_PER_HOST_MAX: usize = 16;
-/// The most hosts with idle connections.
+/// The maximum number of hosts with idle connections.
 const HOSTS_MAX: usize = 128;
 /// How long an idle connection stays in the pool. Many servers close it after 60 s.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -28,7 +28,7 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// Whether a proxy passes on bytes, and not requests.
+    /// Whether a proxy must tunnel the connection instead of forwarding requests.
     pub(crate) fn needs_tunnel(&self) -> bool {
         self.tls || self.is_h2c
     }
@@ -79,7 +79,7 @@ impl Pool {
         let fits = |(_, kept): &(Instant, Connection)| allows(kept.peer);
         let at = idle.iter().rposition(fits)?;
         match &idle[at].1.sender {
-            // It is shared: it stays in the pool, for longer.
+            // An HTTP/2 connection is shared, so it stays in the pool and its idle time restarts.
             Sender::Http2(sender) => {
                 let taken = Connection {
                     sender: Sender::Http2(sender.clone()),

@@ -1,4 +1,4 @@
-//! Forward proxies, as `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` name them.
+//! Forward proxies, configured by `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::error::{HttpError, of_connect};
 
 /// The longest head of a proxy's answer to `CONNECT`.
 const HEAD_LEN_MAX: usize = 16 << 10;
-/// Services of clouds that tell a machine who it is, besides link-local addresses.
+/// The cloud metadata services that do not have a link-local address.
 const METADATA_HOSTS: [&str; 3] = ["metadata.google.internal", "fd00:ec2::254", "fd00:ec2::23"];
 
 /// Which requests go through which proxy. By default none does.
@@ -29,12 +29,12 @@ pub struct Proxy {
 }
 
 impl Proxies {
-    /// Those of this process.
+    /// Reads the proxies from the environment of this process.
     pub fn from_env() -> Self {
         Self::of_variables(|name| std::env::var(name).ok())
     }
 
-    /// Those of the variables that `lookup` gives. As with curl, a name in lower case comes first.
+    /// Reads the proxies from the variables that `lookup` returns. Like curl, this prefers the lower-case names.
     pub fn of_variables(lookup: impl Fn(&str) -> Option<String>) -> Self {
         let get = |name: &str| {
             let mut values = [name.to_ascii_lowercase(), name.to_owned()]
@@ -60,7 +60,8 @@ impl Proxies {
         Self(is_used.then(|| Arc::new(Matcher::builder().http(http).https(https).no(exempt).build())))
     }
 
-    /// The proxy for a target. This machine and its cloud's metadata have none: a proxy would reach its own.
+    /// Returns the proxy for a target. Requests to this machine or its cloud metadata service bypass the proxy, because
+    /// the proxy would reach its own machine instead.
     pub fn of(&self, target: &Uri) -> Option<Proxy> {
         let matcher = self.0.as_ref()?;
         let host = target.host()?.trim_end_matches('.').to_ascii_lowercase();
@@ -86,7 +87,7 @@ impl Proxy {
     pub(crate) fn address(&self) -> Result<(&str, u16), HttpError> {
         match (self.uri.scheme_str(), self.uri.host()) {
             (Some("http"), Some(host)) => Ok((host, self.uri.port_u16().unwrap_or(80))),
-            _ => Err(self.failure("is not supported: name one with http://")),
+            _ => Err(self.failure("is not supported: use an http:// proxy")),
         }
     }
 
@@ -94,7 +95,7 @@ impl Proxy {
         HttpError::DestinationUnavailable(format!("the proxy {} {what}", self.uri))
     }
 
-    /// Makes a connection to the proxy one to `host` and `port`. Has no timeout.
+    /// Turns a connection to the proxy into a tunnel to `host` and `port`. This method has no timeout.
     pub(crate) async fn tunnel(
         &self,
         stream: &mut TcpStream,
@@ -111,7 +112,7 @@ impl Proxy {
             .await
             .map_err(|error| of_connect(&error))?;
         let mut head = Vec::new();
-        // Byte by byte, as what follows the head is the server's.
+        // Read byte by byte, because the bytes after the head come from the target server.
         while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_LEN_MAX {
             head.push(
                 stream

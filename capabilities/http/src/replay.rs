@@ -16,7 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{BodyError, RequestBody};
 
-/// The most bytes of a body that are buffered for a retry. Most requests fit completely.
+/// The maximum number of bytes of a body that are buffered for a retry. Most requests fit completely.
 const REPLAY_LEN_MAX: usize = 64 << 10;
 
 pub(crate) struct Replay {

@@ -15,9 +15,9 @@ use crate::HttpError;
 
 /// How long an answer is cached: the system does not report its time to live, and addresses change.
 const CACHE_TTL: Duration = Duration::from_secs(30);
-/// The most names in the cache.
+/// The maximum number of names in the cache.
 const NAMES_MAX: usize = 1_024;
-/// The most addresses that are used for one name.
+/// The maximum number of addresses that are used for one name.
 const ADDRESSES_MAX: usize = 16;
 
 /// Resolves the names of hosts.

@@ -1,4 +1,4 @@
-//! What a get and a set cost through the trait, beside the bare client asking JetStream the same:
+//! Compares the cost of a get and a set through the trait with the same JetStream requests from the bare client:
 //! `cargo run --release --example nats_overhead -p weft-nats`.
 
 use std::hint::black_box;

@@ -1,9 +1,10 @@
 //! Objects in the NATS object store.
 //!
-//! A container is a bucket ([`name`]). An object is stored as all NATS clients do it ([`bucket`]): first its chunks,
-//! then a message with its metadata. That is only accepted if the object's last metadata is still what the writer read.
-//! So whoever replaces or deletes an object knows its old chunks, and has them purged a while later ([`waste`]). Chunks
-//! have an index, so that a part is found without reading what is before it ([`read`]).
+//! A container is a bucket ([`name`]). An object is stored in the format of all NATS clients ([`bucket`]): first its
+//! chunks, then a message with its metadata. The server accepts that message only if the object's metadata has not
+//! changed since the writer read it. A writer that replaces or deletes an object therefore knows the old chunks, and
+//! schedules them to be purged later ([`waste`]). Each chunk carries an index, so that a range can be read without
+//! reading the chunks before it ([`read`]).
 
 mod bucket;
 mod name;
@@ -49,18 +50,19 @@ const PREFIX_DEFAULT: &str = "weft";
 /// every invocation.
 const GRACE_DEFAULT: Duration = Duration::from_secs(60);
 
-/// The most objects that are written at once. Each takes up to 1.5 MiB of memory, for buffered chunks and those in
-/// flight.
+/// The maximum number of objects that are written at once. Each takes up to 1.5 MiB of memory, for buffered chunks and
+/// those in flight.
 const WRITERS_MAX: usize = 32;
-/// The most objects that are read at once. Each takes up to two chunks of memory.
+/// The maximum number of objects that are read at once. Each takes up to two chunks of memory.
 const READERS_MAX: usize = 128;
-/// The most other requests in flight.
+/// The maximum number of other requests in flight.
 const REQUESTS_MAX: usize = 256;
-/// The longest that a reader or writer waits until another one ends.
+/// The maximum time that a reader or writer waits until another one ends.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The most objects that one call deletes at once.
+/// The maximum number of objects that one call deletes at once.
 const DELETES_AT_ONCE: usize = 16;
-/// The most attempts to replace an object that others replace, too. Whenever one fails, another has succeeded.
+/// The maximum number of attempts to replace an object under contention. An attempt fails only if another writer
+/// succeeded.
 const TRIES_MAX: u32 = 64;
 /// Matches the subjects of all buckets.
 const BUCKETS: &str = "$O.>";
@@ -201,7 +203,8 @@ impl Inner {
         self.link.within(until, acted).await
     }
 
-    /// Same, but limits the requests in flight. Waits for half of the time; the other half is for the answer.
+    /// Like `with`, but limits the requests in flight. Waits for a permit for at most half of the timeout, which leaves
+    /// the other half for the response.
     async fn ask<T, F>(&self, act: impl FnOnce(Connection) -> F) -> Result<T, BlobError>
     where
         F: Future<Output = Result<T, Failure>>,
@@ -278,7 +281,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Has the chunks purged of an object that was replaced or deleted.
+    /// Schedules a purge of the chunks of an object that was replaced or deleted.
     fn collect_replaced(&self, bucket: &Bucket, last: &Last) {
         self.waste.seen(bucket);
         if let Some(nuid) = last.found.as_ref().and_then(|found| found.meta.chunks_of()) {
@@ -500,7 +503,7 @@ impl BlobStore for NatsBlobStore {
             if from == to {
                 return Ok(());
             }
-            // Deletes what was copied, and not what has replaced it since.
+            // Delete only the version that was copied, not a version that has replaced it since.
             let bucket = self.0.bucket(from.container());
             self.0.delete_metadata(&bucket, from.name(), &copied).await
         })

@@ -20,7 +20,7 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
 /// The interval of pings to the server. At the third one without an answer, the connection is closed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The most known servers, including those that other servers announced: no cluster is as large.
+/// The maximum number of known servers, including those that other servers announced: no cluster is as large.
 const SERVERS_MAX: usize = 64;
 /// The longest prefix of the API in bytes: with it, the longest key still fits in a line of the protocol.
 const API_PREFIX_LEN_MAX: usize = 80;
@@ -28,7 +28,7 @@ const API_PREFIX_LEN_MAX: usize = 80;
 /// The credentials.
 #[derive(Clone, Default)]
 pub enum Auth {
-    /// Those in the first address: `USER:PASSWORD@`, `TOKEN@` or none.
+    /// The credentials in the first address: `USER:PASSWORD@`, `TOKEN@` or none.
     #[default]
     Address,
     /// A token.
@@ -42,14 +42,15 @@ pub enum Auth {
 /// How to connect to NATS.
 #[derive(Clone)]
 pub struct NatsOptions {
-    /// Each is `nats://HOST:PORT` or `tls://HOST:PORT`. All are of one cluster, and one that is reachable is enough.
+    /// The URLs of the servers of one cluster, each `nats://HOST:PORT` or `tls://HOST:PORT`. At least one server must
+    /// be reachable.
     pub urls: Vec<String>,
     /// The credentials.
     pub auth: Auth,
-    /// A PEM file of trusted certificates, which makes TLS mandatory. `None` for the system's, and TLS if an address or
-    /// the server requires it.
+    /// A PEM file of trusted certificates, which makes TLS mandatory. With `None`, the client trusts the system's
+    /// certificates, and uses TLS if an address or the server requires it.
     pub ca_file: Option<PathBuf>,
-    /// The subject that takes the place of `$JS.API`: that of a JetStream domain, or of an import from another account.
+    /// The prefix that replaces `$JS.API`, for a JetStream domain or an import from another account.
     pub api_prefix: Option<String>,
     /// The timeout of an operation, including the time that it waits.
     pub timeout: Duration,
@@ -150,7 +151,7 @@ impl Source {
         })
     }
 
-    /// Makes a connection that does not reconnect by itself. If it is lost, the caller makes another one.
+    /// Opens a connection that does not reconnect automatically. If the connection is lost, the caller opens a new one.
     pub(crate) async fn connect(
         &mut self,
         on_event: impl Fn(&Event) + Send + Sync + 'static,
@@ -165,7 +166,7 @@ impl Source {
             ConnectError::Server(error) => Reason::away(error.to_string()),
             error => Reason::away(error_chain(&error)),
         })?;
-        // For the case that the connected one fails.
+        // Remember the servers that the cluster announced, in case the current server fails.
         self.settings.announced = client.servers().await;
         self.settings.announced.truncate(SERVERS_MAX);
         Ok(client)

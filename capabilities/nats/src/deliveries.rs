@@ -155,7 +155,7 @@ impl UnsettledDeliveries {
     }
 }
 
-/// What the subject of an acknowledgement says about its delivery.
+/// The details of a delivery that are encoded in its acknowledgement subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Delivered {
     /// The number of this attempt, from 1.

@@ -1,4 +1,4 @@
-//! NATS errors, and their conversion to those of the traits.
+//! NATS errors, and their conversion to the errors of the capability traits.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,13 +10,13 @@ use weft_tls::TlsError;
 
 use crate::jetstream::NAME_LEN_MAX;
 
-/// Why a backend can't be opened with this configuration. No text contains a secret.
+/// Why a backend can't be opened with this configuration. No message contains a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// There is no address.
     #[error("there is no address: write one as nats://HOST:PORT, or tls:// for TLS")]
     NoAddress,
-    /// An address is invalid. It is not shown, as it may contain a password.
+    /// An address is invalid. The message omits the address, because it may contain a password.
     #[error(
         "address {n} is not a NATS address: write it as nats://USER:PASSWORD@HOST:PORT, or tls:// for TLS"
     )]
@@ -28,7 +28,7 @@ pub enum OpenError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The folder for buffered objects can't be used.
-    #[error("failed to open the folder {folder}: make it one that this user may write to")]
+    #[error("failed to open the folder {folder}: it must be writable by this user")]
     Folder {
         /// The folder.
         folder: PathBuf,
@@ -38,10 +38,10 @@ pub enum OpenError {
     },
     /// The name is invalid for a bucket or stream of JetStream.
     #[error(
-        "`{0}` is no valid name for a JetStream bucket or stream: use 1 to {NAME_LEN_MAX} letters, digits, `-` and `_`"
+        "`{0}` is not a valid JetStream bucket or stream name: use 1 to {NAME_LEN_MAX} letters, digits, `-` and `_`"
     )]
     Name(String),
-    /// The domain or the prefix of JetStream's API is no subject.
+    /// The JetStream domain or API prefix is not a valid subject.
     #[error(
         "`{0}` can't be the prefix of JetStream's API: write a subject of at most 80 bytes, without spaces and wildcards"
     )]

@@ -1,8 +1,8 @@
-//! Forwards what a member of a group pulls, and keeps its deliveries until they are settled.
+//! Forwards the messages that a member of a group pulls, and keeps their deliveries alive until they are settled.
 //!
-//! Owns the messages that wait for room in the receiver's queue ([`Forwarder`]), and the timeouts of unsettled
-//! deliveries, which it extends ([`Upkeep`]). What a message becomes, and what follows a lost connection, is up to the
-//! watches of keys and the subscriptions.
+//! [`Forwarder`] holds the messages that wait for room in the receiver's queue. [`Upkeep`] extends the acknowledgement
+//! timeouts of unsettled deliveries. The callers, which are key watches and subscriptions, decide how to convert a
+//! message and what to do after a lost connection.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -23,15 +23,15 @@ use crate::pull::Pull;
 /// How often the timeout of a delivery is extended within its duration.
 const RENEWALS_PER_TIMEOUT: u32 = 3;
 
-/// Extends the timeouts of a member's unsettled deliveries, and returns the refused ones. Uses the current connection:
-/// a delivery may outlive the one that it came from.
+/// Extends the timeouts of a member's unsettled deliveries, and returns refused deliveries to the server. It always
+/// uses the current connection, because a delivery may outlive the connection on which it arrived.
 pub(crate) struct Upkeep<T> {
     link: Arc<Link<T>>,
     unsettled: UnsettledDeliveries,
     renewal: Interval,
 }
 
-/// What is to be done with unsettled deliveries.
+/// The action that is due for the unsettled deliveries.
 enum Due {
     /// Extend the timeouts of all.
     Renewal,
@@ -71,7 +71,8 @@ impl<T: Clone + Send + Sync + 'static> Upkeep<T> {
 
     /// Goes on until all deliveries are settled, or `closing` is cancelled.
     pub(crate) async fn finish(mut self, closing: &CancellationToken) {
-        // Also if it is cancelled already: other members of the group get them at once.
+        // Do this even if `closing` is already cancelled, so that other members of the group get the deliveries at
+        // once.
         self.handle(Due::Return).await;
         while !self.unsettled.is_empty() {
             tokio::select! {
@@ -82,7 +83,7 @@ impl<T: Clone + Send + Sync + 'static> Upkeep<T> {
     }
 }
 
-/// What the caller of [`Forwarder::next`] has to handle.
+/// An event that the caller of [`Forwarder::next`] must handle.
 pub(crate) enum Event {
     /// The consumer delivered a message.
     Pulled(Message),
@@ -96,12 +97,12 @@ pub(crate) enum Event {
     Stopped,
 }
 
-/// Forwards messages one by one to a queue of `I`, as there is room. Until then they wait as `W`.
+/// Forwards messages one by one to a queue of `I` whenever the queue has room. A waiting message is stored as a `W`.
 pub(crate) struct Forwarder<'m, T, W, I> {
     upkeep: &'m mut Upkeep<T>,
     queue: &'m Sender<I>,
     waiting: VecDeque<W>,
-    /// Queues the first of them. Returns false if the receiver was dropped.
+    /// The future that queues the first waiting message. It yields false if the receiver was dropped.
     sending: Option<BoxFuture<'m, bool>>,
 }
 
@@ -151,7 +152,8 @@ where
         }
     }
 
-    /// Forwards all that wait, which may take long. Returns those that are left when the receiver is dropped.
+    /// Forwards all waiting messages, which may take a long time. If the receiver is dropped, returns the remaining
+    /// messages.
     pub(crate) async fn finish(mut self) -> VecDeque<W> {
         loop {
             self.send_first();
@@ -170,7 +172,7 @@ where
         }
     }
 
-    /// Returns those that wait, without forwarding them.
+    /// Returns the waiting messages without forwarding them.
     pub(crate) fn abandon(self) -> VecDeque<W> {
         self.waiting
     }

@@ -461,7 +461,8 @@ pub(crate) async fn publish(
     read_ack(&answer.payload)
 }
 
-/// Unlike other error responses, that to a write also has the fields of an acknowledgement.
+/// Parses the response to a write. Unlike other error responses, a failed write also contains the fields of an
+/// acknowledgement.
 pub(crate) fn read_ack(payload: &[u8]) -> Result<u64, Failure> {
     #[derive(Deserialize)]
     struct Ack {
@@ -475,7 +476,7 @@ pub(crate) fn read_ack(payload: &[u8]) -> Result<u64, Failure> {
     }
 }
 
-/// Creates a stream that was missing. Returns the one that exists if another client was faster.
+/// Creates a missing stream. If another client created the stream first, returns the existing stream.
 pub(crate) async fn create_stream<T: DeserializeOwned>(
     connection: &Connection,
     name: &str,

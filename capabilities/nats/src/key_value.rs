@@ -41,14 +41,15 @@ const CLOSE_WAIT: Duration = Duration::from_secs(5);
 /// The default name of the bucket.
 const BUCKET_DEFAULT: &str = "weft";
 
-/// The most requests of one batch in flight: enough to hide the latency of the server, and few enough that other
-/// callers get their turns. As many of the largest values are read before a batch is found to be too large.
+/// The maximum number of requests of one batch in flight: enough to hide the latency of the server, and few enough that
+/// other callers get their turns. This is also how many values of the maximum size may be read before a batch is found
+/// to be too large.
 const BATCH_AT_ONCE: usize = 16;
 /// The number of locks for increments and swaps.
 const STRIPES: usize = 64;
-/// The most attempts to change a key that other hosts change, too. Whenever one fails, another has succeeded.
+/// The maximum number of attempts to change a key under contention. An attempt fails only if another writer succeeded.
 const TRIES_MAX: u32 = 64;
-/// The longest pause before another attempt.
+/// The bounds of the pause before another attempt.
 const PAUSE_MIN: Duration = Duration::from_micros(100);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
@@ -61,8 +62,8 @@ pub struct BucketOptions {
     pub replicas: usize,
     /// Where they are stored.
     pub storage: Storage,
-    /// How long a value is stored after its last write, at least 100 ms; an existing bucket must have the same TTL.
-    /// `None` for ever, or for as long as an existing bucket does.
+    /// How long a value is stored after its last write, at least 100 ms. An existing bucket must have the same TTL.
+    /// With `None`, a new bucket stores values indefinitely, and an existing bucket keeps its TTL.
     pub ttl: Option<Duration>,
     /// Its size; `None` for no limit.
     pub bytes_max: Option<u64>,
@@ -315,7 +316,7 @@ impl NatsKeyValue {
     }
 }
 
-/// Adds to the same texts that other backends accept as numbers.
+/// Adds `delta` to a value. Accepts the same strings as numbers as the other backends do.
 fn add(value: Option<&[u8]>, delta: i64, key: &str) -> Result<i64, KeyValueError> {
     let number = match value {
         None => 0,
@@ -431,7 +432,7 @@ impl KeyValue for NatsKeyValue {
             // A watch whose receiver takes no changes may not end in time.
             drop(timeout(CLOSE_WAIT, self.watches.wait()).await);
             self.link.refuse();
-            // These end by their timeout.
+            // The wait is bounded, because each operation in flight has a timeout.
             self.in_flight.drained().await;
             self.link.close();
         }

@@ -26,7 +26,7 @@ use crate::replies::{PendingReply, Replies};
 
 /// The default prefix of reply subjects.
 pub(crate) const INBOX: &str = "_INBOX";
-/// The longest that the setup of a connection takes.
+/// The maximum time that the setup of a connection takes.
 const SET_UP_WAIT: Duration = Duration::from_secs(5);
 
 /// A connection. Cheap to clone; all clones share one socket.
@@ -92,8 +92,8 @@ impl Connection {
         self.request_from(INBOX, subject.into(), headers, payload).await
     }
 
-    /// Same as [`Connection::request`], with a reply subject that begins with `root`. That is one of the link's roots,
-    /// or below one.
+    /// Like [`Connection::request`], with a reply subject that begins with `root`. That is one of the link's roots, or
+    /// below one.
     pub(crate) async fn request_from(
         &self,
         root: &str,
@@ -128,7 +128,8 @@ impl Connection {
         Ok(waiting)
     }
 
-    /// Where a request to JetStream goes. In another domain or account, writes of keys go through the API too.
+    /// Returns the subject to which a JetStream request is sent. In another domain or account, key writes also go
+    /// through the API prefix.
     pub(crate) fn routed(&self, subject: Subject) -> Subject {
         match (&self.0.api_prefix, subject.strip_prefix(API)) {
             (Some(prefix), Some(rest)) => format!("{prefix}{rest}").into(),
@@ -137,7 +138,7 @@ impl Connection {
         }
     }
 
-    /// The most bytes in a message, including its headers.
+    /// The maximum number of bytes in a message, including its headers.
     pub(crate) fn payload_max(&self) -> usize {
         self.0.client.payload_max()
     }

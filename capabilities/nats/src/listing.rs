@@ -1,15 +1,15 @@
 //! Builds sorted pages from what JetStream lists: subjects of a stream, which are keys or objects, and streams, which
 //! are containers.
 //!
-//! JetStream lists up to 100,000 subjects at once. If there are more, it sorts them and returns a section from an
-//! offset on, as it always does for streams. Each section is of another moment, and offsets shift as subjects are
-//! created and deleted. So each section has to begin at or before the last subject of the earlier ones: then none that
-//! exists all the time is missed.
+//! JetStream lists up to 100,000 subjects at once. If there are more, it sorts them and returns a section that starts
+//! at an offset. Streams are always listed in sections. Each section is a separate snapshot, and offsets shift when
+//! subjects are created and deleted. Each section must therefore begin at or before the last subject already seen,
+//! which guarantees that no subject that exists throughout the listing is missed.
 
 use std::collections::BTreeSet;
 
-/// How many subjects of the previous section are requested again, as some may be deleted meanwhile. If there were more,
-/// the next attempt goes back twice as far.
+/// How many subjects of the previous section are requested again, in case some were deleted in the meantime. If more
+/// were deleted, the next attempt goes back twice as far.
 const OVERLAP: usize = 1_000;
 
 /// A page under construction.
@@ -69,7 +69,8 @@ impl Listing {
         }
         let end = self.offset + len;
         self.known_to = last.max(self.known_to.take());
-        // At least one, to compare with, and less than the whole section, which would be requested forever.
+        // Overlap by at least one subject for the comparison, but by less than a whole section so that the listing
+        // advances.
         self.overlap = (len / 2).clamp(1, OVERLAP);
         self.offset = end.saturating_sub(self.overlap);
         len == 0 || end >= total

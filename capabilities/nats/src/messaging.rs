@@ -26,7 +26,7 @@ use crate::error::{OpenError, Reason, RequestError};
 use crate::jetstream::Failure;
 use crate::link::{Connection, Link, SetUp};
 
-/// The most requests that wait for an answer. Each takes the memory of one message.
+/// The maximum number of requests that wait for an answer. Each takes the memory of one message.
 const REQUESTS_MAX: usize = 4_096;
 /// The subject of health checks, which no app uses.
 const CHECKED: &str = "_INBOX";
@@ -56,7 +56,7 @@ impl NatsMessaging {
     }
 }
 
-/// What both backends share: the connection and the subscriptions.
+/// The connection and the subscriptions, which both messaging backends need.
 struct Broker {
     link: Arc<Link<()>>,
     requests: Semaphore,
@@ -125,7 +125,7 @@ impl Broker {
         let asked = self.closing.run_until_cancelled(timeout_at(until, asked));
         match asked.await.ok_or(MessagingError::Closed)? {
             Ok(Ok(answer)) => wire::read(scope, answer)
-                .ok_or_else(|| MessagingError::Backend("the answer is of another scope".into())),
+                .ok_or_else(|| MessagingError::Backend("the reply is outside the scope".into())),
             Ok(Err(unanswered)) => Err(wire::error(unanswered.into(), &named)),
             Err(_) => Err(MessagingError::Timeout { subject: named }),
         }

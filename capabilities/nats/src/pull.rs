@@ -1,4 +1,4 @@
-//! Pulls messages from a JetStream consumer, as there is room for them.
+//! Pulls messages from a JetStream consumer whenever there is room for them.
 //!
 //! Owns the creation of the consumer, the pull requests and the server's status messages, on one connection. The caller
 //! handles the messages, and pulls again on the next connection.
@@ -33,7 +33,7 @@ pub(crate) struct Pull {
     /// The subject of pull requests.
     subject: Subject,
     inbox: String,
-    /// The most messages that are requested or wait to be forwarded.
+    /// The maximum number of messages that are requested or wait to be forwarded.
     ahead: usize,
     /// Requested messages that the server may still send.
     requested: usize,
@@ -106,7 +106,7 @@ impl Pull {
     /// Requests as many messages as there is room for.
     async fn request_more(&mut self, waiting: usize) {
         let room = self.ahead.saturating_sub(waiting + self.requested);
-        // Not a request for each single message.
+        // Wait until half of the buffer is free, to avoid sending one request for each message.
         if room * 2 < self.ahead {
             return;
         }

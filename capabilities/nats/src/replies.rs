@@ -26,7 +26,8 @@ struct Table {
 
 struct Request {
     subject: Subject,
-    /// The whole reply subject: another app's message may have the right token, and is no reply.
+    /// The full reply subject. It is compared because another app's message may carry the right token without being a
+    /// reply.
     reply: Subject,
     sender: oneshot::Sender<Result<Message, RequestError>>,
 }
@@ -82,7 +83,7 @@ impl Replies {
         drop(waiting.sender.send(arrived));
     }
 
-    /// Fails all pending and later requests, as their replies can't arrive.
+    /// Fails all pending and later requests, because their replies can no longer arrive.
     pub(crate) fn lose(&self) {
         let waiting = {
             let mut table = self.lock();

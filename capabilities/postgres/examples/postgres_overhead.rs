@@ -1,4 +1,4 @@
-//! What a `SELECT 1` costs through the trait, beside the bare client with a prepared statement:
+//! Compares the cost of `SELECT 1` through the trait with a prepared statement on the bare client:
 //! `cargo run --release --example postgres_overhead -p weft-postgres`.
 
 use std::hint::black_box;

@@ -1,6 +1,7 @@
-//! Reads the address of a database, as libpq does: a URL, or `key=value` pairs.
+//! Parses a database address in either of libpq's formats: a URL, or `key=value` pairs.
 //!
-//! Owns the parameters that the client library lacks, and leaves it the others. Errors name a parameter, never a value.
+//! This module handles the parameters that the client library lacks, and passes the others to the library. Errors name
+//! a parameter, but never its value.
 
 use std::path::PathBuf;
 
@@ -12,7 +13,7 @@ use crate::OpenError;
 use crate::target::Target;
 
 const PORT_DEFAULT: u16 = 5432;
-/// Each host of a guest's address is resolved before the first connection.
+/// The maximum number of hosts in a guest's address. Every host is resolved before the first connection.
 const GUEST_HOSTS_MAX: usize = 8;
 
 /// `sslmode`. `require` checks the certificate as `verify-full` does.
@@ -33,7 +34,7 @@ pub struct Address {
     pub(crate) root_file: Option<PathBuf>,
     pub(crate) certificate_file: Option<PathBuf>,
     pub(crate) key_file: Option<PathBuf>,
-    /// Whether it says that it leads to a pooler.
+    /// Whether the address declares that the server is a connection pooler.
     pub(crate) is_pooler: bool,
 }
 
@@ -46,7 +47,7 @@ impl Address {
         Self::read(text, SslMode::Allow)
     }
 
-    /// Reads an address from a guest, which may name nothing on this machine.
+    /// Parses an address from a guest. The address must not refer to files or Unix sockets on this machine.
     ///
     /// # Errors
     /// [`OpenError`].
@@ -150,7 +151,7 @@ impl Address {
             ("sslkey", _) => self.key_file = Some(value.into()),
             ("target_session_attrs", name) => self.target = Target::named(name)?,
             ("pgbouncer", given @ ("true" | "false")) => self.is_pooler = given == "true",
-            // What holds anyway, and a tag of Supabase.
+            // Ignore settings that describe what the client does anyway, and a tag that Supabase adds.
             ("gssencmode", "disable" | "prefer")
             | ("sslsni", "1")
             | ("sslcompression", "0")
@@ -162,7 +163,8 @@ impl Address {
     }
 }
 
-/// What is no name of a parameter may be a part of a password.
+/// The error for an unsupported parameter. It quotes `key` only if that looks like a parameter's name, because anything
+/// else may be part of a password.
 fn unsupported(key: &str) -> OpenError {
     match key.len() <= 32 && key.bytes().all(|b| b.is_ascii_alphabetic() || b == b'_') {
         true => OpenError::Parameter(key.to_owned()),

@@ -60,7 +60,7 @@ enum Endpoint {
 }
 
 impl Endpoint {
-    /// Also returns the very endpoint that it reached.
+    /// Connects, and also returns the exact endpoint that was reached.
     async fn connect(&self) -> io::Result<(Socket, Self)> {
         let stream = match self {
             Self::Name(name, port) => TcpStream::connect((name.as_str(), *port)).await?,
@@ -77,7 +77,7 @@ impl Endpoint {
 pub(crate) struct Connector {
     config: Config,
     hosts: Vec<(String, u16)>,
-    /// Where each of them is.
+    /// The endpoint of each host.
     endpoints: Vec<Endpoint>,
     ssl_mode: SslMode,
     /// Whether a host has turned out to be a pooler.
@@ -87,7 +87,8 @@ pub(crate) struct Connector {
     target: Target,
     /// The index of the host that is tried first.
     first: AtomicUsize,
-    /// Incremented when the existing sessions become unusable, as their server accepts no writes.
+    /// Incremented when the existing sessions become unusable, for example because their server no longer accepts
+    /// writes.
     generation: AtomicUsize,
     tls: TlsConnector,
     runtime: Handle,
@@ -199,7 +200,8 @@ impl Connector {
                 {
                     (is_tls, may_switch, refusal) = (!is_tls, false, Some(error));
                 }
-                // The server's own words say more than that it has no TLS.
+                // If the second attempt got no error from the server, report the first refusal, which is more
+                // informative.
                 Err(error) => {
                     return Err(error::of_connect(
                         &refusal.filter(|_| error.code().is_none()).unwrap_or(error),
@@ -227,7 +229,7 @@ impl Connector {
             tracing::info!(
                 host,
                 port,
-                "this server of Postgres is a pooler: its sessions keep no settings or prepared statements"
+                "this Postgres server is a connection pooler: its sessions keep no settings or prepared statements"
             );
         }
         let is_pooled = is_pooler && !self.is_direct;
@@ -312,8 +314,8 @@ pub(crate) struct Canceller {
 }
 
 impl Canceller {
-    /// Called when the server accepts no writes. Replaces all sessions of this generation, and has the next host tried
-    /// first. If several sessions call this at once, one has an effect.
+    /// Called when the server rejects writes. Replaces all sessions of this generation, and makes the next host the
+    /// first to be tried. If several sessions call this at once, only one call has an effect.
     pub(crate) fn fail_over(&self) {
         let Connector {
             target,

@@ -23,7 +23,7 @@ use crate::value::Raw;
 pub use crate::value::{elements, text_of};
 use crate::{OpenError, pool};
 
-/// Twice as many as a provider has by default, as callers hold theirs between statements.
+/// Twice a provider's default pool size, because these callers hold their connections between statements.
 const CONNECTIONS_MAX: usize = 20;
 
 /// The sessions of one address.
@@ -32,7 +32,7 @@ pub struct Pool(Arc<pool::Pool>);
 /// A session. When it is dropped, its statement is cancelled, its transaction rolled back, and all else reset.
 pub struct Connection(Lease);
 
-/// What a statement returned.
+/// The result of a statement.
 pub struct Output {
     /// Names and types.
     pub columns: Vec<(String, Type)>,
@@ -64,8 +64,8 @@ impl From<tokio_postgres::Error> for DirectError {
 }
 
 impl Pool {
-    /// A pool that connects only to `resolved`, which has the addresses of each of [`Address::servers`]. With `roots` in
-    /// PEM, it requires a certificate of those. May block.
+    /// Creates a pool that connects only to `resolved`, which contains the addresses of each of [`Address::servers`].
+    /// If `roots` contains PEM certificates, one of them must have issued the server's certificate. May block.
     ///
     /// # Errors
     /// If `roots` has no certificate.

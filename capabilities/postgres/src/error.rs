@@ -1,20 +1,20 @@
-//! Converts Postgres's errors to those of the trait.
+//! Converts Postgres errors to `SqlError`.
 
 use tokio_postgres::error::{DbError, SqlState};
 use weft_capabilities::error_chain;
 use weft_capabilities::sql::{ConstraintKind, RESULT_BYTES_MAX, SqlError};
 use weft_tls::TlsError;
 
-/// Why a database can't be opened with this configuration. No text contains the password.
+/// Why a database can't be opened with this configuration. No message contains the password.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The address is invalid. It is not shown, as it may contain a password.
+    /// The address is invalid. The message omits the address, because it may contain a password.
     #[error("the address is not a Postgres address: write it as postgres://USER:PASSWORD@HOST:PORT/DATABASE")]
     Address,
     /// A parameter of the address is unknown, or has an unknown value.
-    #[error("the address has `{0}`, which is not supported or not with that value: change or remove it")]
+    #[error("the address parameter `{0}` or its value is not supported: change or remove it")]
     Parameter(String),
-    /// It has only one of the files of a client certificate.
+    /// The address names a client certificate without a key, or a key without a certificate.
     #[error("the address needs both `sslcert` and `sslkey`, or neither")]
     HalfIdentity,
     /// The address has no host.

@@ -52,9 +52,10 @@ use crate::pool::Pool;
 use crate::session::{Failure, Lease};
 use crate::transaction::Transaction;
 
-/// The default number of connections: a tenth of a server's default limit, as other hosts need some, too.
+/// The default number of connections. It is a tenth of a server's default limit, because other hosts need connections
+/// too.
 const CONNECTIONS_DEFAULT: usize = 10;
-/// The longest that closing waits for connections to end.
+/// The maximum time that closing waits for connections to end.
 const CLOSE_WAIT: Duration = Duration::from_secs(10);
 
 /// The isolation level of transactions, with Postgres's own names.
@@ -87,7 +88,7 @@ pub struct PostgresOptions {
     /// after a failover, the next one is tried first. With `sslmode=require`, the server's certificate must be valid for
     /// its name, as with `verify-full`.
     pub url: String,
-    /// The most connections, at least one.
+    /// The maximum number of connections, at least one.
     pub connections: usize,
     /// A PEM file of trusted certificates. `None` for the system's.
     pub ca_file: Option<PathBuf>,
@@ -106,9 +107,9 @@ impl PostgresOptions {
         }
     }
 
-    /// Refuses [`PostgresOptions::ca_file`] if the connection would not be encrypted, as it has no effect then. To be
-    /// called for new configurations: [`PostgresSql::open`] only logs it, so that a host can still start with those
-    /// that it has. An address that can't be read is ignored.
+    /// Rejects [`PostgresOptions::ca_file`] if the connection would not be encrypted, because the file would have no
+    /// effect. Call this for new configurations. [`PostgresSql::open`] only logs the problem, so that a host can still
+    /// start with its existing configurations. An address that can't be parsed is ignored.
     ///
     /// # Errors
     /// [`OpenError::CaFileWithoutTls`].

@@ -1,7 +1,7 @@
 //! Encodes parameters for the server.
 //!
 //! All values but bytes are sent as text, which the server parses as the type that the statement needs. So an integer
-//! may be compared with a `numeric`, and a text be stored as a `uuid`, a `timestamptz` or an array. It is still a
+//! may be compared with a `numeric`, and a string may be stored as a `uuid`, a `timestamptz` or an array. It is still a
 //! value, never a part of the statement.
 
 use std::error::Error;
@@ -12,7 +12,7 @@ use tokio_postgres::Statement;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type};
 use weft_capabilities::sql::{SqlError, SqlValue};
 
-/// A value as a parameter. Its `Debug` hides the value, as clients write parameters to logs.
+/// A value that is sent as a parameter. Its `Debug` output hides the value, because the client logs parameters.
 pub(crate) struct Param<'a>(pub(crate) &'a SqlValue);
 
 /// Checks the number of parameters, and that bytes are only given where the statement expects them.

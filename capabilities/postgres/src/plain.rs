@@ -1,17 +1,18 @@
 //! Decides by a statement's text whether it certainly leaves its connection unchanged.
 //!
-//! A connection has one user after the other, and much of what a user does stays on it: settings, temporary tables
-//! (which hide others of the same name), advisory locks, the current role. A statement can change these by a function,
-//! by a special command, or through a few relations. A list of such functions is never complete, as a database may have
-//! any. So this module lists what is known to leave nothing, which is by far most of what actors run. After any other
-//! statement, the connection is [reset](crate::session) before its next user. A wrong "no" only costs that reset, for
-//! which nobody waits unless they need this very connection. So unusual syntax is always a "no", and never guessed at.
+//! Users take turns on a connection, and a user can leave a lot of state on it: settings, temporary tables (which hide
+//! others of the same name), advisory locks, the current role. A statement can change these by a function, by a special
+//! command, or through a few relations. A list of such functions is never complete, because a database can define its
+//! own. This module therefore lists the constructs that are known to leave no state, which cover most statements that
+//! actors run. Such a statement is called *plain*. After any other statement, the connection is [reset](crate::session)
+//! before its next user. A wrong "no" only costs that reset, for which nobody waits unless they need this very
+//! connection. So unusual syntax is always a "no", and never guessed at.
 //!
 //! This is decided once for each statement that a connection prepares, and not for each run.
 //!
-//! What the schema adds to a plain statement, by a trigger, a view or a function over a table's rows, is not seen here:
-//! whoever may create those can change what other users of the database see in any case. Temporary ones are removed by
-//! the reset after their `CREATE`.
+//! The check does not see code that a plain statement runs indirectly, through a trigger, a view or a function over a
+//! table's rows. That is acceptable because a user who may create those objects can already change what other users of
+//! the database see. Temporary objects are removed by the reset that follows their `CREATE`.
 
 /// Commands that read or change rows.
 const COMMANDS: &str = "delete insert merge select show table update values with";
@@ -21,8 +22,8 @@ const GRAMMAR: &str = "
     ilike in intersect is join lateral like limit materialized not offset on only or over partition returning
     rollup row select set sets similar some then to union using values when where within bit bpchar char
     character dec decimal float interval numeric time timestamp timestamptz timetz varbit varchar varying";
-/// Functions without side effects. `nextval` changes a sequence, as each `INSERT` may; on the connection, it only
-/// affects `lastval`.
+/// Functions that leave no state on the connection. `nextval` changes a sequence, which any `INSERT` may do too. On the
+/// connection, it only affects `lastval`.
 const FUNCTIONS: &str = "
     abs age array_agg array_append array_cat array_length array_position array_remove array_to_string ascii
     avg bit_and bit_or bool_and bool_or btrim cardinality cast ceil ceiling char_length character_length chr
@@ -85,7 +86,7 @@ fn is_servers(name: &[u8]) -> bool {
     begin.eq_ignore_ascii_case(b"pg_") && !is_one_of(name, OF_SERVER)
 }
 
-/// What the check knows before the next token.
+/// The state of the check before the next token.
 #[derive(Default)]
 struct Before<'a> {
     last: Option<Token<'a>>,
@@ -94,8 +95,8 @@ struct Before<'a> {
     names: Names,
     /// Whether a comma or a parenthesis may precede a table.
     has_tables: bool,
-    /// Whether a function is used as a table. What looks like a column of it (`x.f`) may be another function, called
-    /// with its value.
+    /// Whether a function is used as a table. If so, an apparent column (`x.f`) may be a call of the function `f` on
+    /// the result.
     has_function_as_table: bool,
     has_columns_of: bool,
 }
@@ -173,7 +174,7 @@ enum Token<'a> {
     Word(&'a [u8]),
     /// A name in quotes, without these.
     Quoted(&'a [u8]),
-    /// A text, a number or a parameter.
+    /// A string, a number or a parameter.
     Literal,
     Sign(u8),
 }
@@ -184,8 +185,8 @@ impl Token<'_> {
     }
 }
 
-/// Splits a statement into tokens, as the server does. An item is `None` if it depends on settings or has unusual
-/// syntax.
+/// Splits a statement into tokens by the server's rules. Yields `None` for a token that depends on settings or has
+/// unusual syntax.
 struct Tokens<'a>(&'a [u8]);
 
 impl<'a> Tokens<'a> {
@@ -370,7 +371,7 @@ mod tests {
         #[test]
         fn statement_with_an_unknown_function_call_is_never_plain(before in ".{0,40}", after in ".{0,40}") {
             leaves_no_state(&before);
-            // Unless `before` opens a text or a comment, the call is seen.
+            // The check detects the call unless `before` opens a string or a comment.
             let open = |text: &str| ["'", "\"", "$", "--", "/*"].iter().any(|mark| text.contains(mark));
             if !open(&before) && !before.to_ascii_lowercase().contains("as") && !before.to_ascii_lowercase().contains("into") {
                 let call = format!("SELECT {before} , mine (1) {after}");

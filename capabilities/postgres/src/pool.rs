@@ -1,8 +1,9 @@
 //! The connection pool: limits the number of sessions, and assigns them to callers.
 //!
-//! Owns the idle sessions. A caller gets the one that was used last among those whose task runs on the caller's own
-//! runtime, so that an answer wakes no other thread and the server's process is warm. If there is none, the pool opens
-//! a session, or at its limit uses one of another runtime. [`super::connect`] opens and checks sessions.
+//! The pool holds the idle sessions. A caller gets the most recently used session whose task runs on the caller's own
+//! runtime, so that a response wakes no other thread and the server's process is warm. If there is no such session, the
+//! pool opens one, or takes a session from another runtime if the pool is at its limit. [`super::connect`] opens and
+//! checks sessions.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::session::Session;
 
 /// The longest wait for a connection when all are busy.
 const WAIT: Duration = Duration::from_secs(5);
-/// The most callers that wait for a connection.
+/// The maximum number of callers that wait for a connection.
 const WAITERS_MAX: usize = 1_024;
 
 /// The connections of one database.
@@ -34,7 +35,7 @@ pub(crate) struct Pool {
     /// Cancelled when the pool is closed.
     closing: CancellationToken,
     waiting: AtomicUsize,
-    /// The last one was used last. `None` once the pool is closed.
+    /// The idle sessions, with the most recently used last. `None` once the pool is closed.
     idle: Mutex<Option<Vec<Session>>>,
 }
 
@@ -80,9 +81,9 @@ impl Pool {
         self.open(permit).await
     }
 
-    /// Opens a session in a task, as the caller may be a guest's fiber, whose stack is too small for TLS and name
-    /// lookups. The task goes on if the caller leaves: a failure must be known to the next callers, and so must a
-    /// session that took long because other hosts did not answer.
+    /// Opens a session in a task, because the caller may be a guest's fiber, whose stack is too small for TLS and name
+    /// lookups. The task continues if the caller gives up, so that later callers learn of a failure, or get a session
+    /// that was slow to open because other hosts did not respond.
     async fn open(self: &Arc<Self>, permit: OwnedSemaphorePermit) -> Result<PooledSession, SqlError> {
         let (sender, opened) = oneshot::channel();
         let pool = self.clone();
@@ -118,7 +119,7 @@ impl Pool {
         if let Some(at) = idle.iter().rposition(|session| session.runtime == here) {
             return Ok(Some(idle.remove(at)));
         }
-        // Each permit in use represents a session, including that of the caller.
+        // Each permit in use represents a session. The count includes the caller's permit.
         let taken = self.len_max.saturating_sub(self.permits.available_permits());
         if idle.len() + taken <= self.len_max {
             return Ok(None);
@@ -161,13 +162,13 @@ impl Drop for Waits<'_> {
 /// A session in use. Dropping this closes it; [`PooledSession::return_to_pool`] returns it to the pool.
 pub(crate) struct PooledSession {
     session: Session,
-    // After the session, so that it is released when the session is returned or closed.
+    // Declared after the session, so that the permit is released only after the session is returned or closed.
     permit: OwnedSemaphorePermit,
     pool: Arc<Pool>,
 }
 
 impl PooledSession {
-    /// Returns the session to the pool. It must be clean, as its next user is another one.
+    /// Returns the session to the pool. The session must be clean, because a different user gets it next.
     pub(crate) fn return_to_pool(self) {
         let Self {
             session,

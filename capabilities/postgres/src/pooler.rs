@@ -56,8 +56,9 @@ pub(crate) async fn ignores_options(client: &Client) -> bool {
     found.is_ok_and(|found| found != ["on"])
 }
 
-/// Has the client learn all enums, domains and types of extensions. It looks them up by prepared statements that it never
-/// closes, also for unnamed statements of ours, so that works only in its first transaction.
+/// Makes the client look up all enums, domains and extension types now. The client does such lookups with prepared
+/// statements that it never closes, even when Weft's statement is unnamed. Behind a pooler, they therefore work only in
+/// the client's first transaction.
 pub(crate) async fn learn_types(client: &Client) -> Result<(), Error> {
     let oids = values(client, &format!("BEGIN; {TYPES}")).await?;
     let types: Vec<_> = oids

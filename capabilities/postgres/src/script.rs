@@ -1,4 +1,5 @@
-//! Runs an operator's script, as whole texts by the simple protocol. The caller resets the session afterwards.
+//! Runs an operator's script. Each part is sent whole with the simple query protocol. The caller resets the session
+//! afterwards.
 
 use std::pin::pin;
 use std::time::Instant;

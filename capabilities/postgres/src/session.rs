@@ -24,21 +24,22 @@ use crate::pool::PooledSession;
 use crate::statement::{self, Kind};
 use crate::{error, pooler, script, value};
 
-/// The most prepared statements of a connection. Each has a plan in the server's memory.
+/// The maximum number of prepared statements of a connection. Each has a plan in the server's memory.
 const STATEMENTS_MAX: usize = 128;
 /// The longest statement that is cached: together they take half a megabyte.
 const STATEMENT_KEPT_LEN_MAX: usize = 4 << 10;
-/// The longest that a cancelled statement, or the cleanup of a connection, may take. After that, the connection is
+/// The maximum time that a cancelled statement, or the cleanup of a connection, may take. After that, the connection is
 /// closed.
 const END_WAIT: Duration = Duration::from_secs(5);
-/// How long a cancelled statement may take to end before it is cancelled again. The server ignores a request that comes
-/// before it has begun the statement, as on a busy machine.
+/// How long a cancelled statement may take to end before it is cancelled again. The server ignores a cancel request
+/// that arrives before the statement has started, which can happen on a busy machine.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(500);
-/// The most attempts to clean up a connection: a late cancel request may interrupt one.
+/// The maximum number of attempts to clean up a connection: a late cancel request may interrupt one.
 const END_TRIES: usize = 3;
-/// Resets a connection to its initial state, as `DISCARD ALL` would, except for the client's prepared statements. It is
-/// one message, and so happens as a whole or not at all. `RESET ALL` restores the settings with which the connection
-/// was opened, including the pool's own. Settings come first: a search path may lead to other functions.
+/// Resets a connection to its initial state like `DISCARD ALL`, but keeps the client's prepared statements. The
+/// commands are sent in one message, so they take effect completely or not at all. `RESET ALL` restores the settings
+/// with which the connection was opened, including the pool's own. Settings are reset first, because a changed search
+/// path could resolve to other functions.
 ///
 /// Returns whether there is a prepared statement that the client did not prepare. It may have replaced one of the
 /// client's, and then the connection is unusable.
@@ -53,7 +54,7 @@ pub(crate) struct Session {
     is_pooled: bool,
     /// The runtime of its task.
     pub(crate) runtime: Id,
-    /// Ends by itself once the client is dropped and all answers have arrived.
+    /// The connection's task. It ends once the client is dropped and all responses have arrived.
     driver: AbortHandle,
     overrun: Overrun,
     canceller: Arc<Canceller>,
@@ -125,7 +126,8 @@ impl Session {
             .map_err(|error| self.failure(error))
     }
 
-    /// Ends a transaction behind a pooler. The reset is in the same message, after which the connection is another client's.
+    /// Ends a transaction behind a pooler. The reset is sent in the same message, because the pooler then gives the
+    /// connection to another client.
     async fn end_pooled(&mut self, command: &str) -> Result<(), Failure> {
         match (self.needs_reset, command) {
             (false, _) => self.own(command).await,
@@ -301,7 +303,7 @@ pub(crate) struct Lease {
     left: Cleanup,
 }
 
-/// What has to be cleaned up on a session.
+/// The cleanup that a session needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cleanup {
     Nothing,
@@ -392,7 +394,7 @@ impl Lease {
         result
     }
 
-    /// Runs a statement as a transaction of its own.
+    /// Runs a statement in its own transaction.
     pub(crate) async fn run_alone(
         &mut self,
         text: &str,
@@ -447,7 +449,8 @@ impl Lease {
             Err(_) => {
                 let stopped = async {
                     loop {
-                        // Waits for both, as a late cancel request would hit the next statement.
+                        // Wait for both the statement and the cancel request, because a late cancel request would hit
+                        // the next statement.
                         let ended = timeout(CANCEL_INTERVAL, &mut run);
                         if let ((), Ok(result)) = tokio::join!(canceller.cancel(), ended) {
                             return result;

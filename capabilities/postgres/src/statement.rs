@@ -1,7 +1,8 @@
 //! Classifies statements by their first word, to refuse the commands that would outlive them.
 //!
-//! The server accepts one statement at a time here, so its first word determines the command. The caller learns at once
-//! that it would not work. [`crate::plain`] and the session ensure that nothing outlives a statement in other ways.
+//! The server accepts one statement at a time here, so the first word determines the command. Rejecting a command tells
+//! the caller immediately that it would not work. [`crate::plain`] and the session ensure that no state outlives a
+//! statement in other ways.
 
 use weft_capabilities::sql::SqlError;
 

@@ -49,8 +49,8 @@ const INDEXES: &str = "SELECT ic.relname, a.attname, i.indisunique,
 const TRIGGERS: &str =
     "SELECT tgname FROM pg_catalog.pg_trigger WHERE tgrelid = $1 AND NOT tgisinternal ORDER BY tgname";
 
-/// What the role can use besides the plain tables of the current schema, and whether it is data. The objects of extensions
-/// are represented by their extension.
+/// Lists the objects that the role can use other than the plain tables of the current schema, and whether each holds
+/// data. An extension is listed instead of its objects.
 const NOT_COPIED: &str = "WITH schemas AS (
         SELECT oid, nspname = current_schema() AS is_current,
             CASE WHEN nspname = current_schema() THEN '' ELSE nspname || '.' END AS prefix
@@ -299,7 +299,7 @@ impl SqlTables for PostgresSql {
         .boxed()
     }
 
-    /// Every writer has a lock on its table until its transaction has ended, and this waits for all of them.
+    /// Waits for all writers. Each writer holds a lock on its table until its transaction ends.
     fn fence(&self) -> BoxFuture<'_, Result<(), TablesError>> {
         async move {
             let mut names = Vec::new();
@@ -369,7 +369,7 @@ impl SqlTables for PostgresSql {
             Kind::Integer => format!("{column}::int8"),
             Kind::Real => format!("{column}::float8"),
             Kind::Text | Kind::Other => format!("{column}::text"),
-            // Without trailing zeros, as the other database writes it.
+            // Remove trailing zeros, to match the other database's format.
             Kind::Numeric => format!("trim_scale({column})::text"),
             Kind::Blob | Kind::Boolean => column.to_owned(),
         }
@@ -382,7 +382,7 @@ impl SqlTables for PostgresSql {
     fn unsupported_reason(&self, value: &SqlValue) -> Option<&'static str> {
         match value {
             SqlValue::Text(text) if text.contains('\0') => {
-                Some("a text with a NUL, which Postgres does not take")
+                Some("a string with a NUL byte, which Postgres rejects")
             }
             _ => None,
         }

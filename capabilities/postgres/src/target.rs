@@ -14,7 +14,7 @@ pub(crate) enum Target {
     PreferStandby,
 }
 
-/// What a server reports about itself at login, since Postgres 14. A connection pooler may not report it.
+/// The role that a server reports at login, since Postgres 14. A connection pooler may not report it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ServerRole {
     read_only: Option<bool>,
@@ -60,7 +60,7 @@ impl Target {
         }
     }
 
-    /// Whether the session must accept writes, as it must by default.
+    /// Whether the session must accept writes, which is the default.
     pub(crate) fn writes(self) -> bool {
         matches!(self, Self::Any | Self::ReadWrite | Self::Primary)
     }

@@ -18,12 +18,14 @@ use crate::OpenError;
 use crate::address::{Address, SslMode};
 use crate::bounded::{Bounded, Overrun};
 
-/// `trust` takes the place of the address's `sslrootcert`, and that of the system's certificates.
+/// Builds the TLS connector. `trust`, if given, overrides both the address's `sslrootcert` and the system's
+/// certificates.
 pub(crate) fn connector(address: &Address, trust: Option<Trust>) -> Result<TlsConnector, OpenError> {
     let own = address.root_file.as_deref().map(Trust::only).transpose()?;
     let (trust, verify) = match (address.ssl_mode, trust.or(own)) {
         (SslMode::VerifyCa, Some(trust)) => (trust, Verify::Authority),
-        // Anybody gets a certificate of a public authority, for some name.
+        // Without a custom authority, `verify-ca` also checks the name, because anyone can get a certificate from a
+        // public authority for some name.
         (SslMode::VerifyCa | SslMode::VerifyFull, trust) => {
             (trust.unwrap_or_else(Trust::system), Verify::Full)
         }

@@ -1,7 +1,7 @@
 //! Decodes values from the server, which sends them in binary.
 //!
-//! Types without a case in [`SqlValue`] become text, as Postgres writes it with ISO dates and in UTC. The tests compare
-//! each with the server's own `::text`.
+//! A type without a variant in [`SqlValue`] becomes text in Postgres's own format, with ISO dates in UTC. The tests
+//! compare each type with the server's `::text`.
 
 mod time;
 
@@ -13,7 +13,7 @@ use postgres_protocol::types::{Range, RangeBound, inet_from_sql, range_from_sql}
 use tokio_postgres::types::{FromSql, Kind, Type};
 use weft_capabilities::sql::{SqlError, SqlValue};
 
-/// The bytes of a column, as received. `None` for null.
+/// The raw bytes of a column. `None` for null.
 pub(crate) struct Raw<'a>(pub(crate) Option<&'a [u8]>);
 
 impl<'a> FromSql<'a> for Raw<'a> {
@@ -36,13 +36,13 @@ pub(crate) fn check(column: &str, of_type: &Type) -> Result<(), SqlError> {
         return Ok(());
     }
     let message = format!(
-        "column `{column}` has the type {}, which has no form here: select it as text, by `::text`",
+        "column `{column}` has the type {}, which Weft can't decode: select it as text with `::text`",
         of_type.name()
     );
     Err(SqlError::Syntax { message })
 }
 
-/// The name of the underlying type: for a domain that of its base type, and for an enum `text`.
+/// The name of the underlying type: the base type for a domain, and `text` for an enum.
 pub(crate) fn name(of_type: &Type) -> String {
     match of_type.kind() {
         Kind::Domain(base) => name(base),
@@ -348,8 +348,8 @@ fn write_numeric(raw: &[u8], out: &mut String) -> Option<()> {
     Some(())
 }
 
-/// The number of dimensions, whether there are nulls, the elements' type; for each dimension its length and first
-/// index; the elements.
+/// Writes an array as text. The binary form contains the number of dimensions, a flag for nulls, the element type, the
+/// length and first index of each dimension, and then the elements.
 fn write_array(element: &Type, raw: &[u8], out: &mut String) -> Option<()> {
     let mut reader = Reader(raw);
     let (dimensions, _nulls, _type) = (reader.i32()?, reader.i32()?, reader.i32()?);

@@ -2,7 +2,7 @@
 //!
 //! `cargo run -p weft-provider --example memory -- NATS_URL LATTICE NAMESPACE/APP/NAME [CREDENTIALS_FILE]`
 //!
-//! Without arguments, it takes them from the environment, where a host sets them.
+//! Without arguments, the program reads the environment variables that a host sets when it starts a provider.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ async fn main() -> anyhow::Result<()> {
     let mut args = std::env::args().skip(1);
     let mut next = |what: &str, variable| {
         let told = args.next().or_else(|| std::env::var(variable).ok());
-        told.with_context(|| format!("{what} is missing, and so is {variable}"))
+        told.with_context(|| format!("{what} is missing: pass it as an argument, or set {variable}"))
     };
     let (urls, lattice, name) = (
         next("the URL of NATS", "WEFT_NATS")?,

@@ -1,7 +1,44 @@
-//! External providers in Rust: [`serve`] a backend to a lattice, with credentials that only allow its own subject.
+//! Write an external provider for Weft: a key-value store, SQL database or blob store that runs as a separate process.
 //!
-//! Owns the life of the process's connection: connect, serve, drain. The crate `weft-remote` owns the wire format, and
-//! `docs/providers.md` says what a provider must guarantee. Must know no host.
+//! This program serves an in-memory key-value store as the provider `carts` of the app `default/shop`:
+//!
+//! ```no_run
+//! use std::sync::Arc;
+//! use std::time::Duration;
+//!
+//! use weft_capabilities::MemoryKeyValue;
+//! use weft_provider::{Auth, Backend, Settings};
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let servers = vec!["nats://127.0.0.1:4222".to_owned()];
+//!     let mut settings = Settings::new(servers, "prod", "default/shop/carts");
+//!     settings.auth = Auth::Credentials("carts.creds".into());
+//!
+//!     // Replace this store with your own implementation of `weft_capabilities::KeyValue`.
+//!     let store = Arc::new(MemoryKeyValue::default());
+//!     let running = weft_provider::serve(&settings, Backend::KeyValue(store)).await?;
+//!
+//!     tokio::signal::ctrl_c().await?;
+//!     running.stop(Duration::from_secs(10)).await;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! The app's manifest declares the provider with the backend `outside`:
+//!
+//! ```yaml
+//! providers:
+//!   carts: { capability: key-value, backend: outside }
+//! ```
+//!
+//! Implement the trait `KeyValue`, `Sql` or `BlobStore` of the crate `weft-capabilities`, wrap your implementation in a
+//! [`Backend`], and pass it to [`serve`]. This crate connects to the NATS servers of the lattice (the cluster of Weft
+//! hosts), answers calls, and drains them at shutdown. If several processes serve one provider, they share the calls.
+//! The NATS user needs permissions only for the provider's own subjects.
+//!
+//! `docs/providers.md` in Weft's repository lists those permissions and the guarantees that a provider must give. The
+//! crate `weft-remote` implements the wire format. This crate does not depend on the host.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,58 +56,59 @@ use weft_lattice::transport::{Served, TransportError};
 use weft_remote::Provided;
 pub use weft_remote::{Backend, ProvidedStats};
 
-/// The connection to a lattice, and the provider's name there.
+/// The settings for [`serve`]: how to connect to a lattice, and which provider to serve.
 #[derive(Clone)]
 pub struct Settings {
-    /// URLs of the NATS servers of one cluster. One that answers is enough.
+    /// The URLs of the NATS servers of one cluster. At least one server must be reachable.
     pub servers: Vec<String>,
     /// The name of the lattice.
     pub lattice: String,
-    /// The name of the provider: `namespace/app/name`.
+    /// The full name of the provider: `namespace/app/name`.
     pub provider: String,
     /// The credentials for NATS.
     pub auth: Auth,
-    /// The encryption of the connection.
+    /// The TLS settings of the connection to NATS.
     pub tls: Tls,
 }
 
-/// Why a provider can't serve.
+/// The reason why [`serve`] failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The name does not have three parts.
-    #[error("`{0}` is no name of a provider: expected `namespace/app/name`")]
+    /// [`Settings::provider`] does not have the form `namespace/app/name`.
+    #[error("`{0}` is not a valid provider name: expected `namespace/app/name`")]
     Name(String),
-    /// A part of a name is invalid in a subject.
+    /// The name of the lattice, or a part of the provider's name, is not valid in a NATS subject.
     #[error(transparent)]
     Subject(#[from] SubjectError),
-    /// The connection failed.
+    /// Connecting to NATS failed.
     #[error(transparent)]
     Connect(#[from] NatsError),
-    /// The connection was lost during the start.
+    /// The connection to NATS was lost during startup.
     #[error("failed to serve `{subject}`")]
     Lost {
-        /// The subject.
+        /// The provider's NATS subject.
         subject: String,
-        /// The cause.
+        /// The error of the connection.
         source: TransportError,
     },
-    /// The NATS server does not permit this user to serve.
+    /// The NATS user lacks the permission to subscribe to the provider's subjects.
     #[error(
         "the NATS server refuses to let this user serve `{subject}`: allow it to subscribe to `{subject} weft` and \
          `{subject}.* weft`"
     )]
     Refused {
-        /// The subject.
+        /// The provider's NATS subject.
         subject: String,
     },
 }
 
-/// A provider that serves calls until [`Running::stop`]. If it is dropped, running calls are aborted.
+/// A handle to a running provider. Call [`Running::stop`] to shut it down gracefully. Dropping the handle aborts the
+/// calls that are in progress.
 pub struct Running {
     transport: NatsTransport,
     provided: Provided,
     server: Server,
-    /// The subscriptions to the provider's shared subject, and to that of this run.
+    /// The subscriptions to the subject that all processes of the provider share, and to this process's own subject.
     shared: Served,
     own: Served,
 }
@@ -83,13 +121,14 @@ impl Service for Calls {
     }
 
     fn load(&self) -> u32 {
-        // Nothing uses this: the runs of one provider take turns.
+        // The load is unused, because NATS distributes the calls among the processes of a provider.
         0
     }
 }
 
 impl Settings {
-    /// Creates settings without credentials.
+    /// Creates settings without credentials and with the default TLS settings. `provider` has the form
+    /// `namespace/app/name`.
     pub fn new(servers: Vec<String>, lattice: &str, provider: &str) -> Self {
         Self {
             servers,
@@ -101,17 +140,21 @@ impl Settings {
     }
 }
 
-/// Connects, and serves `backend` until [`Running::stop`]. A lost connection is restored automatically.
+/// Connects to NATS and starts to serve `backend` in the background. Returns when the provider accepts calls.
+///
+/// The provider runs until you call [`Running::stop`] or drop the handle. It reconnects automatically if the connection
+/// is lost.
 ///
 /// # Errors
-/// [`ServeError`]: an invalid name, no connection, or no permission to serve.
+/// Returns a [`ServeError`] if a name is invalid, connecting fails, or the NATS user may not subscribe to the
+/// provider's subjects.
 pub async fn serve(settings: &Settings, backend: Backend) -> Result<Running, ServeError> {
     let parts: Vec<&str> = settings.provider.split('/').collect();
     let &[namespace, app, name] = &parts[..] else {
         return Err(ServeError::Name(settings.provider.clone()));
     };
     let subjects = Subjects::new(&settings.lattice)?;
-    // Identifies this run, like the address of a host.
+    // A random address identifies this run of the process, in the same way as an address identifies a host.
     let run = Address::new("run", rand::random())?;
     let shared = subjects.provider(namespace, app, name)?;
     let own = subjects.provider_run(namespace, app, name, run.as_str())?;
@@ -133,10 +176,10 @@ pub async fn serve(settings: &Settings, backend: Backend) -> Result<Running, Ser
     );
     let calls = Arc::new(Calls(provided.clone()));
     let server = Server::new(run, MonotonicClock::starting_at(rand::random()), calls, None);
-    // The own subject first: callers learn of it from answers on the shared one.
+    // Subscribe to this process's own subject first, because replies on the shared subject direct callers to it.
     let own = server.serve_at(&transport, own).await.map_err(lost)?;
     let shared = server.serve_at(&transport, shared).await.map_err(lost)?;
-    // The NATS server reports violated permissions before it answers this.
+    // The NATS server reports any permission violation before it completes this round trip.
     transport.round_trip().await.map_err(lost)?;
     if transport.stats().server_errors > 0 {
         transport.close().await;
@@ -153,9 +196,11 @@ pub async fn serve(settings: &Settings, backend: Backend) -> Result<Running, Ser
 }
 
 impl Running {
-    /// Stops serving: refuses new calls, answers running ones, lets transactions end, and closes the connection. After
-    /// `limit`, open transactions are rolled back. Returns whether everything ended in time. The caller must close the
-    /// backend.
+    /// Shuts the provider down gracefully, and returns whether all work finished within `limit`.
+    ///
+    /// The provider stops accepting new calls, answers the calls in progress, waits for open transactions to end, and
+    /// closes the connection. Transactions that are still open after `limit` are rolled back. This method does not
+    /// close the backend, so close it yourself afterwards.
     pub async fn stop(self, limit: Duration) -> bool {
         let (shared, own) = (self.shared, self.own);
         let ended = async {
@@ -169,7 +214,7 @@ impl Running {
         all
     }
 
-    /// The statistics of the connection, its calls, and the backend's functions since the start.
+    /// Returns the statistics since startup: for the NATS connection, for the calls received, and for the backend.
     pub fn stats(&self) -> (NatsStats, ServerStats, ProvidedStats) {
         (self.transport.stats(), self.server.stats(), self.provided.stats())
     }

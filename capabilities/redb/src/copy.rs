@@ -41,7 +41,7 @@ pub(crate) fn write(
 /// Checks that the closed file `path` is an undamaged store that this version can open.
 ///
 /// # Errors
-/// What is wrong with the file.
+/// An error that describes the problem with the file.
 pub fn verify(path: &Path) -> io::Result<()> {
     let mut database = builder(RedbOptions::default())
         .open(path)

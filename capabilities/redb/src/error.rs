@@ -1,4 +1,4 @@
-//! Errors of opening and writing a file, with texts that say what to do.
+//! Errors from opening and writing a file, with messages that say what to do.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ pub enum OpenError {
         /// The file.
         path: PathBuf,
     },
-    /// The file is no key-value store.
+    /// The file is not a key-value store.
     #[error("{path} is not a key-value store: name another file, or move this one away")]
     Foreign {
         /// The file.

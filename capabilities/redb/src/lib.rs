@@ -93,7 +93,7 @@ impl RedbKeyValue {
         Self::of_database(database, reopener)
     }
 
-    /// Opens the storage that `backend` returns. Calls `backend` anew after each write error. Errors use `name` as the
+    /// Opens the storage that `backend` returns. Calls `backend` again after each write error. Errors use `name` as the
     /// path.
     ///
     /// # Errors

@@ -15,13 +15,14 @@ use weft_capabilities::ordered::{Table, Watchers, Write, Written};
 use crate::error::WriteError;
 use crate::{KEYS, OpenError, Reopener, Snapshot, snapshot_of};
 
-/// The most writes in the queue: enough for several commits.
+/// The maximum number of writes in the queue: enough for several commits.
 const QUEUE_LEN_MAX: usize = 1_024;
-/// The most KiB of keys and values in the queue: eight of the largest values.
+/// The maximum number of KiB of keys and values in the queue: eight of the largest values.
 const QUEUE_KIB_MAX: u32 = 64 << 10;
 /// How long a write waits for room in the queue: many times what a slow disk takes to sync.
 const QUEUE_WAIT: Duration = Duration::from_secs(2);
-/// The most bytes in one commit, exceeded by at most one write. redb holds them in memory until the commit.
+/// The maximum number of bytes in one commit, exceeded by at most one write. redb holds them in memory until the
+/// commit.
 const COMMIT_BYTES_MAX: usize = 16 << 20;
 
 /// How often the writer tries to reopen a file after an error of the disk. Until then it polls the queue.

@@ -1,4 +1,4 @@
-//! What a get and a set cost through the trait, beside the bare client:
+//! Compares the cost of a get and a set through the trait with the bare client:
 //! `cargo run --release --example redis_overhead -p weft-redis`.
 
 use std::hint::black_box;

@@ -1,7 +1,8 @@
 //! A cluster: which node has which slots.
 //!
-//! Owns the table of slots, and redirections. Each node has connections of its own, which fail by themselves, and nobody waits
-//! while the table is renewed. So a bucket is as available as the node with its slot.
+//! This module maintains the slot table and follows redirections. Each node has separate connections, which fail
+//! independently, and no caller waits while the table is refreshed. A bucket is therefore available whenever the node
+//! that serves its slot is available.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -23,7 +24,8 @@ use crate::link::{Reason, Settings, error_of};
 use crate::pool::ConnectionPool;
 
 const SLOTS: u16 = 16_384;
-/// How often the table is read while nothing fails, for watches: they get no redirections.
+/// How often the slot table is refreshed while nothing fails. Watches depend on this, because they receive no
+/// redirections.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// The shortest pause between two readings, however many commands fail.
 const REFRESH_PAUSE: Duration = Duration::from_millis(250);
@@ -33,7 +35,7 @@ const NEXT_NODE_AFTER: Duration = Duration::from_millis(100);
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
 /// The nodes that are asked in one reading. The next reading begins with others.
 const ASKED_MAX: usize = 8;
-/// Redirections that are followed at once. Further ones show that nodes disagree, and follow a pause.
+/// How many redirections are followed without a pause. More redirections indicate that the nodes disagree.
 const REDIRECTIONS_AT_ONCE: u32 = 2;
 /// The pause before a command is sent again while its slot moves.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -51,7 +53,7 @@ pub(crate) struct Cluster {
 struct Nodes {
     settings: Settings,
     connections: usize,
-    /// Where the first connection to each lives.
+    /// The runtime of the first connection to each primary.
     runtime: Handle,
     pools: Mutex<BTreeMap<Address, Arc<ConnectionPool>>>,
     /// Notified if the table may be out of date.
@@ -168,7 +170,7 @@ impl Cluster {
     }
 }
 
-/// The slot of a name that has a hash tag, as all of ours do.
+/// Returns the slot of a key. The key must contain a hash tag, which all of Weft's keys do.
 fn slot_of(key: &[u8]) -> u16 {
     let tag = key
         .split(|byte| matches!(byte, b'{' | b'}'))
@@ -177,7 +179,7 @@ fn slot_of(key: &[u8]) -> u16 {
     crc16::State::<crc16::XMODEM>::calculate(tag) % SLOTS
 }
 
-/// `None` also if the node leaves the host to the client.
+/// Parses a node's `host:port`. Returns `None` if it is invalid, or if the node does not know its own host name.
 fn address_of(node: &str) -> Option<Address> {
     let (host, port) = node
         .rsplit_once(':')
@@ -193,7 +195,7 @@ fn is_named(host: &str) -> bool {
 /// Keeps the table up to date.
 struct Discovery {
     nodes: Arc<Nodes>,
-    /// The configured addresses, and those of the last table with its replicas.
+    /// The configured addresses, and the primaries and replicas from the last slot table.
     known: Vec<Address>,
     /// Which of them is asked first. A node that is cut off from the others has an old table, so they take turns.
     turn: usize,
@@ -203,7 +205,7 @@ impl Connect for Discovery {
     type Connection = Table;
     type Reason = Reason;
 
-    const SERVER: &'static str = "the cluster of Redis";
+    const SERVER: &'static str = "the Redis cluster";
 
     async fn run(&mut self, mut connected: Connected<'_, Table, Reason>) -> Reason {
         match self.read().await {
@@ -232,7 +234,7 @@ impl Discovery {
         let mut asked: Vec<_> = asked
             .map(|node| (node.clone(), self.nodes.pools().get(node).cloned()))
             .collect();
-        // A new connection costs the node a handshake.
+        // Ask connected nodes first, because a new connection costs the node a handshake.
         asked.sort_by_key(|(_, pool)| pool.is_none());
         let answers: Vec<_> = asked
             .into_iter()
@@ -249,7 +251,7 @@ impl Discovery {
             .into_iter()
             .filter_map(|(slots, members)| Some((slots, self.nodes.get(members.into_iter().next()?).ok()?)));
         let table: Table = table.collect();
-        // Those of the table before are dropped at the next reading.
+        // Drop unused pools. Pools that only the previous table uses are dropped at the next refresh.
         self.nodes.pools().retain(|_, pool| Arc::strong_count(pool) > 1);
         Ok(table)
     }
@@ -284,7 +286,7 @@ async fn ask(
     }
 }
 
-/// Reads an entry of `CLUSTER SLOTS`. A node without a host is at the one that was asked.
+/// Parses an entry of `CLUSTER SLOTS`. If a node's host is missing, the host that was asked is used.
 fn shard_of(entry: &Value, asked: &str) -> Option<Shard> {
     let number = |value: &Value| match value {
         Value::Int(number) => u16::try_from(*number).ok(),

@@ -1,4 +1,4 @@
-//! Connections for a caller that sends commands of its own, to a server that may be hostile.
+//! Connections for a caller that sends arbitrary commands, to a server that may be hostile.
 //!
 //! A connection has one user at a time. It returns to its pool only if no command has left anything on it.
 
@@ -108,7 +108,7 @@ pub struct Pool {
 
 struct Line {
     client: MultiplexedConnection,
-    /// What was received since the last command.
+    /// The size of the reply that was received since the last command.
     reply_bytes: Arc<AtomicUsize>,
     driver: AbortOnDropHandle<()>,
 }
@@ -152,7 +152,7 @@ impl Pool {
         let line = match std::iter::from_fn(|| self.idle().pop()).find(|line| !line.driver.is_finished()) {
             Some(line) => line,
             None => {
-                // In a task, as the caller may be a guest's fiber, whose stack is too small for TLS.
+                // Connect in a task, because the caller may be a guest's fiber, whose stack is too small for TLS.
                 let task = AbortOnDropHandle::new(
                     Handle::current().spawn(tokio::time::timeout(CONNECT_WAIT, self.clone().connect())),
                 );
@@ -200,7 +200,7 @@ impl Connection {
     /// Runs a command. Dropping the future closes the connection.
     ///
     /// # Errors
-    /// The server's error, or that of the connection.
+    /// The message of the server's error or of the connection error.
     pub async fn run(&mut self, name: &str, arguments: Vec<Vec<u8>>) -> Result<Vec<Reply>, String> {
         self.is_clean &= !STATEFUL.iter().any(|known| known.eq_ignore_ascii_case(name));
         let mut line = self
@@ -230,7 +230,7 @@ impl Connection {
                 Value::Int(number) => flat.push(Reply::Integer(number)),
                 Value::BulkString(bytes) => flat.push(Reply::Bytes(bytes)),
                 Value::Array(items) => open.extend(items.into_iter().rev()),
-                _ => return Err("the reply is not one of RESP2".to_owned()),
+                _ => return Err("the reply is not a RESP2 value".to_owned()),
             }
         }
         Ok(flat)

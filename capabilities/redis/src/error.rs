@@ -1,4 +1,4 @@
-//! Converts Redis's errors to those of the trait.
+//! Converts Redis errors to `KeyValueError`.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use weft_tls::TlsError;
 
 use crate::SendError;
 
-/// Why a store can't be opened with this configuration. No text contains the password.
+/// Why a store can't be opened with this configuration. No message contains the password.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// There is no address.
@@ -16,7 +16,7 @@ pub enum OpenError {
         "there is no address: write one as redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for TLS"
     )]
     NoAddress,
-    /// An address is invalid. It is not shown, as it may contain a password.
+    /// An address is invalid. The message omits the address, because it may contain a password.
     #[error(
         "address {n} is not a Redis address: write it as redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for TLS"
     )]
@@ -101,7 +101,7 @@ pub(crate) fn of_command(error: RedisError) -> KeyValueError {
     KeyValueError::Backend(Box::new(error))
 }
 
-/// The same for a command whose timeout was `limit`.
+/// Converts the failure to send a command for its caller. `limit` is the command's timeout.
 pub(crate) fn of_sent(sent: SendError, limit: Duration) -> KeyValueError {
     match sent {
         SendError::Not(error) => error,

@@ -47,7 +47,8 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// The default number of connections: most machines have that many serving threads, and a server's ten thousand
 /// connections suffice for a thousand hosts.
 const CONNECTIONS_DEFAULT: usize = 8;
-/// The largest value that is first sent by a `SET` for existing keys. Larger ones are not sent twice.
+/// The largest value for which a plain `SET` is tried first, on the assumption that the key exists. Larger values go
+/// straight to the script, so that they are not sent twice.
 const VALUE_LEN_ASKED: usize = 16 << 10;
 
 /// Keys that the server scans per request when buckets are listed: a millisecond of its time.
@@ -74,7 +75,7 @@ pub enum Deployment {
 #[derive(Clone)]
 pub struct RedisOptions {
     /// Each is `redis://USER:PASSWORD@HOST:PORT/DATABASE`, or `rediss://` for TLS. User, password and database are
-    /// taken from the first. They are not those of sentinels.
+    /// taken from the first. These credentials are not used for sentinels.
     pub urls: Vec<String>,
     /// How the servers are deployed.
     pub deployment: Deployment,
@@ -88,10 +89,10 @@ pub struct RedisOptions {
     pub sentinel_password: Option<String>,
     /// The timeout of an operation, including the time that it waits.
     pub timeout: Duration,
-    /// The most connections to each server, at least one. Each runtime that uses the store gets its own while there are
-    /// enough; the others share the first.
+    /// The maximum number of connections to each server, at least one. Each runtime that uses the store gets its own
+    /// while there are enough; the others share the first.
     pub connections: usize,
-    /// How long a value is stored after its last write, at least a millisecond. `None` for ever.
+    /// How long a value is stored after its last write, at least a millisecond. With `None`, values do not expire.
     pub ttl: Option<Duration>,
 }
 
@@ -111,9 +112,9 @@ impl RedisOptions {
         }
     }
 
-    /// Refuses [`RedisOptions::ca_file`] if a connection would not be encrypted, as it has no effect then. To be called
-    /// for new configurations: [`RedisKeyValue::open`] only logs it, so that a host can still start with those that it
-    /// has. Addresses that can't be read are ignored.
+    /// Rejects [`RedisOptions::ca_file`] if a connection would not be encrypted, because the file would have no effect.
+    /// Call this for new configurations. [`RedisKeyValue::open`] only logs the problem, so that a host can still start
+    /// with its existing configurations. Addresses that can't be parsed are ignored.
     ///
     /// # Errors
     /// [`OpenError::CaFileWithoutTls`].
@@ -147,7 +148,7 @@ pub struct RedisKeyValue {
     servers: Arc<Servers>,
     in_flight: InFlight,
     timeout: Duration,
-    /// The TTL of values in milliseconds, as text; 0 for none.
+    /// The TTL of values in milliseconds, in decimal; 0 for no TTL.
     ttl_ms: String,
     watch_slots: WatchSlots,
     watches: TaskTracker,
@@ -310,7 +311,7 @@ impl RedisKeyValue {
         Ok(page)
     }
 
-    /// Filters `keys`, which are in the index, by whether they have expired.
+    /// Returns the indexed `keys` that have not expired, and removes the others from the index.
     async fn there(&self, bucket: &Bucket, keys: &[String]) -> Result<Vec<String>, KeyValueError> {
         let names = Names::of(bucket)?;
         let mut stored = vec![names.index()];
@@ -319,13 +320,13 @@ impl RedisKeyValue {
         }
         let args: Vec<_> = keys.iter().map(String::as_bytes).collect();
         let Value::Array(there) = self.run(&script::THERE, &stored, &args).await? else {
-            return Err(unexpected("a look at keys"));
+            return Err(unexpected("the expiry check"));
         };
         let key = |key| match key {
             Value::BulkString(key) => {
                 String::from_utf8(key).map_err(|error| KeyValueError::Backend(Box::new(error)))
             }
-            _ => Err(unexpected("a look at keys")),
+            _ => Err(unexpected("the expiry check")),
         };
         there.into_iter().map(key).collect()
     }
@@ -578,7 +579,7 @@ impl KeyValue for RedisKeyValue {
             exists.arg(Names::of(bucket)?.value(bucket, "health")?);
             let (primaries, until) = (cluster.primaries().await?, Instant::now() + self.timeout);
             let answers = primaries.iter().map(|server| {
-                // A node that sends the client to another one works.
+                // A node that replies with a redirection is healthy.
                 let judge = |sent| match sent {
                     Err(SendError::Failed(error)) if redis::RedisError::redirect_node(&error).is_some() => {
                         Ok(())
@@ -600,13 +601,13 @@ impl KeyValue for RedisKeyValue {
 
     fn usage(&self) -> BoxFuture<'_, Option<Usage>> {
         async move {
-            // A cluster has a limit on each node.
+            // A cluster reports no usage, because each node has its own limit.
             let Servers::One(server) = &*self.servers else {
                 return None;
             };
             let info = self.ask(server, redis::cmd("INFO").arg("memory")).await.ok()?;
             let info: redis::InfoDict = redis::from_redis_value(info).ok()?;
-            // A cache is meant to be full.
+            // A server that evicts any key is a cache and is meant to be full, so its limit is not reported.
             let evicts = info
                 .get::<String>("maxmemory_policy")
                 .is_some_and(|policy| policy.starts_with("allkeys"));

@@ -146,12 +146,12 @@ impl Link {
         self.supervised.known()?.ok()
     }
 
-    /// Whether the link is closed for good.
+    /// Whether the link is closed permanently.
     pub(crate) fn is_closed(&self) -> bool {
         self.supervised.is_closed()
     }
 
-    /// Has the connection checked after an error that a caller got.
+    /// Requests a check of the connection after a caller got an error.
     pub(crate) fn report(&self, impact: ConnectionImpact) {
         if impact == ConnectionImpact::Fine {
             return;
@@ -263,7 +263,7 @@ impl Settings {
         })
     }
 
-    /// The same settings for one node of a cluster.
+    /// Returns a copy of these settings that addresses one node of a cluster.
     pub(crate) fn of_node(&self, (host, port): (String, u16)) -> Self {
         let address = match self.first.addr().clone() {
             ConnectionAddr::TcpTls {

@@ -1,8 +1,8 @@
-//! The connection pool: a caller uses the connection of its own runtime, if there is one.
+//! The connection pool. Each caller uses a connection on the caller's own runtime, if there is one.
 //!
-//! Owns the connections. The thread that reads a reply also wakes the caller, so no operation wakes another thread: a
-//! host serves on one runtime for each core. The first connection is made when the store is opened. Callers and the log
-//! get its errors, and it serves all callers whose runtime has no connection, or none yet.
+//! A host serves on one runtime for each core. With a connection on each runtime, the thread that reads a reply is also
+//! the caller's thread, so no operation wakes another thread. The first connection is opened with the store. Its errors
+//! are logged and returned to callers, and it serves every caller whose runtime has no connection.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::link::{Connection, Link, Settings};
 pub(crate) struct ConnectionPool {
     settings: Settings,
     first: PooledConnection,
-    /// The most connections besides the first.
+    /// The maximum number of connections besides the first.
     others_max: usize,
     /// `None` once the store is closed.
     others: RwLock<Option<Vec<PooledConnection>>>,
@@ -114,7 +114,7 @@ impl ConnectionPool {
         if let Some(handle) = own.and_then(PooledConnection::up) {
             return Some(handle);
         }
-        // A new runtime may reuse the id of one that has ended.
+        // A new runtime may reuse the id of a runtime that has ended.
         let live = || pool.iter().filter(|pooled| !pooled.link.is_closed());
         let has_room = live().count() < self.others_max && live().all(|pooled| pooled.runtime != runtime);
         drop(others);

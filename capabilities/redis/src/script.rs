@@ -93,7 +93,7 @@ return redis.call('MGET', unpack(KEYS))"
 );
 
 /// Keys: the index, the number's key. Arguments: the TTL in milliseconds (0: none), the key's entry in the index, the
-/// delta. Returns the sum as text, as Lua has no 64-bit integers; or `nan`, or `range`.
+/// delta. Returns `nan`, `range` or the sum. The sum is a string, because Lua has no 64-bit integers.
 ///
 /// Unlike other backends, Redis itself rejects a `+` sign and leading zeros.
 pub(crate) static INCREMENT: Script = script!(

@@ -12,7 +12,7 @@ use crate::pool::ConnectionPool;
 use crate::{Deployment, OpenError, RedisOptions, SendError};
 
 pub(crate) enum Servers {
-    /// A single server, or the one that sentinels name.
+    /// A single server, or the primary that the sentinels report.
     One(Arc<ConnectionPool>),
     Cluster(Cluster),
 }
@@ -43,7 +43,7 @@ impl Servers {
         }
     }
 
-    /// All that accept writes; at least one.
+    /// Returns all servers that accept writes. The list is never empty.
     pub(crate) async fn primaries(&self) -> Result<Vec<Arc<ConnectionPool>>, KeyValueError> {
         match self {
             Self::One(pool) => Ok(vec![pool.clone()]),

@@ -23,9 +23,9 @@ use crate::pool::ConnectionPool;
 use crate::servers::Servers;
 use crate::{RedisKeyValue, SendError, bytes_of, error};
 
-/// The most watches of one store: each has its own connection.
+/// The maximum number of watches of one store: each has its own connection.
 pub(crate) const WATCHES_MAX: usize = 64;
-/// The most values that one watch reads at once: each may have 8 MiB.
+/// The maximum number of values that one watch reads at once: each may have 8 MiB.
 const READ_AT_ONCE: usize = 4;
 /// How often a connection is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -39,9 +39,9 @@ const SETTING: &str = "notify-keyspace-events";
 const NEEDED: &str = "Kg$xe";
 /// The flag that includes all of these but the first.
 const ALL_KINDS: char = 'A';
-/// What a server with these flags tells of a value that is set, gets a time to live, and expires.
+/// The events that a server with the required flags sends when a value is set, gets a TTL, and expires.
 const PROBE_EVENTS: [&str; 3] = ["set", "expire", "expired"];
-/// How long the server has to tell them.
+/// How long the probe waits for those events.
 const PROBE_WAIT: Duration = Duration::from_secs(1);
 /// Events that change no value, or that come with another one.
 const IGNORED_EVENTS: [&[u8]; 5] = [b"expire", b"persist", b"new", b"overwritten", b"type_changed"];
@@ -108,7 +108,8 @@ impl RedisKeyValue {
         }
     }
 
-    /// Whether the server tells of a value beside those of the bucket, which expires at once.
+    /// Tests whether the server sends notifications, by setting a probe key outside the bucket's values that expires at
+    /// once.
     async fn notifies(&self, server: &ConnectionPool, names: &Names) -> Result<bool, KeyValueError> {
         let probe = names.probe();
         let (_sink, mut stream) = listen(server, &escaped(&channel_of(server, &probe))).await?;
@@ -171,7 +172,7 @@ fn with_needed(current: &str) -> Option<String> {
 /// A running watch.
 struct RunningWatch {
     servers: Arc<Servers>,
-    /// The one that had the bucket when the watch began.
+    /// The server that stored the bucket when the watch began.
     server: Arc<ConnectionPool>,
     timeout: Duration,
     names: Names,

@@ -26,7 +26,7 @@ use weft_capabilities::{BlobStore, Container, Object};
 use crate::hosts::Pair;
 
 const LEN: usize = 64 << 20;
-/// The most bytes that a guest writes at once.
+/// The maximum number of bytes that a guest writes at once.
 const PIECE_LEN: usize = 256 << 10;
 const ROUNDS: usize = 7;
 

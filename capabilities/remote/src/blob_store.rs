@@ -1,8 +1,8 @@
 //! The blob store of another host or process. Large objects are transferred chunk by chunk with one run of the
 //! provider.
 //!
-//! An object that fits in a message is read or written by one call. Of a larger one, each side holds one chunk, which
-//! is as much as fits in a message.
+//! An object that fits in a message is read or written by one call. For a larger object, each side holds only one chunk
+//! at a time. A chunk fills one message.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -255,7 +255,8 @@ impl RemoteSession {
         Ok(())
     }
 
-    /// After a refusal there is no session. Without an answer there may be one.
+    /// Notes that no session exists if the provider rejected the call. If the provider did not answer, a session may
+    /// exist.
     fn note_refusal<T>(&mut self, done: Result<T, BlobError>) -> Result<T, BlobError> {
         if let Err(error) = &done {
             self.is_there = matches!(error, BlobError::Unavailable(_) | BlobError::Overloaded);
@@ -285,7 +286,7 @@ impl RemoteReading {
     fn took(mut self, chunk: Bytes) -> Result<(Bytes, Option<Self>), BlobError> {
         let (len, left) = (chunk.len() as u64, self.size - self.at);
         if chunk.len() > CHUNK_LEN_MAX || len > left || (len == 0 && left > 0) {
-            let wrong = format!("it gave a chunk of {len} bytes where {left} were left");
+            let wrong = format!("it sent a chunk of {len} bytes where {left} were left");
             return Err(BlobError::Unavailable(wrong));
         }
         self.at += len;
@@ -307,7 +308,7 @@ impl RemoteReading {
 
 struct RemoteWriter {
     remote: Remote,
-    /// The run when the writer was created.
+    /// The run that served the provider when the writer was created.
     run: Run,
     /// Set when the first chunk is sent.
     session: Option<RemoteSession>,

@@ -15,8 +15,8 @@ use weft_lattice::codec;
 /// The output of the encoder.
 pub(crate) type Writer = Encoder<Vec<u8>>;
 
-/// The most memory for one decoded message: the same as for values of components, and more than our longest message
-/// needs.
+/// The memory limit for one decoded message. It equals the limit for component values, and exceeds what the longest
+/// valid message needs.
 const MEMORY_MAX: usize = 128 << 20;
 
 /// A type that can be encoded.

@@ -27,7 +27,7 @@ const CALL_MAX: Duration = Duration::from_secs(30);
 
 /// A key-value provider in another process.
 ///
-/// Without an answer, an operation fails with [`KeyValueError::Unavailable`], whose text says whether something may
+/// Without an answer, an operation fails with [`KeyValueError::Unavailable`], whose message says whether something may
 /// have been written, or with `Overloaded` or `AccessDenied` if it certainly did not start. Closing this does not close
 /// the provider.
 pub struct RemoteKeyValue {
@@ -249,7 +249,7 @@ impl KeyValue for RemoteKeyValue {
             if values.len() == keys.len() {
                 return Ok(values);
             }
-            let wrong = format!("it gave {} values for {} keys", values.len(), keys.len());
+            let wrong = format!("it sent {} values for {} keys", values.len(), keys.len());
             Err(KeyValueError::Unavailable(wrong))
         }
         .boxed()

@@ -1,16 +1,16 @@
 //! Backends in other processes: the traits of `weft-capabilities` over the lattice's calls.
 //!
-//! Owns both sides. On the calling side, [`Remote`] knows where a provider runs, and [`RemoteKeyValue`], [`RemoteSql`]
-//! and [`RemoteBlobStore`] implement the traits. On the serving side, [`Provided`] answers calls with any backend. The
-//! functions are those of `wit/deps/weft-provider.wit`. `docs/wire.md` shows them as bytes, for external providers in
-//! other languages. Must not know hosts, manifests or links: callers are authorized elsewhere, by the name that each
-//! call carries ([`called_by`]).
+//! This crate implements both sides. On the calling side, [`Remote`] knows where a provider runs, and
+//! [`RemoteKeyValue`], [`RemoteSql`] and [`RemoteBlobStore`] implement the traits. On the serving side, [`Provided`]
+//! answers calls with any backend. `wit/deps/weft-provider.wit` declares the functions, and `docs/wire.md` shows their
+//! encoding for external providers in other languages. The crate must not know hosts, manifests or links: callers are
+//! authorized elsewhere, by the name that each call carries ([`called_by`]).
 //!
 //! [`LatticeMessaging`] uses the lattice's connection directly, because no other process holds the messages.
 //!
 //! A run is one process of a provider, from its start to its end. It holds four kinds of sessions for callers: SQL
-//! transactions, objects in transfer, watches of keys, and arguments or results that exceed a message. Those go in
-//! parts, because external providers may not publish the frames of streams.
+//! transactions, objects in transfer, watches of keys, and arguments or results that exceed a message. Such arguments
+//! and results are sent in parts, because external providers may not publish the frames of streams.
 
 mod blob_store;
 mod cbor;
@@ -41,7 +41,7 @@ pub const BLOB_STORE: &str = "weft:provider/blob-store@1.0.0";
 pub const PARTS: &str = "weft:provider/parts@1.0.0";
 /// The WIT interface for watches of keys. Only hosts serve it, to each other.
 pub const WATCH: &str = "weft:host/watch@1.0.0";
-/// The WIT interface for what a migration needs besides. Only hosts serve it, to each other.
+/// The WIT interface for the additional functions that a data migration needs. Only hosts serve it, to each other.
 pub const MIGRATION: &str = "weft:host/migration@1.0.0";
 /// The interfaces that [`Provided`] serves.
 pub const INTERFACES: [&str; 4] = [KEY_VALUE, SQL, BLOB_STORE, PARTS];
@@ -49,7 +49,7 @@ pub const INTERFACES: [&str; 4] = [KEY_VALUE, SQL, BLOB_STORE, PARTS];
 /// The longest arguments or results that are sent in parts: the largest batch, with its keys and the overhead of CBOR.
 pub(crate) const PARTS_LEN_MAX: usize = 20 << 20;
 
-/// The most bytes that an envelope adds to arguments or results: eight names.
+/// The maximum number of bytes that an envelope adds to arguments or results: eight names.
 const ENVELOPE_LEN_MAX: usize = 9 << 10;
 
 /// How long a provider keeps an idle transaction, object or transfer, whose caller may have disappeared. It is shorter
@@ -58,10 +58,10 @@ pub const IDLE_MAX: Duration = Duration::from_secs(15);
 
 /// How long a request for changes waits for them: less than [`IDLE_MAX`], so that an active watch never becomes idle.
 const NEXT_WAIT: Duration = Duration::from_secs(10);
-/// How much longer the caller waits for that answer.
+/// How much longer than [`NEXT_WAIT`] the caller waits for the reply to a request for changes.
 const NEXT_MARGIN: Duration = Duration::from_secs(5);
 
-/// The most bytes that the call or its answer adds to a chunk: names, an id, an offset.
+/// The maximum number of bytes that the call or its answer adds to a chunk: names, an id, an offset.
 const CHUNK_OVERHEAD: usize = 2 << 10;
 
 /// The largest chunk in a message whose body has at most `body_len_max` bytes.

@@ -23,7 +23,7 @@ use weft_lattice::subject::{Subject, SubjectError, Subjects};
 use weft_lattice::transport::TransportError;
 use weft_lattice::transport::nats::{NatsMessage, NatsSubscription, NatsTransport};
 
-/// The most requests that wait for replies at once.
+/// The maximum number of requests that wait for replies at once.
 const REQUESTS_MAX: usize = 65_536;
 /// How long an ended subscription waits for messages that are still in transit. Without a connection, none will arrive.
 const LAST_WAIT: Duration = Duration::from_secs(1);
@@ -262,7 +262,7 @@ async fn deliver(
         };
         match inner.message(&scope, &received) {
             Some(message) => drop(subscriber.offer(Delivery::once(message))),
-            // It is not from a host of this version.
+            // The message is not in the format that hosts of this version send.
             None => subscriber.count_dropped(),
         }
     }

@@ -35,7 +35,7 @@ use crate::{BLOB_STORE, ENVELOPE_LEN_MAX, IDLE_MAX, KEY_VALUE, MIGRATION, PARTS,
 /// How often idle sessions are removed.
 const SWEEP_EACH: Duration = Duration::from_secs(1);
 
-/// The backend to serve.
+/// The store that a provider serves.
 #[derive(Clone)]
 pub enum Backend {
     /// A key-value store.
@@ -46,8 +46,8 @@ pub enum Backend {
     Sql(Arc<dyn Sql>),
 }
 
-/// Answers remote calls with a backend. Clones share its state. Dropping the last one rolls back the open transactions
-/// of callers.
+/// Answers remote calls with a backend. Clones share their state. Dropping the last clone rolls back all open
+/// transactions.
 #[derive(Clone)]
 pub struct Provided(Arc<Inner>);
 
@@ -65,20 +65,20 @@ struct Shared {
     in_parts: AtomicU64,
 }
 
-/// Counters and gauges for metrics.
+/// The counters and gauges of a provider, for metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ProvidedStats {
-    /// Calls of functions of the backend.
+    /// The number of calls to the backend.
     pub calls: u64,
-    /// Arguments and results that were sent in parts.
+    /// The number of arguments and results that were too large for one message and were sent in parts.
     pub in_parts: u64,
-    /// Open transactions of callers.
+    /// The number of open SQL transactions.
     pub transactions: u64,
-    /// Objects that are currently read or written chunk by chunk.
+    /// The number of objects that are being read or written chunk by chunk.
     pub objects: u64,
     /// Bytes that are reserved for transfers in parts.
     pub reserved: u64,
-    /// Sessions that were removed because they were idle for [`IDLE_MAX`].
+    /// The number of sessions, such as transactions, that were ended because they were idle for [`IDLE_MAX`].
     pub expired: u64,
 }
 
@@ -107,7 +107,8 @@ impl Called<'_> {
 
 impl Provided {
     /// Serves `backend` with messages of at most `message_len_max` bytes. `run` names this run: the host's address, or
-    /// for an external provider a token that is new at each start. Must be called on a runtime, for a background task.
+    /// for an external provider a token that is new at each start. Must be called on a Tokio runtime, because it spawns
+    /// a task.
     pub fn new(backend: Backend, run: &str, message_len_max: usize) -> Self {
         let sessions = Arc::<Sessions>::default();
         let shared = Arc::new(Shared {
@@ -213,7 +214,8 @@ impl Shared {
         }
     }
 
-    /// Returns `results`, or a reference to read them in parts.
+    /// Returns `results` if they fit in a message. Otherwise stores them, and returns a handle for reading them in
+    /// parts.
     fn or_in_parts(&self, results: Vec<u8>, len_max: usize, owner: &Owner) -> Result<Vec<u8>, Failure> {
         if results.len() <= len_max {
             return Ok(results);

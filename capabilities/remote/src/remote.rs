@@ -1,7 +1,8 @@
 //! Calls to a provider in another process: where it runs, and arguments and results of any length.
 //!
-//! Owns the classification of failed calls; each trait maps them to its own errors. The provider can move: a call goes
-//! to its current location, and those of a session to the run that holds it.
+//! This module classifies failed calls, and each trait maps those classes to its own errors. A provider can move. An
+//! ordinary call goes to the provider's current location, and a call within a session goes to the run that holds the
+//! session.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,13 +25,13 @@ use crate::cbor::{Read, Reader, Unreadable, Write, decode, encode};
 use crate::shape::{Handle, InParts, LongAnswer, PartsError};
 use crate::{ENVELOPE_LEN_MAX, PARTS, PARTS_LEN_MAX, WATCH, chunk_len_max};
 
-/// How long the end of a session is tried in the background. After that, the provider ends it as idle.
+/// How long the background task tries to end a session. After that, the provider's idle timeout ends the session.
 const END_WAIT: Duration = Duration::from_secs(5);
 
-/// The most queued ends of sessions. The provider ends others as idle.
+/// The maximum number of queued requests to end a session. The provider's idle timeout ends any further sessions.
 const ENDS_MAX: usize = 1_024;
 
-/// The most ends of sessions that are sent at once.
+/// The maximum number of requests to end a session that are in flight at once.
 const ENDS_AT_ONCE: usize = 64;
 
 tokio::task_local! {
@@ -136,8 +137,8 @@ impl From<Failure> for NoAnswer {
 
 impl Remote {
     /// Creates the provider `namespace/app/name`, at first without a location. Its calls name `caller` unless
-    /// [`called_by`] sets another one, and belong to the trace that `trace` returns. Must be called on a runtime, for a
-    /// background task.
+    /// [`called_by`] sets another one, and belong to the trace that `trace` returns. Must be called on a Tokio runtime,
+    /// because it spawns a task.
     pub fn new(
         client: Client,
         [namespace, app, name]: [&str; 3],
@@ -222,7 +223,8 @@ impl Remote {
         self.0.at.store(Arc::new(at));
     }
 
-    /// The current target, with the current caller, which will own any session.
+    /// Returns the provider's current location together with the current caller, which will own any session that is
+    /// started.
     pub(crate) fn now(&self) -> Result<Run, Failure> {
         match &**self.0.at.load() {
             Location::Known(run) => Ok(Run {
@@ -374,7 +376,7 @@ impl Shared {
     ) -> Result<Bytes, Failure> {
         self.in_parts.fetch_add(1, Relaxed);
         let len = usize::try_from(long.len).ok().filter(|len| *len <= PARTS_LEN_MAX);
-        let len = len.ok_or_else(|| unreadable(function.name, &"a length beyond what is kept in parts"))?;
+        let len = len.ok_or_else(|| unreadable(function.name, &"its length exceeds the transfer limit"))?;
         let run = self.pinned(run, &long.run)?;
         let part_len = self.body_len_max().saturating_sub(PART_OVERHEAD) as u64;
         let mut whole = BytesMut::new();
@@ -387,7 +389,7 @@ impl Shared {
                 failure
             })?;
             if part.is_empty() || part.len() > len - whole.len() {
-                return Err(unreadable(function.name, &"a part of another length"));
+                return Err(unreadable(function.name, &"a part has the wrong length"));
             }
             whole.extend_from_slice(&part);
         }
@@ -407,9 +409,9 @@ impl Shared {
         done.map_err(|error| {
             let (kind, why) = match error {
                 PartsError::NoRoom => (FailureKind::Overloaded, "has no room for a request in parts"),
-                PartsError::TooLong => (FailureKind::Denied, "takes nothing of this length"),
+                PartsError::TooLong => (FailureKind::Denied, "rejects requests of this size"),
                 PartsError::Unknown => (FailureKind::Unavailable, "has dropped the parts of the request"),
-                PartsError::Misplaced => (FailureKind::Unavailable, "misses a part"),
+                PartsError::Misplaced => (FailureKind::Unavailable, "did not receive a part of the request"),
             };
             Failure::not_started(kind, format!("the provider `{}` {why}", self.target))
         })
@@ -444,7 +446,7 @@ impl Shared {
     }
 }
 
-/// The most bytes that the call or its answer adds to a part.
+/// The maximum number of bytes that the call or its answer adds to a part.
 const PART_OVERHEAD: usize = 64;
 
 fn unreadable(what: &str, error: &dyn fmt::Display) -> Failure {
@@ -452,7 +454,8 @@ fn unreadable(what: &str, error: &dyn fmt::Display) -> Failure {
     Failure::started(FailureKind::Unavailable, detail)
 }
 
-/// A payload that is no reference to results in parts. It is decoded elsewhere.
+/// A payload that contains the results directly, instead of a handle for reading them in parts. It is decoded
+/// elsewhere.
 struct Whole;
 
 impl Read for Whole {

@@ -1,4 +1,4 @@
-//! The wire format of the traits' types, as defined in `wit/deps/weft-provider.wit`.
+//! The wire format of the traits' types, which `wit/deps/weft-provider.wit` defines.
 
 mod blob_store;
 
@@ -9,7 +9,7 @@ use weft_capabilities::{Bucket, KeyValueError, Page, Rows, SqlError, SqlValue, S
 pub(crate) use self::blob_store::ReadStart;
 use crate::cbor::{Read, Reader, Unreadable, Write, Writer, put, put_case, record};
 
-/// The texts that backends use for a limit and for the reason of a rollback. Unknown ones are decoded as the last
+/// The strings that backends use to name a limit or the reason for a rollback. An unknown string is decoded as the last
 /// entry.
 const WHATS: &[&str] = &[
     "key",
@@ -100,7 +100,7 @@ record!(Limit[3] { "len" len, "max" max, "what" what });
 record!(Bound[2] { "max" max, "what" what });
 record!(Violation[2] { "kind" kind, "message" message });
 record!(Page[2] { "keys" keys, "cursor" cursor });
-// Only `wasmcloud:postgres` uses the types, on a connection of its own host.
+// Column types are not sent. Only `wasmcloud:postgres` uses them, and it always connects from its own host.
 record!(Rows[2] { "rows" rows, "columns" columns } without types);
 
 /// The text of an error in another process.

@@ -152,7 +152,7 @@ impl Sql for RemoteSql {
         async move {
             let run = self.run()?;
             let within = Within::until(deadline)?;
-            // From here on, dropping this future rolls it back: the provider may have started it.
+            // From here on, dropping this future rolls the transaction back, because the provider may have started it.
             let mut transaction = RemoteTransaction {
                 remote: self.remote.clone(),
                 run: run.clone(),
@@ -272,7 +272,7 @@ impl SqlTransaction for RemoteTransaction {
             let within = self.check()?;
             let args = (self.id.clone(),);
             let done = call(&self.remote, &self.run, "commit", within.deadline, &args).await;
-            // If it did not start, the drop rolls it back.
+            // If the commit did not start, dropping the handle rolls the transaction back.
             let done = done.map_err(not_answered);
             self.is_open = matches!(done, Err(ref error) if !matches!(error, SqlError::MayHaveCommitted));
             done.unwrap_or_else(Err)
@@ -290,7 +290,8 @@ impl SqlTransaction for RemoteTransaction {
             };
             let args = (self.id.clone(),);
             let done = call(&self.remote, &self.run, "rollback", within.deadline, &args).await;
-            // Without an answer, the drop tries once more. If that fails, the provider rolls it back as idle.
+            // Without an answer, dropping the handle tries once more. If that fails, the provider's idle timeout rolls
+            // the transaction back.
             self.is_open = done.is_err();
             done.unwrap_or(Ok(()))
         }

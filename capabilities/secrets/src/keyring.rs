@@ -12,9 +12,9 @@ use zeroize::Zeroizing;
 use crate::Secret;
 use crate::seal::{Context, ROOT_KEY, RootKey, SealError, Sealed};
 
-/// The most keys in a file. A rotation leaves two until all secrets are resealed.
+/// The maximum number of keys in a file. A rotation leaves two until all secrets are resealed.
 const KEYS_MAX: usize = 32;
-/// The most bytes of a file.
+/// The maximum number of bytes of a file.
 const FILE_LEN_MAX: u64 = 16 << 10;
 const HEAD: &str =
     "# Root keys of a Weft lattice: the last one seals, all of them open. Who has this file can read every
@@ -40,10 +40,11 @@ pub enum KeyFileError {
         source: io::Error,
     },
     /// The file does not exist, or has no key.
-    #[error("there are no root keys in {}: make one by `weft secret key new --root-key {}`, or copy the lattice's there", .0.display(), .0.display())]
+    #[error("there are no root keys in {}: create one with `weft secret key new --root-key {}`, or copy the \
+             lattice's key file there", .0.display(), .0.display())]
     Missing(PathBuf),
     /// A line is no valid key.
-    #[error("line {line} of {} is no root key: expected {ROOT_KEY} and 43 characters", path.display())]
+    #[error("line {line} of {} is not a root key: expected {ROOT_KEY} and 43 characters", path.display())]
     Line {
         /// The file.
         path: PathBuf,
@@ -59,7 +60,7 @@ impl Keyring {
     /// Reads the keys of a file.
     ///
     /// # Errors
-    /// [`KeyFileError`], whose texts contain no key.
+    /// [`KeyFileError`], whose messages contain no key.
     pub fn read(path: &Path) -> Result<Self, KeyFileError> {
         let failed = |source: io::Error| match source.kind() {
             io::ErrorKind::NotFound => KeyFileError::Missing(path.to_owned()),
@@ -138,7 +139,8 @@ impl Keyring {
         file.write_all(text.as_bytes())
             .and_then(|()| file.sync_all())
             .and_then(|()| fs::rename(&beside, path))
-            // A key that a loss of power takes away can't open what it has sealed.
+            // Sync the folder, because values sealed with the key could never be opened if a power failure lost the
+            // key.
             .and_then(|()| File::open(folder.unwrap_or(Path::new(".")))?.sync_all())
             .map_err(failed("write"))?;
         Self::read(path)

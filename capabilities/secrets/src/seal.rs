@@ -29,7 +29,7 @@ type PublicKey = <X25519HkdfSha256 as Kem>::PublicKey;
 type PrivateKey = <X25519HkdfSha256 as Kem>::PrivateKey;
 type Encapped = <X25519HkdfSha256 as Kem>::EncappedKey;
 
-/// What a sealed value is bound to. It only opens with the same context.
+/// The name and version to which a sealed value is bound. The value can only be opened with the same context.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Context<'a> {
     /// The name of the secret.
@@ -66,22 +66,22 @@ pub struct RootKey {
     id: String,
 }
 
-/// A text is no valid public key.
+/// A string is not a valid public key.
 #[derive(Debug, thiserror::Error)]
-#[error("this is no public key of a lattice: expected {RECIPIENT}..., as `weft secret key show` prints it")]
+#[error("this is not a lattice's public key: expected {RECIPIENT}... from `weft secret key show`")]
 pub struct RecipientError;
 
 /// Why a value can't be sealed or opened.
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
     /// The keyring has no key with this id.
-    #[error("it is sealed to the root key {0}, which is not among this host's: add that key to its file")]
+    #[error("it is sealed to the root key {0}, which is not among this host's keys: add it to the key file")]
     UnknownKey(String),
     /// The value was sealed for another name or version, with another key, or is damaged.
     #[error("it can't be opened: it was sealed for another name or version, or is damaged; put it again")]
     NotThis,
     /// The keyring has no key to seal with.
-    #[error("there is no root key: make one by `weft secret key new`, and name its file by --root-key")]
+    #[error("there is no root key: create one with `weft secret key new`, and pass its file to --root-key")]
     NoKey,
     /// This public key can't be used for sealing.
     #[error("nothing can be sealed to this public key: make another root key")]

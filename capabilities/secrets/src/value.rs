@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use zeroize::Zeroizing;
 
-/// The most bytes of a value: enough for a chain of certificates. A sealed value is a record in the control store's
-/// log.
+/// The maximum number of bytes of a value: enough for a chain of certificates. A sealed value is a record in the
+/// control store's log.
 pub const SECRET_LEN_MAX: usize = 64 << 10;
 
 /// The value of a secret. Clones share it.

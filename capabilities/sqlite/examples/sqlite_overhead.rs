@@ -1,4 +1,4 @@
-//! What a select by key costs through the trait, beside bare rusqlite with a cached statement:
+//! Compares the cost of a select by key through the trait with a cached statement in bare rusqlite:
 //! `cargo run --release --example sqlite_overhead -p weft-sqlite`.
 
 use std::hint::black_box;

@@ -1,4 +1,4 @@
-//! A connection: its settings, what statements it allows, and what stops one that runs too long.
+//! A connection: its settings, the statements that it allows, and how it interrupts a statement that runs too long.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -82,7 +82,7 @@ struct Rules {
     changes_schema: AtomicBool,
 }
 
-/// What may stop the current statement.
+/// The conditions that can interrupt the current statement.
 #[derive(Debug)]
 struct Watch {
     looks_left: Option<u32>,
@@ -91,7 +91,7 @@ struct Watch {
     stopped: Option<Stop>,
 }
 
-/// What stopped a statement.
+/// The reason why a statement was interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stop {
     /// It ran too long for its caller's thread.
@@ -181,9 +181,10 @@ impl Connection {
         done.map(drop)
     }
 
-    /// Sets `last_insert_rowid()` to 0, as on a new connection.
+    /// Resets `last_insert_rowid()` to 0, which is its value on a new connection.
     pub(crate) fn forget_last_row(&self) {
-        // SAFETY: the handle is valid while `self.sqlite` lives, and only this thread uses it, as it is not `Sync`.
+        // SAFETY: SQLite requires an open handle that no other thread is using. The handle stays open while
+        // `self.sqlite` lives, and no other thread can use it, because rusqlite's `Connection` is not `Sync`.
         unsafe { rusqlite::ffi::sqlite3_set_last_insert_rowid(self.sqlite.handle(), 0) }
     }
 
@@ -239,7 +240,7 @@ fn set_up(
         (DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true),
         // Otherwise, a plan that depends on parameters would be made for each run, on the caller's stack.
         (DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true),
-        // A misspelt name in double quotes becomes an error, and not a text.
+        // Make a misspelt name in double quotes an error instead of a string literal.
         (DbConfig::SQLITE_DBCONFIG_DQS_DML, false),
         (DbConfig::SQLITE_DBCONFIG_DQS_DDL, false),
     ] {
@@ -291,7 +292,8 @@ fn authorize(rules: &Rules, action: AuthAction<'_>) -> Authorization {
     }
     let is_script = rules.is_script.load(Ordering::Relaxed);
     let allowed = match action {
-        // A script is in a transaction already. rusqlite has no name for `COMMIT`.
+        // Ignore `BEGIN` and `COMMIT`, because a script already runs in a transaction. rusqlite reports `COMMIT` as
+        // `Unknown`.
         A::Transaction {
             operation: TransactionOperation::Begin | TransactionOperation::Unknown,
         } if is_script => return Authorization::Ignore,
@@ -341,8 +343,8 @@ fn authorize(rules: &Rules, action: AuthAction<'_>) -> Authorization {
         | A::Update { .. }
         | A::Delete { .. }
         | A::Recursive => true,
-        // Denied are other files, transactions that would outlive their statement, whatever exists in one connection
-        // only, and what a newer SQLite adds.
+        // Deny everything else: access to other files, transactions that would outlive their statement, objects that
+        // exist in only one connection, and actions that a newer SQLite adds.
         _ => false,
     };
     if allowed {

@@ -46,7 +46,7 @@ pub fn copy(from: &Path, to: &Path, progress: &dyn Fn(u64) -> io::Result<()>) ->
 /// Checks that the closed file `path` is an undamaged database.
 ///
 /// # Errors
-/// What is wrong with the file.
+/// An error that describes the problem with the file.
 pub fn verify(path: &Path) -> io::Result<()> {
     let check = || {
         let database = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;

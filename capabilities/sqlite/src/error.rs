@@ -1,4 +1,4 @@
-//! Converts SQLite's errors to those of the trait.
+//! Converts SQLite errors to `SqlError`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use weft_capabilities::sql::{ConstraintKind, RESULT_BYTES_MAX, SqlError};
 /// Why a file could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The file is no database, or is damaged.
+    /// The file is not a database, or is damaged.
     #[error("{path} is not a SQLite database, or is damaged: name another file, or restore it from a backup")]
     Foreign {
         /// The file.
@@ -65,7 +65,8 @@ impl OpenError {
     }
 }
 
-/// The error of a statement on a full disk.
+/// The error message of a statement on a full disk. Hosts compare this exact string, also when it arrives from another
+/// host, so it must stay the same across versions.
 pub const DISK_FULL: &str = "its disk is full: nothing was written, and what is there can be read";
 
 /// Converts the error of a statement. If the statement was stopped, the connection knows why.
@@ -94,7 +95,7 @@ pub(crate) fn of_statement(error: Error) -> SqlError {
             },
         },
         Error::MultipleStatement => SqlError::Syntax {
-            message: "it is more than one statement; run each by itself".to_owned(),
+            message: "it contains more than one statement; run each separately".to_owned(),
         },
         Error::NulError(_) => SqlError::Syntax {
             message: "it has a NUL byte".to_owned(),

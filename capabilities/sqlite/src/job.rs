@@ -12,11 +12,11 @@ use weft_capabilities::sql::{SqlError, SqlValue};
 
 use crate::transaction::Transaction;
 
-/// The most statements that wait for a thread.
+/// The maximum number of statements that wait for a thread.
 const QUEUE_LEN_MAX: usize = 256;
-/// The most KiB of parameters that wait: four times the largest.
+/// The maximum number of KiB of parameters that wait: four times the largest.
 const QUEUE_KIB_MAX: u32 = 64 << 10;
-/// The longest that a statement waits for a place in the queue.
+/// The maximum time that a statement waits for a place in the queue.
 const QUEUE_WAIT: Duration = Duration::from_secs(5);
 
 /// The state of a job, shared by its caller and the thread that runs it.
@@ -198,7 +198,7 @@ impl Queue {
     }
 }
 
-/// A step of a transaction. There is no queue, as the caller waits for each step.
+/// A step of a transaction. Steps need no queue, because the caller waits for each step.
 pub(crate) struct Step {
     pub(crate) task: StepTask,
     pub(crate) job_state: JobState,

@@ -5,14 +5,14 @@
 //!
 //! Writes run on one thread, in their order of arrival; a transaction has that thread to itself. Reads use one of a few
 //! read connections, in one of two ways. A statement that is prepared and was short before runs on the **caller's
-//! thread**, as a switch to another one would take several times longer. If it exceeds a number of steps of SQLite's
-//! virtual machine, it is restarted on a reader thread. All other reads start there.
+//! thread**, because a switch to another thread would take several times longer. If it exceeds a number of steps of
+//! SQLite's virtual machine, it is restarted on a reader thread. All other reads start on a reader thread.
 //!
 //! The caller may be a guest's fiber with a small stack, so a read on its thread must need little of it. Nothing is
 //! parsed there: statements are prepared on reader threads, SQLite does not prepare them again for new parameters, and
-//! no change of the schema is committed during such a read. What remains is the virtual machine, which only recurses in
-//! a few functions, for patterns and JSON. The worst that the limits allow was measured to need between 96 and 160 KiB
-//! (`tests/it/stack.rs` enforces the latter).
+//! no change of the schema is committed during such a read. Only the virtual machine runs on that stack, and it
+//! recurses only in a few functions, for patterns and JSON. The worst that the limits allow was measured to need
+//! between 96 and 160 KiB (`tests/it/stack.rs` enforces the latter).
 
 mod connection;
 mod copy;
@@ -113,7 +113,7 @@ impl Connections {
         deadline: Option<Instant>,
     ) -> Result<Rows, SqlError> {
         check_statement(statement, &params)?;
-        // Reads run on other connections than writes, where it is always 0.
+        // Reads and writes use different connections, so `last_insert_rowid()` would always return 0 in a read.
         if calls(statement, "last_insert_rowid") && matches!(&*verb(statement), "SELECT" | "VALUES") {
             let what =
                 "`last_insert_rowid()` outside of the transaction of its INSERT (use `INSERT ... RETURNING`)";

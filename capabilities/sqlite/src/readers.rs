@@ -19,7 +19,8 @@ use crate::schema::Schema;
 use crate::statement::{self, Shape};
 use crate::writer::STACK_LEN;
 
-/// The most prepared statements of a connection. Beyond, all are dropped: its actors seem to generate statements.
+/// The maximum number of prepared statements on a connection. When it is exceeded, all are dropped, because the actors
+/// are probably generating their SQL dynamically.
 pub(crate) const PREPARED_MAX: usize = 256;
 
 /// How a statement runs.
@@ -243,7 +244,7 @@ fn serve(pool: &Pool, jobs: &Mutex<mpsc::Receiver<Job>>, writer: &Queue) {
 }
 
 impl Reader {
-    /// Runs a read on this thread. `None` if it is none.
+    /// Runs a read on this thread. Returns `None` if the statement is not a read.
     fn run(&mut self, call: &Call, job: &Job, schema: u64) -> Option<Result<Output, SqlError>> {
         if self.schema != schema || self.known.len() >= PREPARED_MAX {
             self.known.clear();

@@ -1,7 +1,8 @@
 //! The version of the schema for which the readers have prepared statements.
 //!
-//! After a change of the schema, SQLite prepares statements again, on the current stack. That must be one of the
-//! backend's own. So a change is only committed while no read runs on a caller's thread, and each change has a number.
+//! After a schema change, SQLite prepares statements again on the current stack, which must belong to one of the
+//! backend's own threads. A change is therefore committed only while no read runs on a caller's thread, and each change
+//! increments the schema's number.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

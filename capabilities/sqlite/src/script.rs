@@ -1,5 +1,5 @@
-//! Runs an operator's script on the writer's thread, in one transaction. It has a connection of its own, so that temporary
-//! tables and settings end with it.
+//! Runs an operator's script on the writer's thread, in one transaction. The script uses a separate connection, so that
+//! temporary tables and settings end with it.
 //!
 //! Foreign keys are checked at the end and have no actions meanwhile. SQLite changes most of a table's definition only by
 //! replacing the table, which would otherwise delete the rows that refer to it.

@@ -92,8 +92,8 @@ pub(crate) fn run(
             let before = connection.sqlite.total_changes();
             let mut rows = statement.raw_query();
             while rows.next()?.is_some() {}
-            // If this statement changed nothing, `changes` is that of an earlier one. The total also counts changes by
-            // triggers and foreign keys.
+            // If this statement changed nothing, `changes` still reports an earlier statement. The total also counts
+            // changes by triggers and foreign keys.
             let changed = connection.sqlite.total_changes() != before;
             let rows_affected = if changed { connection.sqlite.changes() } else { 0 };
             Ok(Output::Executed(Executed { rows_affected }))

@@ -19,7 +19,7 @@ const OWN: &str = "sqlite_";
 /// The pragmas that describe a table.
 const DESCRIBING: [&str; 4] = ["table_xinfo", "index_list", "index_xinfo", "foreign_key_list"];
 
-/// Whether a statement is a pragma that only reads the schema, as this module uses them.
+/// Whether a statement is one of the pragmas with which this module reads the schema.
 pub(crate) fn reads_schema(statement: &str) -> bool {
     let pragma = statement
         .strip_prefix("PRAGMA ")
@@ -27,7 +27,7 @@ pub(crate) fn reads_schema(statement: &str) -> bool {
     pragma.is_some_and(|(name, _)| DESCRIBING.contains(&name))
 }
 
-/// A SQLite database whose tables can be copied, wherever it is: this needs nothing but statements.
+/// Adds table copying to a SQLite database. The database may be remote, because copying only needs to run statements.
 pub struct WithTables<D>(pub D);
 
 impl<D: Sql> Sql for WithTables<D> {
@@ -275,7 +275,7 @@ fn parse_create_table(made: &str, table: &mut Table) {
         }
         let conflict = token.is("ON") && next.is_some_and(|next| next.is("CONFLICT"));
         if depth == 1 && conflict {
-            table.others.push("what is done ON CONFLICT".to_owned());
+            table.others.push("an ON CONFLICT clause".to_owned());
         }
         if depth == 1 && token.is("DEFERRABLE") {
             table.others.push("a foreign key that is deferred".to_owned());
@@ -387,7 +387,8 @@ impl<D: Sql> SqlTables for WithTables<D> {
         .boxed()
     }
 
-    /// Reads text as bytes, as SQLite does not ensure UTF-8, and marks values of another type than their column's.
+    /// Reads text as bytes, because SQLite does not guarantee UTF-8. Also marks values whose type differs from their
+    /// column's type.
     fn reading(&self, kind: Kind, column: &str) -> String {
         match kind {
             Kind::Text | Kind::Other => format!(
@@ -404,7 +405,7 @@ impl<D: Sql> SqlTables for WithTables<D> {
 
     fn unsupported_reason(&self, value: &SqlValue) -> Option<&'static str> {
         match value {
-            SqlValue::Real(number) if number.is_nan() => Some("a value that is no number (NaN)"),
+            SqlValue::Real(number) if number.is_nan() => Some("a value that is not a number (NaN)"),
             _ => None,
         }
     }
@@ -439,6 +440,6 @@ mod tests {
             "CREATE TABLE t (a TEXT COLLATE NOCASE UNIQUE ON CONFLICT REPLACE)",
             &mut table,
         );
-        assert_eq!(table.others, ["a collation", "what is done ON CONFLICT"]);
+        assert_eq!(table.others, ["a collation", "an ON CONFLICT clause"]);
     }
 }

@@ -13,7 +13,7 @@ use crate::{error, statement, writer};
 
 /// How long a transaction may hold the writer without running a statement: all other writes wait meanwhile.
 const IDLE_MAX: Duration = Duration::from_secs(5);
-/// The most steps in flight: one that is waited for, and one whose caller has left.
+/// The maximum number of steps in flight: one awaited step, and one step whose caller has given up.
 const STEPS_MAX: usize = 2;
 
 /// The caller's handle. Dropping it rolls the transaction back.

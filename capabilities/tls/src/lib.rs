@@ -43,9 +43,9 @@ pub enum TlsError {
 /// The PEM files by which a client proves who it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// Its certificate, and those of intermediate authorities.
+    /// The client's certificate, followed by the certificates of any intermediate authorities.
     pub certificate: PathBuf,
-    /// Its private key.
+    /// The client's private key.
     pub key: PathBuf,
 }
 
@@ -57,7 +57,8 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Trusts those of the system. Blocks while they are read. There may be none, see [`Trust::missing`].
+    /// Trusts the system's certificate authorities. Blocks while it reads them. The system may have none: see
+    /// [`Trust::missing`].
     pub fn system() -> Self {
         let found = rustls_native_certs::load_native_certs();
         let mut roots = RootCertStore::empty();
@@ -68,7 +69,7 @@ impl Trust {
         }
     }
 
-    /// Trusts only those in a PEM file.
+    /// Trusts only the certificate authorities in a PEM file.
     ///
     /// # Errors
     /// [`TlsError::Certificates`], also if the file has no certificate.
@@ -79,7 +80,7 @@ impl Trust {
         })
     }
 
-    /// Trusts only those in a PEM text, which errors call `name`.
+    /// Trusts only the certificate authorities in `pem`. Errors refer to the input as `name`.
     ///
     /// # Errors
     /// [`TlsError::Certificates`], also if it has no certificate.
@@ -90,7 +91,7 @@ impl Trust {
         })
     }
 
-    /// Whether all of the system's certificates could be read, if those are the ones that it trusts.
+    /// Returns false if some of the system's certificates could not be read.
     pub fn is_complete(&self) -> bool {
         self.error.is_none()
     }
@@ -103,20 +104,20 @@ impl Trust {
         }
     }
 
-    /// Trusts these, too.
+    /// Also trusts `certificates`.
     #[must_use]
     pub fn and(mut self, certificates: &[CertificateDer<'static>]) -> Self {
         self.roots.add_parsable_certificates(certificates.iter().cloned());
         self
     }
 
-    /// Why there are none, so that no server will be accepted. `None` if there are some.
+    /// Returns the reason if no authority is trusted, in which case no server will be accepted.
     pub fn missing(&self) -> Option<&str> {
         let reason = self.error.as_deref().unwrap_or("no trusted root was found");
         self.roots.is_empty().then_some(reason)
     }
 
-    /// The configuration of a client that presents no certificate of its own.
+    /// Returns the configuration for a client without a client certificate.
     ///
     /// # Errors
     /// [`TlsError::Configuration`].
@@ -146,8 +147,8 @@ impl Trust {
     }
 }
 
-/// The configuration of a client that reads its files for each connection, so that they can be renewed. Without
-/// `authorities`, it trusts those of the system.
+/// Returns the configuration for a client that rereads its files for each connection, so that they can be renewed.
+/// Without `authorities`, the client trusts the system's certificate authorities.
 ///
 /// # Errors
 /// [`TlsError`], if the files can't be used at this time.
@@ -228,8 +229,8 @@ fn parse(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsErr
     certificates.map_err(|error| unusable(path, error))
 }
 
-/// The roots of a client that trusts no others. Without any, each connection would fail, and its error would not name
-/// the file.
+/// Builds the root store for a client that trusts only `certificates`. An empty list is rejected here, because every
+/// connection would otherwise fail with an error that does not name the file.
 fn roots(path: &Path, certificates: Vec<CertificateDer<'static>>) -> Result<RootCertStore, TlsError> {
     if certificates.is_empty() {
         return Err(unusable(path, "it has no certificate"));

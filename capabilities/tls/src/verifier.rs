@@ -1,4 +1,4 @@
-//! Checks of a server's certificate that differ from the usual one. All of the cryptography is that of rustls.
+//! Non-standard checks of a server's certificate. All of the cryptography is done by rustls.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,16 +12,17 @@ use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
 use crate::Trust;
 
-/// What a server's certificate must show.
+/// The requirements for a server's certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verify {
     /// A trusted authority issued it for the name that was connected to.
     Full,
-    /// The same, but a server that is reached by its address may have one of these names instead.
+    /// Like [`Self::Full`], but if the server is reached by IP address, its certificate may be for one of these names
+    /// instead.
     AddressAs(Vec<String>),
     /// A trusted authority issued it, for any name.
     Authority,
-    /// Nothing. For connections that may as well be plain text.
+    /// The certificate is not checked. This is for connections that would also be acceptable without encryption.
     Nothing,
 }
 
@@ -29,7 +30,8 @@ pub enum Verify {
 #[derive(Debug)]
 pub(crate) enum Roots {
     Fixed(Arc<RootCertStore>),
-    /// Those that these files have at the time, or the system without any.
+    /// The authorities that these files contain at the time of the check, or the system's authorities if the list is
+    /// empty.
     Files(Vec<PathBuf>),
 }
 

@@ -13,7 +13,7 @@ pub(super) fn of(error: object_store::Error) -> BlobError {
         Cloud::NotFound { .. } => BlobError::NoSuchObject,
         Cloud::AlreadyExists { .. } => BlobError::ContainerExists,
         Cloud::PermissionDenied { .. } | Cloud::Unauthenticated { .. } => BlobError::AccessDenied,
-        // Without an answer, the store is unavailable. All other failures are reported without details.
+        // A request that got no response means that the store is unavailable. Other failures become `Backend` errors.
         error if find_cause::<Denied>(&error).is_some() => BlobError::AccessDenied,
         error => match find_cause::<HttpError>(&error) {
             Some(why) => BlobError::Unavailable(why.to_string()),

@@ -5,18 +5,20 @@ use weft_capabilities::{BlobError, Container, Object};
 
 use crate::name::{Letters, decode, encode};
 
-/// The most bytes of a key: the limit of S3, Google and Azure.
+/// The maximum number of bytes of a key: the limit of S3, Google and Azure.
 const KEY_LEN_MAX: usize = 1_024;
-/// The most bytes of one part of a key: servers that store keys as files allow 255.
+/// The maximum number of bytes of one part of a key: servers that store keys as files allow 255.
 const PART_LEN_MAX: usize = 200;
-/// Ends a part when the name continues in the next one. No encoding contains it, so no key is a folder of another.
+/// Terminates a part when the name continues in the next part. No encoded name contains this character, so no key is a
+/// folder of another key.
 const CONTINUED: char = '+';
 const OBJECTS: &str = "/o/";
 
 /// How names become keys.
 pub(super) struct Layout {
     pub(super) prefix: String,
-    /// Whether shared containers are folders whose objects have their names as keys, as other programs write them.
+    /// Whether shared containers are plain folders in which an object's key is its name. Other programs use this
+    /// layout.
     pub(super) has_plain_keys: bool,
 }
 
@@ -40,7 +42,7 @@ impl Layout {
         }
         let key = self.folder(of.container())? + of.name();
         let path = path(key.clone())?;
-        // The library would take the name of another object for it.
+        // The library normalizes the path, so it would address a different object.
         match path.as_ref() == key {
             true => Ok(path),
             false => Err(BlobError::Backend(
@@ -57,7 +59,7 @@ impl Layout {
         }
     }
 
-    /// The name of the object with `key`; `None` if it is none of the container.
+    /// Returns the name of the object with `key`; `None` if the key does not belong to the container.
     pub(super) fn name(&self, container: &Container, folder: &str, key: &str) -> Option<String> {
         match self.is_plain(container) {
             true => key.strip_prefix(folder).map(str::to_owned),

@@ -16,7 +16,7 @@ use weft_tls::TlsError;
 use super::Cloud;
 use super::client::Connector;
 
-/// The most retries of a request that can be retried.
+/// The maximum number of retries of a request that can be retried.
 const RETRIES_MAX: usize = 3;
 /// The longest time for all attempts: most callers have a shorter deadline.
 const RETRY_FOR: Duration = Duration::from_secs(20);
@@ -46,7 +46,7 @@ const S3_IDENTITY: [(&str, S3Key); 11] = [
     ),
     ("AWS_EC2_METADATA_SERVICE_ENDPOINT", S3Key::MetadataEndpoint),
 ];
-/// The same for Azure.
+/// The environment variables through which Azure gives a process its identity.
 const AZURE_IDENTITY: [(&str, AzureKey); 6] = [
     ("AZURE_CLIENT_ID", AzureKey::ClientId),
     ("AZURE_CLIENT_SECRET", AzureKey::ClientSecret),
@@ -56,8 +56,8 @@ const AZURE_IDENTITY: [(&str, AzureKey); 6] = [
     ("IDENTITY_ENDPOINT", AzureKey::MsiEndpoint),
 ];
 
-/// The cloud service and its credentials. Without a key, the identity that the platform gives is used: that of the
-/// container, or else of the machine.
+/// The cloud service and its credentials. Without a key, the client uses the identity that the platform assigns to the
+/// container or, failing that, to the machine.
 #[derive(Clone)]
 pub enum Service {
     /// S3, or a server with its protocol.
@@ -102,7 +102,7 @@ pub struct CloudOptions {
     pub environment: BTreeMap<String, String>,
     /// A PEM file of certificate authorities to trust in addition to the system's.
     pub ca_file: Option<PathBuf>,
-    /// The largest object, in bytes. Values above [`OBJECT_SIZE_MAX`] count as that.
+    /// The maximum size of an object, in bytes. Larger values are capped at [`OBJECT_SIZE_MAX`].
     pub object_size_max: u64,
 }
 
@@ -126,7 +126,7 @@ impl CloudOptions {
         }
     }
 
-    /// The settings for those of `variables` that are set.
+    /// Returns a setting for each of `variables` that is set.
     fn identity<K>(
         &self,
         variables: impl IntoIterator<Item = (&'static str, K)>,
@@ -142,9 +142,9 @@ impl CloudOptions {
         endpoint.is_none_or(|url| !url.starts_with("http://"))
     }
 
-    /// Refuses [`CloudOptions::ca_file`] if the connection would not be encrypted, as it has no effect then. To be
-    /// called for new configurations: [`CloudBlobStore::open`](super::CloudBlobStore::open) only logs it, so that a
-    /// host can still start with those that it has.
+    /// Rejects [`CloudOptions::ca_file`] if the connection would not be encrypted, because the file would have no
+    /// effect. Call this for new configurations. [`CloudBlobStore::open`](super::CloudBlobStore::open) only logs the
+    /// problem, so that a host can still start with its existing configurations.
     ///
     /// # Errors
     /// [`OpenError::CaFileWithoutTls`].
@@ -168,7 +168,7 @@ impl fmt::Debug for CloudOptions {
     }
 }
 
-/// Why a store can't be used as configured. The texts contain no credentials.
+/// Why a store can't be used as configured. The messages contain no credentials.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The file of trusted certificates can't be used.

@@ -19,7 +19,7 @@ use weft_capabilities::{BlobError, BlobWriter, Object, error_chain};
 use super::{Inner, blocking, error};
 use crate::staging::Staged;
 
-/// The size of a part in bytes: the minimum of S3. The largest object has 1,024 parts, of at most 10,000.
+/// The size of a part in bytes, which is S3's minimum. The largest object needs 1,024 parts, and S3 allows 10,000.
 const PART_LEN: usize = 5 << 20;
 /// How long a new writer waits for another one to finish.
 const WAIT_MAX: Duration = Duration::from_secs(5);

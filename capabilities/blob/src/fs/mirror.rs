@@ -1,8 +1,9 @@
 //! Mirrors the objects of a store into another folder by hard links.
 //!
 //! A store never changes the file of an object: it renames a new file into its place. A hard link therefore keeps one
-//! version of an object, and takes no space. A mirror that is made while actors write is not of one moment, so the caller
-//! repeats it while writes are paused. The repetition only compares inode numbers, and links what has changed.
+//! version of an object, and takes no space. A mirror that is made while actors write is not a consistent snapshot, so
+//! the caller repeats it while writes are paused. The repetition only compares inode numbers, and links what has
+//! changed.
 
 use std::fs;
 use std::io::{self, ErrorKind};

@@ -1,4 +1,5 @@
-//! The identities that platforms give containers. Their services are played by a server with their documented answers.
+//! The identities that platforms give to containers. A mock server returns the documented responses of the platforms'
+//! services.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ const STS: &str = "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentity
 const POD_IDENTITY: &str = r#"{"AccessKeyId":"given-id","SecretAccessKey":"s","Token":"given-token","Expiration":"2999-01-01T00:00:00Z"}"#;
 const ENTRA: &str = r#"{"token_type":"Bearer","expires_in":3599,"access_token":"given-token"}"#;
 
-/// Gives credentials to a request with the container's token. Stores the last request for an object, which it has not.
+/// Returns credentials for a request that carries the container's token. Records the last request for an object, and
+/// reports that the object is missing.
 async fn serve(listener: TcpListener, last: Arc<Mutex<String>>) {
     loop {
         let (mut stream, _) = listener.accept().await.unwrap();
@@ -93,7 +95,7 @@ async fn requests_have_the_identity_of_the_container_unless_a_key_is_configured(
             ["HEAD /b/shared/c/container", "authorization: Bearer given-token"],
         ),
     ] {
-        // Whatever goes wrong, no request is for a machine's metadata service.
+        // Point the metadata endpoints at the mock, so that no request can reach a real metadata service.
         let all = format!("{variables} AWS_EC2_METADATA_SERVICE_ENDPOINT=<url> IDENTITY_ENDPOINT=<url>");
         let environment = all
             .split(' ')

@@ -141,7 +141,7 @@ async fn s3_listing_ignores_foreign_objects() {
     assert_eq!(chunks.concat(), b"x");
 }
 
-/// It was ignored without a word, and the connection was not encrypted.
+/// Regression test: the CA file was silently ignored, and the connection was not encrypted.
 #[tokio::test]
 async fn a_ca_file_without_tls_is_refused_for_a_new_configuration_and_does_not_stop_an_existing_one() {
     let folder = TempDir::new().unwrap();

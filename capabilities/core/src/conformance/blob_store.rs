@@ -17,8 +17,8 @@ use crate::blob_store::{
 /// The largest difference between the backend's clock and this one.
 const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
-/// Runs every rule, each on a store of its own, which `open` creates empty. `name_len_max` is the longest name that the
-/// store's test server accepts, if the real one accepts more.
+/// Checks every rule, each on a new, empty store from `open`. `name_len_max` is the longest name that the test server
+/// accepts, which may be shorter than the real service allows.
 ///
 /// # Panics
 /// If the backend breaks a rule.
@@ -39,15 +39,15 @@ pub async fn blob_store(open: impl Fn() -> Arc<dyn BlobStore>, name_len_max: usi
     refuses_all_but_closing_once_closed(&*open()).await;
 }
 
-/// Checks [`BlobStore::containers`] on an empty store, for backends that support it. `name_len_max` as for
-/// [`blob_store`].
+/// Checks [`BlobStore::containers`] on an empty store, for backends that support it. `name_len_max` is the longest name
+/// that the test server accepts.
 ///
 /// # Panics
 /// If the backend breaks it.
 pub async fn blob_store_containers(store: &dyn BlobStore, name_len_max: usize) {
     let shop = Some(("default", "shop"));
     assert!(store.containers(shop).await.unwrap().is_empty());
-    // Encoded as the key of a cloud store or the name of a file, each of its bytes takes three.
+    // Each byte of this name takes three bytes when it is encoded as a cloud key or a file name.
     let long = "ä".repeat(CONTAINER_LEN_MAX.min(name_len_max) / 2);
     let scoped = |app: &str, name: &str| Container::scoped("default", app, name).unwrap();
     let own = ["a", "a/b", "..", "%2F*[}{?\\", "ä", "o", "container", &long].map(|name| scoped("shop", name));
@@ -60,7 +60,7 @@ pub async fn blob_store_containers(store: &dyn BlobStore, name_len_max: usize) {
     for container in own.iter().chain(&others).chain(&shared) {
         store.create_container(container).await.unwrap();
     }
-    // Most are empty. Objects are not listed as containers.
+    // Most containers stay empty. Objects must not be listed as containers.
     for name in ["o", "a/b/c", "container"] {
         put(store, &own[0].object(name).unwrap(), b"x").await;
     }

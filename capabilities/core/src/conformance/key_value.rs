@@ -17,7 +17,7 @@ const TASKS: usize = 16;
 /// The number of writes by each task.
 const TURNS: i64 = 25;
 
-/// Runs every rule, each on a store of its own, which `open` creates empty.
+/// Checks every rule, each on a new, empty store from `open`.
 ///
 /// # Panics
 /// If the backend breaks a rule.
@@ -115,7 +115,7 @@ pub async fn key_value_expiry(store: &dyn KeyValue, ttl: Duration) {
         assert!(started.elapsed() >= ttl, "`{key}` was forgotten early");
         assert_eq!(store.get(bucket, key).await.unwrap(), None);
     }
-    // An expired value equals one that never existed.
+    // An expired key behaves like a key that never existed.
     assert_eq!(store.list_keys(bucket, None, 10).await.unwrap().keys, [""; 0]);
     let many = store.get_many(bucket, &keys.map(str::to_owned)).await.unwrap();
     assert!(many.iter().all(Option::is_none));

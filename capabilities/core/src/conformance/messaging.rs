@@ -18,7 +18,7 @@ const SHORT: Duration = Duration::from_millis(200);
 /// Two clients of one broker, which may be the same: the first publishes, the second subscribes.
 type Clients = (Arc<dyn Messaging>, Arc<dyn Messaging>);
 
-/// Runs every rule, each on a broker of its own. `open` returns two clients of an unused broker.
+/// Checks every rule, each on a separate broker. `open` returns two clients of an unused broker.
 ///
 /// # Panics
 /// If the backend breaks a rule.
@@ -276,7 +276,7 @@ async fn tells_that_nobody_answers((at, subscriber): Clients) {
     // A reply that arrives too late is discarded.
     let question = take(&mut hears).await;
     publish(&*subscriber, &scope, &question.reply_to.unwrap(), "late").await;
-    // It is no error to publish without subscribers.
+    // Publishing without subscribers is not an error.
     publish(&*at, &scope, "nobody", "").await;
 }
 
@@ -347,7 +347,7 @@ async fn loses_nothing_that_came_by_ending((at, subscriber): Clients) {
     for n in 0..5 {
         publish(&*at, &scope, "work", &n.to_string()).await;
     }
-    // When this one arrives, so have the earlier ones, except with backends that pull single messages.
+    // When this message arrives, the earlier messages have arrived too, unless the backend pulls messages one by one.
     publish(&*at, &scope, "mark", "").await;
     take(&mut mark).await;
     let mut heard = Vec::new();

@@ -23,13 +23,13 @@ pub struct SqlDialect {
     pub transactions_conflict: bool,
 }
 
-/// A query that never ends by itself.
+/// A query that runs until it is interrupted.
 const RUNAWAY: &str =
     "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n WHERE i < 0";
 /// Longer than any answer in these tests should take.
 const LONG: Duration = Duration::from_secs(60);
 
-/// Runs every rule, each on a database of its own, which `open` creates empty.
+/// Checks every rule, each on a new, empty database from `open`.
 ///
 /// # Panics
 /// If the backend breaks a rule.
@@ -360,7 +360,7 @@ async fn a_deadline_ends_a_runaway_query(database: &dyn Sql) {
 
 async fn a_dropped_query_stops(database: &dyn Sql) {
     run(database, "CREATE TABLE stopped (i INTEGER)").await;
-    // More queries than any backend has connections: one that kept running would occupy its connection for ever.
+    // Run more queries than any backend has connections, so that queries that kept running would exhaust the pool.
     for _ in 0..20 {
         let some_time = Duration::from_millis(5);
         let query = database.query(RUNAWAY, Vec::new(), None);
@@ -380,7 +380,7 @@ async fn a_dropped_query_stops(database: &dyn Sql) {
 
 async fn a_transaction_ends_at_its_deadline(database: &dyn Sql) {
     run(database, "CREATE TABLE t (i INTEGER)").await;
-    // Long enough for what comes before the deadline, on however busy a machine.
+    // The steps before the deadline must fit in this time, even on a very busy machine.
     let mut time = Duration::from_millis(250);
     let (mut transaction, deadline) = loop {
         let deadline = Instant::now() + time;

@@ -8,7 +8,7 @@ use super::SqlDialect;
 use crate::sql::tables::{SqlTables, Table, TablePlan, TablesError, plan};
 use crate::sql::{Sql, SqlValue};
 
-/// Runs every rule, each on databases of its own, which `open` creates empty.
+/// Checks every rule, each on new, empty databases from `open`.
 ///
 /// # Panics
 /// If the backend breaks a rule.
@@ -31,7 +31,7 @@ async fn run(database: &dyn Sql, statement: &str) {
     done.unwrap_or_else(|error| panic!("{statement}: {error}"));
 }
 
-/// The tables of a database, as a copy would read and write them.
+/// Returns the plan that a copy would use to read and write the tables of a database.
 async fn planned(database: &dyn Sql) -> Vec<TablePlan> {
     let schema = of(database).schema().await.unwrap();
     plan(&schema, &schema).unwrap()
@@ -82,7 +82,7 @@ async fn tables_are_made_as_they_were(old: &dyn Sql, new: &dyn Sql, dialect: Sql
     assert_eq!(
         sorted(of(new).schema().await.unwrap()),
         sorted(schema),
-        "a schema that was made is the one that it was made of"
+        "the created schema equals its source"
     );
     run(new, "INSERT INTO parents (name) VALUES ('a')").await;
     let refused = new

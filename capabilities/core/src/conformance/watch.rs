@@ -11,7 +11,7 @@ use crate::key_value::{Bucket, Change, Changes, KeyValue, KeyValueError, Watch};
 /// A generous limit for events that must happen.
 const LONG: Duration = Duration::from_secs(60);
 
-/// Runs every rule, each on a store of its own, which `open` creates empty.
+/// Checks every rule, each on a new, empty store from `open`.
 ///
 /// # Panics
 /// If the backend breaks a rule.

@@ -7,12 +7,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::KeyValueError;
 
-/// The most KiB of operations in flight.
+/// The maximum number of KiB of operations in flight.
 const IN_FLIGHT_KIB_MAX: u32 = 64 << 10;
-/// The least that an operation counts, which limits them to a thousand in flight.
+/// The minimum size that is charged for an operation, which allows about a thousand operations in flight.
 const OPERATION_KIB_MIN: u32 = 64;
 
-/// Limits the operations in flight. Each counts by its size, and further ones wait.
+/// Limits the total size of the operations in flight. Operations beyond the limit wait.
 pub struct InFlight(Semaphore);
 
 impl Default for InFlight {
@@ -42,7 +42,7 @@ impl InFlight {
         }
     }
 
-    /// Waits until none is in flight. The store must refuse new ones before.
+    /// Waits until no operation is in flight. The store must already reject new operations.
     pub async fn drained(&self) {
         drop(self.0.acquire_many(IN_FLIGHT_KIB_MAX).await);
     }
@@ -63,8 +63,8 @@ impl WatchSlots {
         }
     }
 
-    /// Takes a slot, which is free again when the permit is dropped. A watch takes it before it waits for the server,
-    /// as others may begin meanwhile.
+    /// Takes a slot, which is released when the permit is dropped. A watch takes its slot before it waits for the
+    /// server, because other watches may start in the meantime.
     ///
     /// # Errors
     /// [`KeyValueError::Unavailable`] if none is free.

@@ -11,19 +11,19 @@ use futures::future::{self, BoxFuture};
 use super::KeyValueError;
 use crate::queue::{self, Queued, queue};
 
-/// The most changes in the queue of a watch: enough for a burst, not for a backlog.
+/// The maximum number of changes in the queue of a watch: enough for a burst, not for a backlog.
 pub const CHANGES_LEN_MAX: usize = 1_024;
 
-/// Whether this member of a group handles a key of which all are notified.
+/// Decides whether this member of a group handles a key, when the backend notifies every member.
 pub type Takes = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// What to watch, and for whom.
+/// The parameters of a watch: the keys to watch, and the group that shares the changes.
 #[derive(Clone)]
 pub struct Watch {
     /// Only keys with this prefix are watched. Empty for all keys of the bucket.
     pub prefix: String,
-    /// Of all watches with the same keys and group, one is notified of each change. A backend that stores changes does
-    /// so per group and keys.
+    /// Watches with the same keys and group share the changes: each change goes to one of them. A backend that stores
+    /// changes does so separately for each combination of group and keys.
     pub group: String,
     /// Called by backends that notify every member of a group: another member handles the keys for which this returns
     /// false.
@@ -31,7 +31,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Watches the keys that begin with `prefix`, as the only known member of `group`.
+    /// Watches the keys that begin with `prefix`. The watch assumes that it is the only member of `group`.
     pub fn new(prefix: impl Into<String>, group: impl Into<String>) -> Self {
         Self {
             prefix: prefix.into(),
@@ -41,7 +41,7 @@ impl Watch {
     }
 }
 
-/// A watch's changes. Dropping this ends it.
+/// The stream of a watch's changes. Dropping the stream ends the watch.
 pub type Changes = queue::Receiver<Change>;
 /// The backend's end of [`Changes`].
 pub type Watcher = queue::Sender<Change>;
@@ -53,8 +53,8 @@ pub fn changes() -> (Watcher, Changes) {
 
 /// A key was set or deleted.
 ///
-/// If the backend stores changes, one that is dropped unacknowledged is redelivered after the backend's timeout, which
-/// is extended while this value exists.
+/// If the backend stores changes, it redelivers a change that is dropped without an acknowledgement after a timeout.
+/// The timeout is extended while this value exists.
 pub struct Change {
     /// The key.
     pub key: String,
@@ -117,7 +117,7 @@ impl Change {
     }
 
     /// Reports a failure. Backends that store changes redeliver this one after `delay`, up to their last attempt. With
-    /// others it is lost.
+    /// other backends, the change is lost.
     ///
     /// # Errors
     /// The report was lost, and the backend may redeliver the change earlier or later.

@@ -17,10 +17,10 @@ use crate::blob_store::{
     ObjectInfo, ObjectPage, PAGE_LEN_MAX, check_batch, check_chunk, check_containers, within,
 };
 
-/// The memory of an object or a container beside its bytes: names, the map's slots, headers.
+/// The memory that an object or a container uses in addition to its content: names, the map's slots and headers.
 const ENTRY_OVERHEAD: usize = 256;
 
-/// The memory of a chunk beside its bytes: its header and its allocation.
+/// The memory that a chunk uses in addition to its content: its header and its allocation.
 const CHUNK_OVERHEAD: usize = 64;
 
 /// The memory that the chunks take.
@@ -318,7 +318,7 @@ impl BlobStore for MemoryBlobStore {
     }
 }
 
-/// Its memory counts towards the store's limit until it is committed or dropped.
+/// An object that is being written. Its memory counts towards the store's limit until it is committed or dropped.
 struct Writer {
     store: Arc<Inner>,
     chunks: Vec<Bytes>,

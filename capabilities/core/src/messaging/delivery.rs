@@ -9,7 +9,7 @@ use futures::future::{self, BoxFuture};
 use super::{Message, MessagingError};
 use crate::queue::{self, Queued, queue};
 
-/// A subscription's messages. Dropping this ends it.
+/// The stream of a subscription's messages. Dropping the stream ends the subscription.
 pub type Subscription = queue::Receiver<Delivery>;
 /// The backend's end of a [`Subscription`].
 pub type Subscriber = queue::Sender<Delivery>;
@@ -23,8 +23,8 @@ pub fn subscription(queue_len: usize) -> (Subscriber, Subscription) {
 
 /// A delivered message.
 ///
-/// If the backend stores messages, one that is dropped unacknowledged is redelivered after the backend's timeout, which
-/// is extended while this value exists.
+/// If the backend stores messages, it redelivers a message that is dropped without an acknowledgement after a timeout.
+/// The timeout is extended while this value exists.
 pub struct Delivery {
     /// The message, with subjects relative to the subscriber's scope.
     pub message: Message,
@@ -78,7 +78,7 @@ impl Delivery {
     }
 
     /// Reports a failure. Backends that store messages redeliver this one after `delay`, or make it a dead letter after
-    /// its last attempt. With others it is lost.
+    /// its last attempt. With other backends, the message is lost.
     ///
     /// # Errors
     /// The report was lost, and the backend may redeliver the message earlier or later.

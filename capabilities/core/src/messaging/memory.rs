@@ -14,9 +14,9 @@ use super::{
     Subscription, matches, subscription,
 };
 
-/// The most subscriptions of one backend: each message is compared with all of them.
+/// The maximum number of subscriptions of one backend: each message is compared with all of them.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 10_000;
-/// The most requests that wait for replies at once.
+/// The maximum number of requests that wait for replies at once.
 pub const REQUESTS_MAX: usize = 65_536;
 
 /// In-memory messaging, at most once. A full queue drops and counts messages.

@@ -1,7 +1,7 @@
 //! Subjects: their grammar, the matching of patterns, and scopes.
 //!
-//! The grammar is a slightly narrower form of that of NATS. [`Scope`] separates apps that share a backend: guests use
-//! subjects relative to their scope, and never see full ones.
+//! The grammar is slightly stricter than NATS's grammar. [`Scope`] separates apps that share a backend: guests use
+//! subjects relative to their scope, and never see the full subjects.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::MessagingError;
 
 /// The longest subject that a caller may name, in bytes.
 pub const SUBJECT_LEN_MAX: usize = 255;
-/// The most tokens of a subject.
+/// The maximum number of tokens of a subject.
 pub(crate) const TOKENS_MAX: usize = 32;
 /// The first token of subjects for replies. Only backends subscribe to them.
 pub const INBOX: &str = "_INBOX";
@@ -23,17 +23,17 @@ const SCOPED_INBOX: &str = "weft-reply";
 /// No shared subject may begin with this, because the two scoped prefixes do.
 const RESERVED: &str = "weft";
 
-/// What is wrong with a subject or pattern.
+/// The reason why a subject or pattern is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SubjectFault {
     /// The subject is empty, or has an empty token.
-    #[error("is no subject: it has an empty token")]
+    #[error("is not a valid subject: it has an empty token")]
     EmptyToken,
     /// Over [`SUBJECT_LEN_MAX`] bytes or [`TOKENS_MAX`] tokens.
     #[error("is too long for a subject: at most {SUBJECT_LEN_MAX} bytes in {TOKENS_MAX} tokens")]
     TooLong,
     /// White space, a control character, or a character outside of ASCII.
-    #[error("is no subject: it has a character other than printable ASCII")]
+    #[error("is not a valid subject: it has a character other than printable ASCII")]
     BadCharacter,
     /// `*` or `>` in a subject for publishing, within a token, or `>` before the end.
     #[error("has a misplaced wildcard: `*` must be a whole token of a pattern, and `>` its last one")]
@@ -43,7 +43,7 @@ pub enum SubjectFault {
 /// Checks that `subject` is valid for publishing.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A [`SubjectFault`] that says which rule the subject breaks.
 pub(crate) fn check_subject(subject: &str) -> Result<(), SubjectFault> {
     check_tokens(subject)?;
     match subject.contains(['*', '>']) {
@@ -55,7 +55,7 @@ pub(crate) fn check_subject(subject: &str) -> Result<(), SubjectFault> {
 /// Checks that `pattern` is valid for a subscription.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A [`SubjectFault`] that says which rule the pattern breaks.
 pub(crate) fn check_pattern(pattern: &str) -> Result<(), SubjectFault> {
     check_tokens(pattern)?;
     let mut tokens = pattern.split('.').peekable();
@@ -99,9 +99,9 @@ pub fn matches(pattern: &str, subject: &str) -> bool {
 
 /// The namespace of a caller's subjects. Cheap to clone.
 ///
-/// A scoped one belongs to one app: apps on one backend can't see each other's messages. The shared one is for all apps
-/// whose links say `shared`, and other clients of the backend. If an app's name is no valid token, its scope fails
-/// every operation with [`MessagingError::Denied`].
+/// An app's scope is private, so apps on one backend can't see each other's messages. The shared scope is open to every
+/// app whose link sets `shared`, and to other clients of the backend. If an app's name is not a valid token, every
+/// operation in its scope fails with [`MessagingError::Denied`].
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Scope(Option<Arc<str>>);
 
@@ -116,7 +116,8 @@ impl Scope {
         Self(None)
     }
 
-    /// Checks a subject and returns the full one for the backend. No other code checks them.
+    /// Validates a subject and returns the full subject for the backend. This is the only place where subjects are
+    /// validated.
     ///
     /// # Errors
     /// [`MessagingError::BadSubject`] or [`MessagingError::Denied`].

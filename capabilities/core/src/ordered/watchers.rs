@@ -1,7 +1,7 @@
 //! The watches of a store in this process.
 //!
-//! Owns their list. A backend records a write's changes ([`Effects`]), and notifies the watches when they are durable,
-//! in order. It must not know the kinds of writes.
+//! This module keeps the list of watches. A backend records a write's changes ([`Effects`]), and notifies the watches
+//! when they are durable, in order. It must not know the kinds of writes.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,7 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::key_value::watch::{Watcher, changes};
 use crate::key_value::{Bucket, Change, Changes, KeyValueError, Watch};
 
-/// The most watches of one store: each change is compared with all of them.
+/// The maximum number of watches of one store: each change is compared with all of them.
 pub const WATCHES_MAX: usize = 256;
 
 /// The watches of a store. Clones share one list.
@@ -23,7 +23,7 @@ pub struct Watchers(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The number of watches, for writers.
+    /// The number of watches, which writers read without taking the lock.
     len: AtomicUsize,
     table: Mutex<Table>,
 }
@@ -36,7 +36,7 @@ struct Table {
 }
 
 struct Listener {
-    /// The prefix of the stored keys: that of the bucket, and that of the watch.
+    /// The prefix of the watched stored keys: the bucket's prefix followed by the watch's prefix.
     prefix: String,
     /// The length of the bucket's part of the prefix.
     bucket_len: usize,

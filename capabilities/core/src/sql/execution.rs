@@ -1,5 +1,5 @@
-//! What backends of SQL share around the execution of a statement: the wanted output, deadlines, and transactions that
-//! run all statements by one function.
+//! Helpers that SQL backends share to execute statements: the requested kind of output, deadlines, and transactions
+//! that run every statement through one function.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 
 use super::{Executed, Rows, SqlError, SqlTransaction, SqlValue};
 
-/// The longest that a statement or a transaction takes: both hold a connection.
+/// The maximum time that a statement or a transaction takes: both hold a connection.
 pub const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The deadline of a statement or a transaction: the caller's, or [`TIME_MAX`] from now if that is earlier.
@@ -21,18 +21,18 @@ pub fn deadline_of(deadline: Option<Instant>) -> Instant {
 /// The output that the caller wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// Rows, by `query`.
+    /// The rows, for `query`.
     Rows,
-    /// The number of changed rows, by `execute`.
+    /// The number of changed rows, for `execute`.
     Changes,
 }
 
 /// The output of a statement.
 #[derive(Debug)]
 pub enum Output {
-    /// Of [`Effect::Rows`].
+    /// The output for [`Effect::Rows`].
     Rows(Rows),
-    /// Of [`Effect::Changes`].
+    /// The output for [`Effect::Changes`].
     Executed(Executed),
 }
 
@@ -54,14 +54,15 @@ impl Output {
     }
 }
 
-/// Why a transaction has ended without its caller, shared by the handle and what ends it. The first reason counts.
+/// The reason why a transaction ended without a request from its caller. The caller's handle shares this value with the
+/// code that ends the transaction. Only the first reason is kept.
 #[derive(Debug, Clone, Default)]
 pub struct EndReason(Arc<OnceLock<&'static str>>);
 
 impl EndReason {
-    /// Its deadline passed.
+    /// The transaction's deadline passed.
     pub const TIME_UP: &'static str = "its time was up";
-    /// A statement failed, after which the server takes no others.
+    /// A statement failed, and the server accepts no further statements in the transaction.
     pub const FAILED: &'static str = "a statement failed";
     /// The caller dropped the future of a statement.
     pub const LEFT: &'static str = "a statement's caller left";
@@ -71,7 +72,7 @@ impl EndReason {
         self.0.get_or_init(|| reason);
     }
 
-    /// Whether it has ended for a known reason.
+    /// Whether the transaction has ended for a known reason.
     pub fn is_set(&self) -> bool {
         self.0.get().is_some()
     }
@@ -93,10 +94,10 @@ pub trait Execute: Send + Sized + 'static {
         effect: Effect,
     ) -> impl Future<Output = Result<Output, SqlError>> + Send;
 
-    /// Commits it.
+    /// Commits the transaction.
     fn commit(self) -> impl Future<Output = Result<(), SqlError>> + Send;
 
-    /// Rolls it back. One that was rolled back already is no error.
+    /// Rolls the transaction back. Succeeds if the transaction was already rolled back.
     fn rollback(self) -> impl Future<Output = Result<(), SqlError>> + Send;
 }
 

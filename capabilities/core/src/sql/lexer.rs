@@ -36,7 +36,7 @@ pub struct Piece<'t> {
 }
 
 impl Piece<'_> {
-    /// Whether the piece belongs to a statement, as opposed to a comment or a semicolon.
+    /// Whether the piece is part of a statement. Comments and semicolons are not.
     pub fn is_code(&self) -> bool {
         self.kind != PieceKind::Comment && self.text != ";"
     }

@@ -1,8 +1,8 @@
 //! Schema migrations: files of SQL that run once in a database.
 //!
 //! Owns the table `weft_migrations`. A file's row is inserted before the file runs and completed after it, in the same
-//! transaction. So of two hosts that try at once, one fails at the primary key before it has run anything, and a file that
-//! commits a part of itself and then fails is known to be incomplete.
+//! transaction. If two hosts try at once, one of them therefore violates the primary key before it has run anything. A
+//! file that commits a part of itself and then fails is known to be incomplete.
 //!
 //! Versions up to 0.2 skipped some files that this version reads, and ran the undo part of others. A database that such a
 //! version migrated is recognized by the space in `applied_at`, where this version writes a `T`. The files that the older
@@ -16,7 +16,7 @@ use super::{Sql, SqlError, SqlValue};
 /// The table that records which files have run.
 pub const HISTORY_TABLE: &str = "weft_migrations";
 
-/// The digest of a file that has begun.
+/// The placeholder that is stored as the digest of a file that has started but not finished.
 const INCOMPLETE: &str = "incomplete";
 
 /// The lines by which sqlx, goose, dbmate, sql-migrate and tern mark a file that can't run in a transaction.
@@ -28,7 +28,7 @@ const NO_TRANSACTION: [&str; 5] = [
     "-- migrate:up transaction:false",
 ];
 
-/// A file, between statements that record it.
+/// A migration file, together with the statements that record it in the history table.
 #[derive(Debug, Clone)]
 pub struct Script {
     /// Runs first.
@@ -37,7 +37,7 @@ pub struct Script {
     pub body: String,
     /// Runs last, without the settings that the file made.
     pub after: String,
-    /// Whether the three must be one transaction.
+    /// Whether `before`, `body` and `after` must run in one transaction.
     pub is_atomic: bool,
 }
 
@@ -77,7 +77,7 @@ pub enum MigrationError {
         "{0} is running, or has run in part: undo what it did, and delete its row in weft_migrations with `weft sql`"
     )]
     Incomplete(String),
-    /// A name would not stay text in a statement.
+    /// A file's name contains characters that are unsafe in an SQL string literal.
     #[error("{0:?} has a quote, a backslash or a control character in its name: rename it")]
     Name(String),
     /// A file was not understood.
@@ -97,7 +97,7 @@ pub struct History {
     is_of_earlier_version: bool,
 }
 
-/// What is to be done with the files of a deploy.
+/// The decision for each migration file of a deploy.
 #[derive(Debug, Default)]
 pub struct Plan<'m> {
     /// Files that have to run, in their order.
@@ -172,8 +172,8 @@ impl History {
         self.digests.contains_key(name)
     }
 
-    /// Decides which files of `all` have to run. Files that ran and are not among them are ignored, as after a rollback.
-    /// If `is_confirmed`, no file is held back.
+    /// Decides which files of `all` have to run. A file that has run but is missing from `all` is ignored, because that
+    /// is normal after a rollback. If `is_confirmed`, no file is held back.
     ///
     /// # Errors
     /// [`MigrationError`] if any of the files must not run.
@@ -232,7 +232,7 @@ impl Migration {
         empty.run(database, deadline).await.map(drop)
     }
 
-    /// Runs it, and records that. `false` if somebody else has done so meanwhile.
+    /// Runs the file and records it in the history. Returns `false` if another host has done so in the meantime.
     ///
     /// # Errors
     /// [`MigrationError`].

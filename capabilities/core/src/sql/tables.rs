@@ -17,11 +17,12 @@ pub use self::expression::{Token, calls, first_word, tokens, verb};
 pub use self::plan::{TablePlan, plan};
 use super::{RESULT_BYTES_MAX, Sql, SqlError, SqlValue};
 
-/// The most parameters of one statement that writes rows. It keeps the text far below [`super::STATEMENT_LEN_MAX`].
+/// The maximum number of parameters of one statement that writes rows. It keeps the text far below
+/// [`super::STATEMENT_LEN_MAX`].
 const PARAMS_LEN: usize = 4_000;
-/// The most rows that one statement deletes.
+/// The maximum number of rows that one statement deletes.
 const DELETE_LEN: usize = 100;
-/// The most bytes of values in one statement that writes rows.
+/// The maximum number of bytes of values in one statement that writes rows.
 const WRITE_BYTES: usize = 2 << 20;
 
 /// An SQL dialect.
@@ -58,7 +59,7 @@ pub enum Kind {
     Boolean,
     /// Decimal numbers of any precision.
     Numeric,
-    /// A type that only its own database has.
+    /// A type that is specific to one database.
     Other,
 }
 
@@ -88,7 +89,7 @@ pub struct Table {
     pub indexes: Vec<Index>,
     /// Its foreign keys.
     pub references: Vec<Reference>,
-    /// Its check constraints, as expressions in the database's dialect.
+    /// The table's check constraints, written in the database's dialect.
     pub checks: Vec<String>,
     /// Names of its other parts: triggers, indexes on expressions.
     pub others: Vec<String>,
@@ -99,13 +100,13 @@ pub struct Table {
 pub struct Column {
     /// Its name.
     pub name: String,
-    /// Its type, as its database writes it.
+    /// The column's type, in the database's own spelling.
     pub declared: String,
     /// The kind of its values.
     pub kind: Kind,
     /// Whether it is declared `NOT NULL`.
     pub not_null: bool,
-    /// Its default value, as an expression in the database's dialect.
+    /// The expression for the column's default value, written in the database's dialect.
     pub default: Option<String>,
     /// Whether the database numbers it (`AUTOINCREMENT`, identity).
     pub auto_increment: bool,
@@ -160,7 +161,7 @@ pub struct TablePage {
 /// Why copying tables failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TablesError {
-    /// The other database can't hold the data or the schema. A retry is of no use.
+    /// The target database can't hold the data or the schema. Retrying does not help.
     #[error("{0}")]
     Refused(String),
     /// A statement failed.
@@ -230,10 +231,11 @@ pub trait SqlTables: Sql {
     /// Makes the database continue numbering after `last`.
     fn set_last_number<'a>(&'a self, table: &'a Table, last: i64) -> BoxFuture<'a, Result<(), TablesError>>;
 
-    /// The expression that reads a column. `column` is its name, qualified with that of its table.
+    /// Returns the expression that reads a column. `column` is the column's name, qualified with the table's name.
     fn reading(&self, kind: Kind, column: &str) -> String;
 
-    /// The column that identifies rows of a table without a key, and the first parameter as a value of its type.
+    /// Returns the column that identifies rows in a table without a key, and an expression for the first parameter with
+    /// that column's type.
     fn row_id(&self) -> (&'static str, &'static str);
 
     /// Why this database can't store a value; `None` if it can.
@@ -533,10 +535,10 @@ fn fit(table: &Table, row: &mut [SqlValue]) -> Result<(), TablesError> {
                 let number = if number == 0.0 { 0.0 } else { number };
                 Ok(SqlValue::Text(format!("{number}")))
             }
-            (Kind::Integer, _) => Err("a value that is no whole number"),
-            (Kind::Real | Kind::Numeric, _) => Err("a value that is no number"),
-            (Kind::Text | Kind::Other, _) => Err("a value that is no text"),
-            (Kind::Blob, _) => Err("a value that is no bytes"),
+            (Kind::Integer, _) => Err("a value that is not an integer"),
+            (Kind::Real | Kind::Numeric, _) => Err("a value that is not a number"),
+            (Kind::Text | Kind::Other, _) => Err("a value that is not text"),
+            (Kind::Blob, _) => Err("a value that is not a blob"),
             (Kind::Boolean, _) => Err("a value that is neither true nor false"),
         }
         .map_err(|why| {
@@ -552,7 +554,7 @@ fn fit(table: &Table, row: &mut [SqlValue]) -> Result<(), TablesError> {
 fn text(bytes: &Bytes) -> Result<SqlValue, &'static str> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Ok(SqlValue::Text(text.to_owned())),
-        Err(_) => Err("a text that is not UTF-8"),
+        Err(_) => Err("a string that is not UTF-8"),
     }
 }
 
@@ -574,8 +576,8 @@ fn too_large(table: &Table) -> TablesError {
     ))
 }
 
-/// Classifies an error of the target database: a retry may succeed, or never will. Violations of unique and foreign
-/// keys may disappear, because tables are read one after the other.
+/// Classifies an error of the target database as temporary or permanent. Violations of unique and foreign keys count as
+/// temporary, because tables are read one after the other.
 fn may_be_refused(table: &Table, error: SqlError) -> TablesError {
     use super::ConstraintKind as C;
     let is_final = match &error {
@@ -585,8 +587,8 @@ fn may_be_refused(table: &Table, error: SqlError) -> TablesError {
     };
     match is_final {
         true => TablesError::Refused(format!(
-            "the table {} can't be made or filled in the new database: {error}; make it there yourself, as its users need \
-             it, or change what is in it",
+            "the table {} can't be created or filled in the new database: {error}; create it there yourself with the \
+             schema that the app needs, or change its rows",
             table.name
         )),
         false => error.into(),

@@ -49,7 +49,7 @@ pub(super) struct Meta {
 pub(super) struct MetaOptions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) max_chunk_size: Option<u64>,
-    /// A link to another object, as other clients write it.
+    /// A link to another object, which other clients may write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) link: Option<serde_json::Value>,
 }
@@ -158,7 +158,8 @@ impl Bucket {
         })
     }
 
-    /// Writes an object's metadata if the sequence of its last one is `expected`. Returns whether it was.
+    /// Writes an object's metadata if its current metadata has the sequence `expected`. Returns whether the write
+    /// happened.
     pub(super) async fn put(
         &self,
         connection: &Connection,

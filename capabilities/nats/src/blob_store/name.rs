@@ -52,8 +52,8 @@ impl Bucket {
         }
     }
 
-    /// The container of a stream, if it is of this app, or shared. The description has its name, and the stream's own
-    /// name proves it.
+    /// Returns the container that a stream stores, if the container belongs to the given scope. The name is read from
+    /// the stream's description and verified against the stream's name.
     pub(super) fn container(
         prefix: &str,
         scope: Option<(&str, &str)>,

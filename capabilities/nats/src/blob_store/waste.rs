@@ -1,8 +1,8 @@
 //! Purges the chunks that no object uses any more.
 //!
-//! The chunks of a replaced or deleted object stay for a while, for reads that use them. Those of a cancelled write are
-//! purged when all have arrived. If a host was killed or had too many to purge, a sweep finds the rest: chunks that are
-//! a day old and that no object uses. It only considers chunks that Weft wrote.
+//! The chunks of a replaced or deleted object stay for a while, for reads that use them. The chunks of a cancelled
+//! write are purged once they have all arrived. If a host was killed or had too many to purge, a sweep finds the rest:
+//! chunks that are a day old and that no object uses. It only considers chunks that Weft wrote.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::pin::Pin;
@@ -23,29 +23,29 @@ use crate::jetstream::{self, Failure};
 use crate::link::{Connection, Link};
 use crate::listing::Listing;
 
-/// The most reports in the task's queue. Further ones are left to a sweep.
+/// The maximum number of reports in the task's queue. Further ones are left to a sweep.
 const QUEUE_LEN: usize = 1_024;
-/// The most purges that wait. Further ones are left to a sweep.
+/// The maximum number of purges that wait. Further ones are left to a sweep.
 const WAITING_MAX: usize = 16 << 10;
 /// The pause before the chunks of a cancelled write are purged: one may still be in flight without the sender knowing.
 const SETTLE: Duration = Duration::from_secs(1);
-/// The most attempts to purge while the server is unreachable, and the pause between two.
+/// The maximum number of attempts to purge while the server is unreachable, and the pause between two.
 const TRIES_MAX: u32 = 20;
 const PAUSE: Duration = Duration::from_secs(15);
-/// The most buckets that are swept: the first ones to which this host wrote.
+/// The maximum number of buckets that are swept: the first ones to which this host wrote.
 const BUCKETS_MAX: usize = 1_024;
 /// How often each bucket is swept.
 const SWEEP_EVERY: Duration = Duration::from_secs(6 * 60 * 60);
 /// Younger chunks may belong to an object that some host is still writing.
 const AGE_MIN: Duration = Duration::from_secs(24 * 60 * 60);
-/// The most objects in a bucket that is swept: the sweep holds their names in memory.
+/// The maximum number of objects in a bucket that is swept: the sweep holds their names in memory.
 const OBJECTS_MAX: usize = 500_000;
-/// The most objects whose metadata one sweep reads one by one, and the most writes that it purges.
+/// The maximum number of objects whose metadata one sweep reads one by one, and the most writes that it purges.
 const LOOKS_MAX: usize = 10_000;
-/// The longest that closing waits for the purges of cancelled writes.
+/// The maximum time that closing waits for the purges of cancelled writes.
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
 
-/// Reports unused chunks to the task. What does not fit in its queue is left to a sweep.
+/// Reports unused chunks to the purge task. If the task's queue is full, a later sweep finds the chunks.
 pub(super) struct GarbageQueue(mpsc::Sender<Report>);
 
 enum Report {
@@ -62,7 +62,7 @@ type Acknowledgement = Pin<Box<dyn Future<Output = Result<Message, RequestError>
 struct Chunks {
     bucket: Bucket,
     nuid: String,
-    /// Those of the chunks in flight.
+    /// The pending acknowledgements of the chunks in flight.
     acknowledgements: Acknowledgements,
     /// Whether a read may still use them.
     is_read: bool,
@@ -217,7 +217,7 @@ impl GarbageCollector {
         }
     }
 
-    /// Purges the chunks of cancelled writes. Those that reads on other hosts may use are left to their sweeps.
+    /// Purges the chunks of cancelled writes. Chunks that reads on other hosts may still use are left to a sweep.
     async fn finish(mut self) {
         while let Ok(report) = self.reports.try_recv() {
             self.take(report);

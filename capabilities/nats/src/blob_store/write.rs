@@ -35,11 +35,11 @@ use crate::link::Connection;
 const CHUNK_LEN: usize = 256 << 10;
 /// Bytes of a message that are reserved for its headers.
 const HEADERS_LEN: usize = 256;
-/// The most chunks of an object in flight: enough to hide the latency of the server.
+/// The maximum number of chunks of an object in flight: enough to hide the latency of the server.
 const WINDOW: usize = 4;
 /// Bytes of an object that are buffered in memory before a file is created for them.
 const MEMORY_LEN_MAX: usize = 1 << 20;
-/// The longest pause before another attempt to replace an object.
+/// The bounds of the pause before another attempt to replace an object.
 const PAUSE_MIN: Duration = Duration::from_micros(100);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
@@ -56,7 +56,7 @@ pub(super) struct Upload {
     chunks: u64,
     size: u64,
     digest: Sha256,
-    /// Those of the chunks in flight.
+    /// The pending acknowledgements of the chunks in flight.
     acknowledgements: Acknowledgements,
     /// Whether no object uses the chunks.
     is_garbage: bool,
@@ -169,7 +169,7 @@ impl Upload {
         self.write_metadata(meta.into()).await
     }
 
-    /// Writes the object's metadata, and has the chunks of its previous version purged.
+    /// Writes the object's metadata, and schedules a purge of the previous version's chunks.
     async fn write_metadata(&mut self, meta: Bytes) -> Result<(), BlobError> {
         let until = self.store.link.deadline();
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
@@ -260,7 +260,7 @@ impl Buffered {
             }
         };
         file.write_all(&self.memory).await.map_err(failed)?;
-        // Without this, only the next write would report an error of this one.
+        // Without the flush, an error of this write would only be reported by the next write.
         file.flush().await.map_err(failed)?;
         self.memory.clear();
         Ok(())

@@ -14,7 +14,7 @@ use weft_capabilities::{Bucket, KeyValueError};
 /// The last token of the subject of a tombstone.
 const GONE: &str = ".gone";
 
-/// What a subject of a bucket is for.
+/// The meaning of a subject in a bucket.
 pub(crate) enum Named {
     /// A key.
     Key(String),
@@ -67,7 +67,7 @@ impl Names {
         format!("{}>", self.prefix)
     }
 
-    /// What a subject is for, if it is of this bucket.
+    /// Parses a subject. Returns `None` if the subject does not belong to this bucket.
     pub(crate) fn read(&self, subject: &str) -> Option<Named> {
         match subject.strip_suffix(GONE) {
             Some(of) => Some(Named::Tombstone(self.key(of)?, of.to_owned())),
@@ -75,7 +75,7 @@ impl Names {
         }
     }
 
-    /// The key of a subject. `None` if it is of no key.
+    /// Returns the key that a subject stores; `None` if the subject does not represent a key.
     pub(crate) fn key(&self, subject: &str) -> Option<String> {
         decode(subject.strip_prefix(&self.prefix)?)
     }

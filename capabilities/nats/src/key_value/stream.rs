@@ -1,8 +1,8 @@
 //! The stream of a JetStream bucket.
 //!
-//! A deleted key is purged, of which consumers are not notified. So once keys are watched, a tombstone is written
-//! before, to the subject `KEY.gone`, and the server removes it after a while. The stream's setting `allow_msg_ttl`,
-//! which tombstones need, tells all hosts that keys are watched.
+//! Deleting a key purges its subject, and JetStream does not notify consumers of a purge. If keys are watched, a
+//! tombstone is therefore written first, to the subject `KEY.gone`. The server removes the tombstone after a while.
+//! Tombstones need the stream setting `allow_msg_ttl`, so that setting also tells all hosts that keys are watched.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +19,7 @@ use crate::error::Reason;
 use crate::jetstream::{self, API, EXPECTED, Failure, StreamInfo, code, nanos};
 use crate::link::Connection;
 
-/// Headers of messages that are no value, as other clients write them.
+/// The headers by which other clients mark a message that is not a value.
 const OPERATION: &str = "KV-Operation";
 const MARKER: &str = "Nats-Marker-Reason";
 
@@ -28,7 +28,7 @@ const GIVEN_BY: &str = "Nats-Stream";
 
 /// How long a tombstone is stored for a group that does not take it.
 pub(super) const MARK_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
-/// The same, in the server's format.
+/// [`MARK_AGE_MAX`] as a header for the server.
 const MARK_TTL: (&str, &str) = ("Nats-TTL", "24h");
 /// How often a host that deletes keys checks whether keys are watched.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -41,8 +41,8 @@ pub(super) fn prefix(bucket: &str) -> String {
 /// The stream of a bucket.
 pub(super) struct Stream {
     pub(super) name: String,
-    /// Whether any replica may be asked. A stale one would return old values, so this is only true if there is a single
-    /// one.
+    /// Whether reads may go to any replica. This is true only if the stream has a single replica, because a stale
+    /// replica would return old values.
     is_alone: AtomicBool,
     bytes_max: usize,
     /// Whether keys are watched.
@@ -96,7 +96,7 @@ impl Stream {
         let config = info.config;
         if config.max_msgs_per_subject < 1 || !config.subjects.contains(&subjects) {
             return Err(Reason::away(format!(
-                "the stream {name} exists, but is no bucket: name another bucket"
+                "the stream {name} exists, but is not a key-value bucket: use another bucket name"
             )));
         }
         if let Some(ttl) = bucket.ttl
@@ -239,8 +239,8 @@ impl Stream {
         jetstream::purge(connection, &self.name, subject, marked.flatten()).await
     }
 
-    /// Writes a tombstone for the key of `subject`. Returns its sequence; `None` if the stream refuses it, as it is
-    /// full.
+    /// Writes a tombstone for the key of `subject`, and returns its sequence. Returns `None` if the stream is full and
+    /// rejects the tombstone.
     async fn mark(&self, connection: &Connection, subject: &str) -> Result<Option<u64>, Failure> {
         let mut headers = HeaderMap::new();
         headers.insert(OPERATION, "DEL");
@@ -281,7 +281,7 @@ pub(super) fn has_value(headers: &HeaderMap) -> bool {
     !is(OPERATION) && !is(MARKER)
 }
 
-/// Whether a header marks its message as no value.
+/// Whether a header marks its message as something other than a value.
 fn is_marker(name: &str, value: &str) -> bool {
     name == MARKER || (name == OPERATION && value != "PUT")
 }

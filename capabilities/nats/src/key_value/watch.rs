@@ -26,17 +26,17 @@ use crate::jetstream::{Failure, hash, nanos};
 use crate::link::{Connection, Link};
 use crate::pull::Pull;
 
-/// The most watches of one store.
+/// The maximum number of watches of one store.
 pub(super) const WATCHES_MAX: usize = 256;
-/// The most changes of a member besides those in its queue: each may have 8 MiB.
+/// The maximum number of changes of a member besides those in its queue: each may have 8 MiB.
 const AHEAD_MAX: usize = 16;
-/// The most unsettled changes of a group, over all its members.
+/// The maximum number of unsettled changes of a group, over all its members.
 const UNSETTLED_MAX: usize = 1_000;
 /// How often a change is delivered before it is given up: with the pauses in between, for some two minutes.
 const DELIVERIES_MAX: u32 = 8;
 /// The acknowledgement timeout. The host extends it while a change is being handled.
 const ACK_WAIT: Duration = Duration::from_secs(30);
-/// The pause before the key of a tombstone is checked again, as its deletion may be in progress.
+/// The pause before a tombstone's key is checked again, because the key's deletion may still be in progress.
 const GONE_PAUSE: Duration = Duration::from_millis(100);
 
 impl NatsKeyValue {
@@ -97,7 +97,7 @@ impl WatchMember {
             "deliver_policy": "new",
             "ack_policy": "explicit",
             "ack_wait": nanos(ACK_WAIT),
-            // Attempts are counted here, as the server would drop the change silently.
+            // The client counts the attempts, because the server would drop the change silently.
             "max_deliver": -1,
             "max_ack_pending": UNSETTLED_MAX,
             // Tombstones are not stored for longer.
@@ -124,7 +124,7 @@ impl WatchMember {
             }
         }
         drop(watcher);
-        // For other members of the group.
+        // Return the pulled messages to the server, so that other members of the group get them.
         for acks in pull.last().await.into_iter().filter_map(|message| message.reply) {
             self.unsettled.give_up(&acks);
         }
@@ -153,7 +153,7 @@ impl WatchMember {
                 let last = self.link.within(self.link.deadline(), last).await;
                 match last {
                     Ok(last) if last.sequence == 0 => (key, None),
-                    // The key was set again, which has a notification of its own.
+                    // The key was set again, and that write has its own notification.
                     Ok(last) if last.sequence > sequence => {
                         delivery.settle("+ACK").await;
                         return None;
@@ -208,7 +208,7 @@ impl PendingDelivery {
         Ok(self.ack.send_confirmed(word).await?)
     }
 
-    /// Has the change redelivered after `delay`.
+    /// Asks for the change to be redelivered after `delay`.
     fn refuse(&mut self, delay: Duration) {
         self.is_settled = true;
         self.unsettled.refuse(&self.ack.subject, delay);

@@ -4,8 +4,8 @@
 //! durable consumer, from which its members pull ([`group`]). A delivery is settled by a confirmed acknowledgement
 //! ([`settle`]). After too many deliveries, a message is moved to a second stream, the dead letters ([`dead`]).
 //!
-//! Requests and answers use core NATS, as nobody waits for an answer after a restart. Requests have subjects of their
-//! own, to which members of a group subscribe, too.
+//! Requests and replies use core NATS, because nobody waits for a reply after a restart. Requests use separate
+//! subjects, to which the members of a group also subscribe.
 
 mod dead;
 mod group;
@@ -44,13 +44,14 @@ const REPLY_TO: &str = "Weft-Reply-To";
 pub struct StreamOptions {
     /// Its name. The stream of dead letters has the suffix `-dead`.
     pub name: String,
-    /// Subjects of the shared scope that it stores besides those of all apps.
+    /// The shared subjects that the stream stores in addition to the subjects of all apps.
     pub subjects: Vec<String>,
     /// The number of replicas.
     pub replicas: usize,
     /// Where they are stored.
     pub storage: Storage,
-    /// The most bytes in each of the two streams. A full one refuses messages; that of dead letters removes the oldest.
+    /// The size limit in bytes of each of the two streams. When full, the main stream rejects new messages, and the
+    /// dead letter stream removes its oldest messages.
     pub bytes_max: u64,
     /// How long a message is stored for a group that does not take it, and how long a group without members exists.
     pub age_max: Duration,
@@ -171,7 +172,7 @@ impl JetStreamMessaging {
         let kept = self.broker.link.within(self.broker.link.deadline(), kept).await;
         kept.map(drop).map_err(|failure| match failure {
             Failure::RequestError(RequestError::NoResponders) => MessagingError::Unavailable(format!(
-                "no stream of JetStream has `{}`: add it to the provider's subjects",
+                "no JetStream stream stores `{}`: add it to the provider's subjects",
                 message.subject
             )),
             Failure::Refused(refusal) if refusal.err_code == code::STORE_FAILED => MessagingError::Overloaded,
@@ -250,7 +251,7 @@ impl Messaging for JetStreamMessaging {
     }
 
     fn check(&self) -> BoxFuture<'_, Result<(), MessagingError>> {
-        // Creates a deleted stream again, as each new connection does.
+        // Recreate the stream if it was deleted. Each new connection does the same.
         let options = self.options.clone();
         let streams = move |connection| async move { options.find_or_create(&connection).await };
         self.broker.check(streams).boxed()

@@ -16,12 +16,13 @@ use crate::link::Connection;
 
 /// The longest wait for messages in flight when a subscription ends.
 const LAST_WAIT: Duration = Duration::from_secs(1);
-/// The most messages that are accepted then: the client's own limit for a subscription.
+/// The maximum number of messages that are still accepted when a subscription ends. This is the client's own limit for
+/// a subscription.
 const LAST_MAX: usize = 65_536;
 /// The pause after a failed attempt to subscribe.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// What to subscribe to.
+/// The target of a subscription.
 pub(super) struct SubscriptionTarget {
     pub(super) subject: String,
     pub(super) group: Option<String>,
@@ -71,7 +72,7 @@ impl ActiveSubscription {
     pub(super) async fn last(mut self) -> Vec<async_nats::Message> {
         let barrier = self.connection.barrier("_INBOX");
         drop(timeout(LAST_WAIT, barrier).await);
-        // Without tokio's cooperative budget, with which the queue would seem empty after a hundred or so.
+        // Bypass tokio's cooperative budget, which would make the queue appear empty after about a hundred messages.
         let next = || unconstrained(self.messages.next()).now_or_never().flatten();
         std::iter::from_fn(next).take(LAST_MAX).collect()
     }

@@ -1,4 +1,4 @@
-//! Converts messages to those of NATS, and back.
+//! Converts between Weft's messages and NATS messages.
 
 use std::str::FromStr as _;
 
@@ -8,8 +8,8 @@ use weft_capabilities::{Message, MessagingError, Scope};
 use crate::error::{Reason, RequestError};
 use crate::jetstream::Failure;
 
-/// The prefixes of headers that have a meaning to NATS or here. A guest must not be able to delete a stream's messages,
-/// or to have another app's taken for duplicates.
+/// The prefixes of headers that NATS or Weft interprets. A guest must not be able to delete a stream's messages, or to
+/// make the server discard another app's messages as duplicates.
 const RESERVED: [&str; 2] = ["nats-", "weft-"];
 
 pub(super) fn is_reserved(name: &str) -> bool {

@@ -106,7 +106,7 @@ async fn nuids(client: &async_nats::Client) -> Vec<String> {
     names.collect()
 }
 
-/// An object's metadata, as other NATS clients read it.
+/// Reads an object's metadata in the way that other NATS clients do.
 async fn meta(client: &async_nats::Client, object: &str) -> Value {
     let bucket = bucket(client).await;
     let question = json!({ "last_by_subj": format!("$O.{bucket}.M.{}", URL_SAFE.encode(object)) });
@@ -235,7 +235,7 @@ async fn objects_can_be_read_by_other_nats_clients() {
     assert_eq!(meta["chunks"], 4);
     let digest = format!("SHA-256={}", URL_SAFE.encode(Sha256::digest(&bytes)));
     assert_eq!(meta["digest"], json!(digest));
-    // Reads all chunks in order, as a consumer does.
+    // Read all chunks in order, like a consumer.
     let subject = format!("$O.{bucket}.C.{}", meta["nuid"].as_str().unwrap());
     let (mut read, mut next) = (Vec::new(), 1);
     loop {
@@ -508,7 +508,7 @@ async fn sweep_purges_only_leftovers_of_killed_hosts() {
     let bucket = bucket(&client).await;
     let old = |name, n| old_nuid(name, n);
     let theirs = "S4B1Q8ZXWMJ9N3FV0QDZ2K".to_owned();
-    // The chunks of an object that was never committed, and of one that was replaced.
+    // The chunks of an uncommitted object and of a replaced object.
     let left = [old("never", 1), old("again", 2)];
     let (used, renamed) = ([old("once", 3), old("again", 4)], old("before", 5));
     for nuid in left.iter().chain(&used).chain([&renamed, &theirs]) {

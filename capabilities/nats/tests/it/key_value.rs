@@ -131,7 +131,7 @@ async fn nats_watch_redelivers_changes_until_handled_even_after_a_pause() {
     assert_eq!(told, ["l", "m"]);
 }
 
-/// The number of watches was checked before they were set up, and they counted only afterwards.
+/// Regression test: the limit was checked before a watch was set up, but the watch was only counted afterwards.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrently_started_nats_watches_respect_the_limit() {
     const WATCHES_MAX: usize = 256;
@@ -491,7 +491,7 @@ async fn existing_stream_that_is_no_key_value_bucket_is_not_used() {
     ask(&bare(&server).await, "STREAM.CREATE.KV_weft", config).await;
     let error = open_at(server.url()).get(&bucket(), "k").await.unwrap_err();
     assert!(
-        matches!(&error, KeyValueError::Unavailable(text) if text.contains("no bucket")),
+        matches!(&error, KeyValueError::Unavailable(text) if text.contains("not a key-value bucket")),
         "{error:?}"
     );
 }

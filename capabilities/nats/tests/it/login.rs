@@ -127,8 +127,8 @@ async fn documented_permissions_are_sufficient_and_necessary_to_watch_keys() {
     assert!(matches!(denied, KeyValueError::AccessDenied), "{denied:?}");
 }
 
-/// Hosts open a new provider at the same moment. Those that came second got "stream name already in use", as a watch had
-/// changed the stream's settings by then.
+/// Regression test: hosts open a new provider at the same moment. The slower hosts got "stream name already in use",
+/// because a watch had already changed the stream's settings.
 #[tokio::test]
 async fn clients_that_create_a_bucket_at_the_same_time_all_use_it() {
     for _ in 0..5 {

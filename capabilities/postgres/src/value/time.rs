@@ -1,4 +1,4 @@
-//! Writes dates and times, which the server counts from 2000-01-01, as Postgres's ISO text.
+//! Formats dates and times in Postgres's ISO style. The server counts them from 2000-01-01.
 
 use std::fmt::Write as _;
 

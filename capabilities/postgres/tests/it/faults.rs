@@ -309,8 +309,9 @@ fn url_at_all(ports: &[u16]) -> String {
     format!("postgres://{user}:{password}@{}/weft", hosts.join(","))
 }
 
-/// An attempt to connect ended with its caller, who waits for a shorter time than two silent hosts take. So it never
-/// failed: the next caller began it again, and all were told that the database is busy.
+/// Regression test: an attempt to connect was cancelled when its caller gave up, which happened before two silent hosts
+/// had timed out. The attempt therefore never failed, each caller started it again, and all callers were told that the
+/// database was busy.
 #[tokio::test(flavor = "multi_thread")]
 async fn hosts_that_do_not_answer_are_unavailable_with_the_reason() {
     let server = Postgres::start();
@@ -334,7 +335,7 @@ async fn hosts_that_do_not_answer_are_unavailable_with_the_reason() {
     retry_while_unavailable(async || number(&database, "SELECT 1").await).await;
 }
 
-/// The same, where the last host answers: no caller ever got its connection.
+/// Regression test: when two silent hosts preceded a working host, every caller gave up before it got a connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_new_connection_is_used_by_the_next_caller() {
     let server = Postgres::start();
@@ -378,7 +379,7 @@ async fn requires_a_trusted_certificate() {
     assert!(matches!(error, SqlError::Unavailable { .. }), "{error:?}");
 }
 
-/// It was ignored without a word, and the connection was not encrypted.
+/// Regression test: the CA file was silently ignored, and the connection was not encrypted.
 #[tokio::test]
 async fn a_ca_file_without_tls_is_refused_for_a_new_configuration_and_does_not_stop_an_existing_one() {
     let server = Postgres::start();

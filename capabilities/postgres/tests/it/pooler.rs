@@ -10,7 +10,7 @@ use weft_servers::{PgBouncer, Postgres};
 
 use crate::{open, run};
 
-/// The last one drops the options of a login without a word.
+/// The PgBouncer configurations to test. The last one silently drops the options of a login.
 const MODES: [&str; 3] = [
     "pool_mode = session",
     "pool_mode = transaction",

@@ -1,4 +1,4 @@
-//! Whatever one user leaves on a connection, the next one does not see it.
+//! State that one user leaves on a connection must not be visible to the next user.
 
 use weft_capabilities::sql::{Sql, SqlError, SqlValue};
 use weft_postgres::{PostgresOptions, PostgresSql};
@@ -33,7 +33,7 @@ async fn ask(database: &dyn Sql, statement: &str) -> SqlValue {
     rows.rows.remove(0).remove(0)
 }
 
-/// What the next user sees: the connection's process, a table, settings, roles, channels and cursors.
+/// Returns the state that the next user sees: the connection's process, a table, settings, roles, channels and cursors.
 async fn seen(database: &dyn Sql) -> Vec<SqlValue> {
     let mut seen = Vec::new();
     for statement in [

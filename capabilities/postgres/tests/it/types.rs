@@ -238,8 +238,8 @@ fn numbers_and_times_are_formatted_as_the_server_formats_them() {
         ];
         let values = runtime.block_on(one(&database, statement, params)).unwrap();
         for (at, pair) in values.chunks(2).enumerate() {
-            // Some numbers have two texts that are read as that number, and either may be written. The server does not
-            // use one at the very bound of what is rounded to the number, and writes a digit more there.
+            // Some numbers have two decimal forms that parse to the same value, and either is correct. The server
+            // avoids a form that lies exactly on the rounding boundary, and writes one more digit instead.
             match (at, &pair[0], &pair[1]) {
                 (0, SqlValue::Text(ours), SqlValue::Text(servers)) => {
                     prop_assert_eq!(double(ours), double(servers))

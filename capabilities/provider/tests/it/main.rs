@@ -16,7 +16,7 @@ use weft_lattice::transport::nats::{Auth, NatsSettings, NatsTransport, Role};
 use weft_remote::{Remote, RemoteKeyValue};
 use weft_servers::Nats;
 
-/// The most stores that a conformance suite opens.
+/// The maximum number of stores that a conformance suite opens.
 const STORES: usize = 16;
 
 fn name(n: usize) -> String {

@@ -1,8 +1,8 @@
-//! A program that was written for the first release (73a01f6), and uses all that the crate had then: its own items, and
-//! the traits, values and errors of the backends that it serves.
+//! A program that was written for the first release (73a01f6). It uses the whole API of that release: the crate's own
+//! items, and the traits, values and errors of the backends that it serves.
 //!
-//! If this file does not compile, neither do the programs of users: change the code, not this file. New items need no
-//! line here. Changes of keys and copies of tables are left out, as hosts request neither of an external provider.
+//! If this file does not compile, users' programs do not compile either: fix the API, not this file. New items need no
+//! line here. Key watches and table copies are left out, because hosts request neither from an external provider.
 
 use std::error::Error;
 use std::ops::Range;
@@ -111,7 +111,7 @@ async fn run(settings: Settings, backend: Backend) -> Result<bool, ServeError> {
     Ok(running.stop(Duration::from_secs(10)).await)
 }
 
-/// Matches all variants, as programs may: another one breaks them too.
+/// Matches every variant without a wildcard. Users' programs may do the same, so a new variant would break them.
 fn subject_of(error: ServeError) -> String {
     match error {
         ServeError::Name(name) => name,
@@ -474,7 +474,7 @@ fn blob_errors() -> Vec<BlobError> {
     ]
 }
 
-/// What backends read of their arguments, and what they return.
+/// Uses the accessors of the arguments that backends receive, and constructs the values that backends return.
 fn values() {
     let bucket = Bucket::scoped("default", "shop", "carts");
     let prefix: Result<&str, KeyValueError> = bucket.prefix();

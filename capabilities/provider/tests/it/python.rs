@@ -71,7 +71,7 @@ async fn python_provider_passes_the_conformance_suite_with_minimal_nats_permissi
     Host::join(&nats).await.conforms().await;
 }
 
-/// Calls the example without a server, by a clock that the test sets.
+/// A script that calls the example without a server, with a clock that the test controls.
 const DUPLICATES: &str = r#"
 import time
 import cbor2
@@ -97,7 +97,8 @@ now = 61.0
 assert runs(b"d", 1_000) and served.seen == {b"d" * 16}, "ids are kept for ever"
 "#;
 
-/// The example forgot each id after 11 s, though callers may wait for longer: a duplicate that came later ran again.
+/// Regression test: the example forgot each id after 11 s, although callers may wait longer, so a late duplicate ran
+/// again.
 #[test]
 fn python_provider_drops_duplicate_requests_within_their_ttl() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");

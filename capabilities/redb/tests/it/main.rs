@@ -1,4 +1,4 @@
-//! The backend on a file, as a host uses it.
+//! Tests of the backend on a real file, which is how a host uses it.
 #![cfg(test)]
 
 mod buckets;

@@ -84,7 +84,7 @@ async fn endless(listener: TcpListener) {
     }
 }
 
-/// Each `SCAN` had a time limit, but the listing as a whole had none.
+/// Regression test: each `SCAN` had a time limit, but the listing as a whole had none.
 #[tokio::test]
 async fn endless_redis_scan_ends_with_an_error() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

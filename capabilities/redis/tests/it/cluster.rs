@@ -36,7 +36,7 @@ fn has(server: &Redis, bucket: &Bucket) -> bool {
     server.cli(&["exists", &stored(bucket)]).trim() == "1"
 }
 
-/// The check of the connection asked all nodes, and so did each new connection of those in `url`.
+/// Regression test: the health check contacted every node, and so did each new connection to the nodes in `url`.
 #[tokio::test(flavor = "multi_thread")]
 async fn hung_node_takes_only_its_own_buckets_until_its_replica_takes_over() {
     let servers = Redis::start_cluster_with(1);

@@ -137,7 +137,7 @@ async fn redis_watch_keeps_existing_notifications_and_ends_with_its_connection()
     );
 }
 
-/// The number of watches was checked before they were set up, and they counted only afterwards.
+/// Regression test: the limit was checked before a watch was set up, but the watch was only counted afterwards.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrently_started_redis_watches_respect_the_limit() {
     const WATCHES_MAX: usize = 64;
@@ -367,7 +367,7 @@ fn connections(server: &Redis) -> usize {
         .count()
 }
 
-/// Another runtime of this process, as a host has one for each core.
+/// Another runtime in this process. A host has one runtime for each core.
 struct Other(Option<Runtime>);
 
 impl Other {
@@ -486,7 +486,7 @@ async fn error_for_an_invalid_redis_url_does_not_print_it() {
     ));
 }
 
-/// It was ignored without a word, and the connection was not encrypted.
+/// Regression test: the CA file was silently ignored, and the connection was not encrypted.
 #[tokio::test]
 async fn a_ca_file_without_tls_is_refused_for_a_new_configuration_and_does_not_stop_an_existing_one() {
     let server = Redis::start();

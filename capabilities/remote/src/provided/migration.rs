@@ -1,4 +1,4 @@
-//! The functions of `weft:host/migration`: what a store has, for the host that copies it.
+//! The functions of `weft:host/migration`, which list a store's contents for the host that copies the store.
 
 use weft_capabilities::{BlobStore, KeyValue};
 use weft_lattice::envelope::Failure;

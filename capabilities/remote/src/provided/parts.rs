@@ -9,7 +9,8 @@ use crate::cbor::encode;
 use crate::shape::{Handle, PartsError};
 use crate::{PARTS, PARTS_LEN_MAX};
 
-/// The most bytes that `run` adds to the results of a function: an array, a case, the head of a byte string.
+/// The maximum number of bytes that `run` adds to the results of a function: an array, a case, the head of a byte
+/// string.
 const WRAPPING_LEN: usize = 16;
 
 pub(super) async fn run(shared: &Shared, called: &Called<'_>) -> Result<Vec<u8>, Failure> {

@@ -18,13 +18,13 @@ use super::blob_store::Reading;
 use crate::PARTS_LEN_MAX;
 use crate::shape::PartsError;
 
-/// The most sessions: more than a backend has connections.
+/// The maximum number of sessions: more than a backend has connections.
 const KEPT_MAX: usize = 1_024;
 
-/// The most objects in transfer. Each may hold a megabyte and an open file.
+/// The maximum number of objects in transfer. Each may hold a megabyte and an open file.
 const OBJECTS_MAX: usize = 128;
 
-/// The most bytes for all transfers in parts: three of the longest.
+/// The total size limit for all transfers in parts, which allows three transfers of the maximum size.
 const KEPT_BYTES_MAX: usize = 3 * PARTS_LEN_MAX;
 
 pub(super) type Id = [u8; 16];
@@ -159,7 +159,8 @@ impl Table {
         Some(what)
     }
 
-    /// The caller drops the removed sessions outside the lock: a rollback may take a moment.
+    /// Removes and returns the sessions that match. The caller drops them outside the lock, because a rollback may be
+    /// slow.
     fn remove_if(&mut self, mut goes: impl FnMut(&Entry) -> bool) -> Vec<Entry> {
         let gone: Vec<Entry> = self
             .entries

@@ -14,8 +14,8 @@ use crate::cbor::encode;
 use crate::shape::{Batch, Changed, Handle};
 use crate::{NEXT_WAIT, WATCH};
 
-/// The most changes in one reply, and the size in bytes after which no more are added. Most replies then fit in a
-/// message.
+/// The maximum number of changes in one reply, and the size in bytes after which no more are added. Most replies then
+/// fit in a message.
 const CHANGES_PER_REPLY_MAX: usize = 256;
 const BYTES_PER_REPLY_MAX: usize = 256 << 10;
 

@@ -8,7 +8,7 @@ use weft_capabilities::{BlobError, Container, ContainerInfo, Object, ObjectInfo,
 use super::{Bound, Limit, RemoteError, size, word};
 use crate::cbor::{Read, Reader, Unreadable, Write, Writer, put_case, record};
 
-/// The texts that backends use for a limit or an invalid name. Unknown ones are decoded as the last entry.
+/// The strings that backends use to name a limit or an invalid name. An unknown string is decoded as the last entry.
 const WHATS: &[&str] = &[
     "chunk",
     "object",

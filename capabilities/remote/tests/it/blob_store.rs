@@ -152,7 +152,7 @@ async fn remote_write_stays_with_the_host_run_that_began_it() {
     for _ in 0..3 {
         writer.write(vec![1; CHUNK_LEN_MAX].into()).await.unwrap();
     }
-    // New calls go elsewhere, but not those of the open session.
+    // New calls go elsewhere, but calls in the open session do not.
     shelf.way.set_unavailable("it moved");
     writer.write(vec![1; CHUNK_LEN_MAX].into()).await.unwrap();
     writer.commit(&object("o")).await.unwrap();

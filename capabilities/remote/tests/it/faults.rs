@@ -160,7 +160,7 @@ async fn remote_transaction_stays_with_the_host_run_that_began_it() {
     let table = Table::new(Pair::in_memory().await).await;
     let mut transaction = table.remote.begin(None).await.unwrap();
     transaction.execute(INSERT, Vec::new()).await.unwrap();
-    // New calls go elsewhere, but not those of the open transaction.
+    // New calls go elsewhere, but calls in the open transaction do not.
     table.way.set_unavailable("it moved");
     transaction.execute(INSERT, Vec::new()).await.unwrap();
     transaction.commit().await.unwrap();
@@ -291,7 +291,7 @@ async fn statement_to_an_unresponsive_host_ends_at_its_deadline() {
         .execute(INSERT, Vec::new(), Some(deadline))
         .await
         .unwrap_err();
-    // It is the backend's own error, so it is certain.
+    // The backend itself reported the error, so the outcome is certain.
     assert!(
         matches!(error, SqlError::DeadlineExceeded | SqlError::Busy),
         "{error:?}"

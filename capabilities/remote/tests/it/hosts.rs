@@ -112,7 +112,7 @@ impl User {
     }
 }
 
-/// A host with providers, and one that calls them.
+/// A host that serves providers, and a host that calls them.
 pub(crate) struct Pair {
     pub(crate) owner: Owner,
     pub(crate) user: User,

@@ -1,5 +1,5 @@
-//! A full disk: a file system of a few megabytes in a mount namespace of its own; or, if the system does not allow
-//! mounts, a process with a limit on the size of files.
+//! Tests with a full disk. The disk is a file system of a few megabytes in a separate mount namespace. If the system
+//! does not allow mounts, a limit on the process's file size is used instead.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +10,7 @@ use weft_sqlite::{SqliteOptions, SqliteSql};
 
 /// The path of the disk. Only set for the process that uses it.
 const DISK: &str = "WEFT_SQLITE_FULL_TEST_DISK";
-/// Set if the size of files is limited, and not that of the disk.
+/// Set if the test limits the size of files instead of the size of the disk.
 const BOUNDED: &str = "WEFT_SQLITE_FULL_TEST_BOUNDED";
 /// The first limit on the size of files, and its increase in each round.
 const FILE_LEN: u64 = 6 << 20;
@@ -41,7 +41,7 @@ fn is_told_as_full(error: &SqlError) -> bool {
     matches!(error, SqlError::Unavailable { message } if message.contains("disk is full"))
 }
 
-/// What makes writes fail.
+/// The limit that makes writes fail.
 enum Bound {
     /// Files that fill the disk.
     Ballast(Vec<PathBuf>),

@@ -2,7 +2,8 @@
 
 use super::{Column, Dialect, Kind, Reference, Table, listed, quoted};
 
-/// Returns the statements that create `table` in the dialect `to`. Types and expressions are those of `from`.
+/// Returns the statements that create `table` in the dialect `to`. The table's types and expressions are in the dialect
+/// `from`.
 pub fn statements(table: &Table, from: Dialect, to: Dialect) -> Vec<String> {
     let is_same = from == to;
     // SQLite only numbers a column whose primary key is declared with the column itself.

@@ -59,7 +59,7 @@ pub fn first_word(text: &str) -> &str {
     &rest[..end]
 }
 
-/// What a statement does, in upper case: its first word, or the one after its `WITH` clause.
+/// Returns a statement's verb in upper case: its first word, or the first word after its `WITH` clause.
 pub fn verb(statement: &str) -> String {
     let first = first_word(statement).to_ascii_uppercase();
     if first != "WITH" {
@@ -76,7 +76,7 @@ pub fn verb(statement: &str) -> String {
     first
 }
 
-/// Whether a statement calls `function`, outside of texts and comments.
+/// Whether a statement calls `function`. String literals and comments are ignored.
 pub fn calls(statement: &str, function: &str) -> bool {
     let mut parts = statement.as_bytes().windows(function.len());
     parts.any(|part| part.eq_ignore_ascii_case(function.as_bytes()))

@@ -16,7 +16,7 @@ pub struct TablePlan {
 }
 
 /// The advice for a schema that can't be created automatically.
-const BY_HAND: &str = "make the table in the new database yourself, empty and as its users need it";
+const BY_HAND: &str = "create the empty table in the new database yourself, as the app needs it";
 
 /// Plans how the tables of `from` are copied to `to`, referenced tables first. Tables that exist there are filled, the
 /// others are created.
@@ -27,7 +27,7 @@ pub fn plan(from: &Schema, to: &Schema) -> Result<Vec<TablePlan>, String> {
     for view in &from.views {
         if !to.views.iter().any(|there| there.eq_ignore_ascii_case(view)) {
             return Err(format!(
-                "the view {view} can't be made in {} by itself: make it there yourself, or drop it",
+                "the view {view} can't be created in {} automatically: create it there yourself, or drop it",
                 to.dialect.name()
             ));
         }
@@ -70,7 +70,7 @@ fn filled(mut table: Table, there: &Table, from: Dialect, to: Dialect) -> Result
                 column.name
             ));
         };
-        // Types such as dates, which each database has in its own way, are copied as text.
+        // Types that each database represents differently, such as dates, are copied as text.
         let as_text = (column.kind == Kind::Other && other.kind == Kind::Other).then_some(Kind::Text);
         let agreed = agreed(column.kind, other.kind, from, to).or(as_text);
         column.kind = agreed.ok_or_else(|| {
@@ -99,7 +99,7 @@ fn filled(mut table: Table, there: &Table, from: Dialect, to: Dialect) -> Result
 
 /// Plans a table that must be created.
 fn made(mut table: Table, from: Dialect, to: Dialect) -> Result<Table, String> {
-    let refused = |what: String| format!("{what} can't be made in {} by itself: {BY_HAND}", to.name());
+    let refused = |what: String| format!("{what} can't be recreated in {}: {BY_HAND}", to.name());
     let name = table.name.clone();
     if let Some(other) = table.others.first() {
         return Err(refused(format!("{other} of the table {name}")));
@@ -141,7 +141,7 @@ fn made(mut table: Table, from: Dialect, to: Dialect) -> Result<Table, String> {
 fn agreed(here: Kind, there: Kind, from: Dialect, to: Dialect) -> Option<Kind> {
     use Kind as K;
     if from == to {
-        // The database reads the text that it writes. That also preserves all digits of Postgres's numbers.
+        // A database can parse its own text output. Text also preserves all digits of Postgres's numbers.
         let has_own = here == K::Other || here == K::Numeric && to == Dialect::Postgres;
         return Some(if here == there && !has_own { here } else { K::Text });
     }

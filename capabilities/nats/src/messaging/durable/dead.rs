@@ -1,4 +1,4 @@
-//! Reads dead letters, and has them delivered again.
+//! Reads and redelivers dead letters.
 
 use async_nats::{HeaderMap, HeaderName, HeaderValue};
 use futures::FutureExt as _;
@@ -14,13 +14,13 @@ use super::{DEAD, JetStreamMessaging, REPLY_TO, wire};
 use crate::jetstream::{self, Failure, Stored};
 use crate::link::Connection;
 
-/// The headers that a dead letter has besides those of its message.
+/// The headers that are added to a message when it becomes a dead letter.
 pub(super) const REASON: &str = "Weft-Reason";
 pub(super) const ATTEMPTS: &str = "Weft-Attempts";
-/// A retried one keeps this, so that other groups skip it.
+/// A retried dead letter keeps this header, so that other groups skip the message.
 pub(super) const CONSUMER: &str = "Weft-Consumer";
 
-/// A response that is no error: about a consumer, or to a deletion.
+/// A successful response to a request for consumer information or to a deletion.
 #[derive(Deserialize)]
 struct Success {
     #[serde(rename = "success", alias = "config")]
@@ -45,8 +45,8 @@ impl JetStreamMessaging {
         Ok(self.broker.link.connection().await?.0)
     }
 
-    /// The first dead letter of a subscription from `from` to `to`, with the subject of its message. Those of other groups
-    /// with the same subject take a request each.
+    /// Returns a subscription's first dead letter with an id from `from` to `to`, with the subject of the original
+    /// message. Skipping a dead letter of another group on the same subject costs one request.
     async fn find(
         &self,
         scope: &Scope,
@@ -124,7 +124,7 @@ impl DeadLetters for JetStreamMessaging {
             again.insert("Nats-Msg-Id", format!("retry-{id}-{}", stored.time));
             let moved = async {
                 let (connection, stream) = (self.connection().await?, &self.options.name);
-                // A stream discards what no consumer is there for.
+                // Check that the consumer exists, because the stream discards a message that has no consumer.
                 let info = format!("CONSUMER.INFO.{stream}.{}", header(&stored, CONSUMER));
                 let _: Success = jetstream::read(
                     &connection

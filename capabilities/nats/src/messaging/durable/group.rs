@@ -23,15 +23,15 @@ use crate::forward::{Event, Forwarder, Upkeep};
 use crate::jetstream::{Failure, hash, nanos};
 use crate::pull::Pull;
 
-/// The most messages of a member besides those in its queue: enough to hide the latency of the server.
+/// The maximum number of messages of a member besides those in its queue: enough to hide the latency of the server.
 const AHEAD_MAX: usize = 64;
-/// The most unsettled messages of a group, over all its members.
+/// The maximum number of unsettled messages of a group, over all its members.
 const UNSETTLED_MAX: usize = 10_000;
 /// How long a consumer without a group exists after its connection is lost.
 const ALONE_WAIT: Duration = Duration::from_secs(60);
 /// The pause before another attempt to pull, after the consumer or its server was lost.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// Bytes of a group's name in that of its consumer, for readability.
+/// How many bytes of a group's name are included in its consumer's name, for readability.
 const NAME_LEN_MAX: usize = 48;
 
 /// A member of a group.
@@ -42,7 +42,7 @@ pub(super) struct Group {
     pattern: String,
     consumer: Arc<str>,
     is_alone: bool,
-    /// The most messages that it has besides those in its queue.
+    /// The maximum number of messages that it has besides those in its queue.
     ahead: usize,
     unsettled: UnsettledDeliveries,
 }
@@ -100,7 +100,7 @@ impl Group {
             "deliver_policy": "new",
             "ack_policy": "explicit",
             "ack_wait": nanos(self.options.ack_wait),
-            // Attempts are counted here, as the server has no dead letters.
+            // The client counts the attempts, because the server does not support dead letters.
             "max_deliver": -1,
             "max_ack_pending": UNSETTLED_MAX,
             "inactive_threshold": nanos(if self.is_alone { ALONE_WAIT } else { self.options.age_max }),

@@ -55,7 +55,8 @@ impl PendingDelivery {
         self.ack.delivered.attempt
     }
 
-    /// Whether it is a dead letter that is retried for another group. All groups with its subject get that.
+    /// Whether the message is a dead letter that is being retried for another group. Every group on its subject
+    /// receives it.
     pub(super) fn is_for_another_group(&self) -> bool {
         let only = self
             .message
