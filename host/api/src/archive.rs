@@ -37,7 +37,7 @@ pub struct StoredRecords {
     pub more: bool,
 }
 
-/// Replaces the records of the control store with those of an archive.
+/// Replaces the records of the control store with the records from an archive.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Import {

@@ -123,7 +123,7 @@ pub struct Changed {
     pub summary: Vec<String>,
     /// The parts of the desired state that this host failed to apply. The host retries automatically.
     pub conditions: Vec<Condition>,
-    /// Side effects of the change that need attention, as text. Missing if there are none.
+    /// Warnings about side effects of the change. Missing if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// With `dry_run`: index of the app's last change, or 0 if it is not deployed. Pass it to the real deploy as

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The controllers of a lattice, as their leader sees them.
+/// The leader's view of the controllers of a lattice.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Controllers {
     /// The controllers, by name.

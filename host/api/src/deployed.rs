@@ -110,7 +110,7 @@ pub struct Actor {
     pub links: Vec<ActorLink>,
 }
 
-/// A link, as listed with its actor.
+/// A link in the description of an actor.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ActorLink {
     /// The linked import.
@@ -187,7 +187,7 @@ pub struct Subscription {
     pub subject: String,
     /// Name of the subscriber group. Each message goes to one member of the group.
     pub group: String,
-    /// Whether the subject is one that all apps on the provider share instead of the app's own.
+    /// Whether the subject is shared by all apps on the provider, instead of being private to the app.
     pub shared: bool,
     /// Whether this host receives the messages.
     pub served: bool,
@@ -206,7 +206,7 @@ pub struct Watch {
     pub bucket: String,
     /// Prefix of the watched keys; empty for all keys.
     pub keys: String,
-    /// Whether the bucket is one that all apps on the provider share instead of the app's own.
+    /// Whether the bucket is shared by all apps on the provider, instead of being private to the app.
     pub shared: bool,
     /// Whether this host watches the keys.
     pub served: bool,

@@ -59,7 +59,7 @@ pub struct Host {
     pub seen: Option<Seen>,
 }
 
-/// What `/v1/hosts` adds to a host.
+/// The fields that `/v1/hosts` adds to a host.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Seen {
     /// Only in `/v1/hosts`: the same as `host`.

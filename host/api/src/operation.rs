@@ -118,7 +118,8 @@ pub fn operations() -> Vec<Operation> {
             .query::<BackupQuery>()
             .answers::<StoredBackups>("The backups."),
         post("/v1/backups", "Starts a backup of a provider's files")
-            .about("Read the backup from `/v1/transfer/data`. A transfer that is not asked for during two minutes is cancelled.")
+            .about("Read the backup from `/v1/transfer/data`. A transfer is cancelled after two minutes without a \
+                request.")
             .takes::<BeginBackup>()
             .answers::<Transfer>("The transfer has begun."),
         post("/v1/restores", "Starts to replace the files of a provider by a backup")
@@ -128,7 +129,7 @@ pub fn operations() -> Vec<Operation> {
         get("/v1/transfer", "Returns the progress of a backup or a restore")
             .query::<TransferQuery>()
             .answers::<Transfer>("The transfer."),
-        delete("/v1/transfer", "Cancels a backup or a restore, or releases one that has ended")
+        delete("/v1/transfer", "Cancels a backup or a restore, or releases a finished transfer")
             .query::<TransferQuery>()
             .answers::<Transfer>("The transfer as it was."),
         Operation {
@@ -143,10 +144,10 @@ pub fn operations() -> Vec<Operation> {
         }
         .answers::<Transfer>("The transfer."),
         get("/v1/files", "Lists the files of providers in this host's data folder").answers::<StoreFiles>("The files."),
-        post("/v1/files/fetch", "Has this host fetch the file of a provider that moves to it")
+        post("/v1/files/fetch", "Tells this host to fetch the file of a provider that moves to it")
             .takes::<FetchFile>()
             .answers::<Transfer>("The transfer has begun."),
-        post("/v1/files/blocks", "Has this host offer the changed blocks of a provider's file")
+        post("/v1/files/blocks", "Tells this host to offer the changed blocks of a provider's file")
             .takes::<SendBlocks>()
             .answers::<Transfer>("The transfer has begun."),
         get("/v1/links", "Lists the links: what the imports of actors resolve to")
@@ -182,7 +183,7 @@ pub fn operations() -> Vec<Operation> {
         post("/v1/rollouts", "Pauses, resumes, promotes or aborts the rollout of an app")
             .takes::<ChangeRollout>()
             .answers::<Changed>("This host has applied the change."),
-        get("/v1/events", "Lists who changed what, and what the lattice did by itself")
+        get("/v1/events", "Lists events: changes by operators and automatic actions")
             .query::<EventQuery>()
             .answers::<Events>("The events."),
         get("/v1/schedules", "Lists the schedules, with their last runs and next ticks")
@@ -200,7 +201,7 @@ pub fn operations() -> Vec<Operation> {
         delete("/v1/hosts", "Forgets a host that is gone")
             .takes::<NamedHost>()
             .answers::<Changed>("The host is forgotten."),
-        get("/v1/capacity", "Says how many hosts each region needs")
+        get("/v1/capacity", "Reports how many hosts each region needs")
             .query::<CapacityQuery>()
             .answers::<Capacity>("The regions."),
         get("/v1/tokens", "Lists the named tokens")
@@ -222,12 +223,12 @@ pub fn operations() -> Vec<Operation> {
             .takes::<DeleteQuota>()
             .answers::<Changed>("The quota is deleted, and this host has applied the change."),
         get("/v1/conditions", "Lists conditions: where the actual state differs from the desired one")
-            .about("Those of the host that answers, or with `hosts` of all.")
+            .about("Lists the conditions of the responding host, or with `hosts` the conditions of all hosts.")
             .query::<ConditionQuery>()
             .answers::<Conditions>("The conditions; empty if the desired state is reached."),
         get(
             "/v1/artifacts",
-            "Lists the components on this host's disk or on those of all hosts, most recently used first",
+            "Lists the components on this host's disk or on all hosts, most recently used first",
         )
         .query::<ArtifactQuery>()
         .answers::<Artifacts>("The components."),
@@ -287,28 +288,28 @@ pub fn operations() -> Vec<Operation> {
             answers: Content::Text("application/x-ndjson"),
             response_description: "One JSON object per line: an invocation with `function`, `arguments` and `result`, or a `message`.",
             ..get("/v1/spy", "Shows invocations of an actor with their payloads as they end")
-                .about("Needs the right to see payloads, and is recorded as an event.")
+                .about("Requires the permission to see payloads, and is recorded as an event.")
                 .query::<SpyQuery>()
         },
         get("/v1/profile", "Samples the stacks of an actor's guests on all hosts for a second")
             .query::<ProfileQuery>()
             .answers::<Profile>("The samples."),
         post("/v1/stores", "Reads or changes what a provider stores for an app")
-            .about("A token needs the right `stores`. In a lattice, each request is an event.")
+            .about("A token needs the permission `stores`. In a lattice, each request is recorded as an event.")
             .takes::<StoreRequest>()
             .answers::<StoreResult>("The result."),
         post("/v1/schema", "Runs schema migrations; the leader sends it to the host that has the database")
             .takes::<MigrateSchema>()
             .answers::<MigratedSchema>("Which of them ran."),
-        post("/v1/events/access", "Records that somebody uses payloads or a store; hosts send it to the leader")
+        post("/v1/events/access", "Records an access to payloads or a store; hosts send it to the leader")
             .takes::<DataAccess>()
             .answers::<AnyObject>("The event is recorded."),
-        get("/v1/messages/dead", "Lists messages that their handlers have failed at too often")
+        get("/v1/messages/dead", "Lists dead messages, whose handler failed too often")
             .query::<DeadMessageQuery>()
             .answers::<DeadMessages>("The messages."),
         post("/v1/messages/retry", "Delivers dead messages again")
             .takes::<RetryMessages>()
-            .answers::<Retried>("The provider has the messages again."),
+            .answers::<Retried>("The messages are queued for delivery again."),
         get("/v1/diagnostics", "Checks NATS, clocks, disks, swap, builds and certificates of all hosts")
             .query::<DiagnosticsQuery>()
             .answers::<Diagnostics>("The findings."),
@@ -318,15 +319,15 @@ pub fn operations() -> Vec<Operation> {
         post("/v1/controllers/remove", "Removes a controller")
             .about("Refused if the others would have no majority.")
             .takes::<ControllerName>()
-            .answers::<Controllers>("It is removed."),
+            .answers::<Controllers>("The controller is removed."),
         post("/v1/controllers/replace", "Replaces a controller that is gone by another one")
-            .about("Both changes are one step. A repeat changes nothing.")
+            .about("The replacement is atomic, and repeating the request has no effect.")
             .takes::<ReplaceController>()
-            .answers::<Controllers>("The new one votes."),
+            .answers::<Controllers>("The new controller is a voter."),
         post("/v1/controllers/transfer", "Makes another controller the leader")
             .takes::<ControllerName>()
-            .answers::<Controllers>("The controllers after that."),
-        post("/v1/controller/restore", "Replaces the records of the control store with those of another host")
+            .answers::<Controllers>("The controllers after the transfer."),
+        post("/v1/controller/restore", "Replaces the records of the control store with another host's copy")
             .about(
                 "For a controller whose records were lost or are older than those of other hosts. The controller's own records \
                  are replaced.",
@@ -339,15 +340,16 @@ pub fn operations() -> Vec<Operation> {
             .answers::<TakenOver>("All hosts use the controller's records."),
         get("/v1/controller/records", "Returns records of the control store as they are stored, for an archive")
             .about(
-                "Each answer has some of them; `after` names the last one of the answer before. If `store` or `index` has changed \
-                 between two answers, read all again.",
+                "The result is paginated: set `after` to the last key of the previous page. If `store` or `index` \
+                 has changed between two pages, start again.",
             )
             .query::<RecordQuery>()
             .answers::<StoredRecords>("The records."),
-        post("/v1/controller/import", "Replaces the records of the control store with those of an archive")
+        post("/v1/controller/import", "Replaces the records of the control store from an archive")
             .about(
-                "Push the components before. Refused if the controller has records, or another host has some that the archive \
-                 lacks, unless `replace` is set; and while the store has several controllers. A body has at most 128 MiB.",
+                "Push the components first. Unless `replace` is set, the import is rejected if the controller has \
+                 records, or if another host has records that the archive lacks. It is always rejected while \
+                 there are several controllers. The body is limited to 128 MiB.",
             )
             .takes::<Import>()
             .answers::<Imported>("The lattice uses the records of the archive."),

@@ -12,7 +12,7 @@ pub struct Revisions {
     pub revisions: Vec<Revision>,
 }
 
-/// A revision of an app: the current one, or a replaced one that can be deployed again.
+/// A current or earlier revision of an app. An earlier revision can be deployed again.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Revision {
     /// Full name of the app.

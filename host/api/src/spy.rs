@@ -1,4 +1,4 @@
-//! Invocations with their payloads, as they happen.
+//! A live stream of invocations and their payloads.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -84,7 +84,7 @@ use crate::secret::Vault;
 use crate::shutdown::Shutdown;
 use crate::status::HostStatus;
 
-/// The description of the API, as it is served.
+/// The OpenAPI document that `/v1/openapi.json` returns.
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| weft_api::document().to_string());
 
 /// The parts of a host that the admin API reads and changes.

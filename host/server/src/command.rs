@@ -81,7 +81,7 @@ struct Processes {
 
 struct Process {
     command: CommandRecord,
-    /// The sealed secrets for its next start.
+    /// The sealed secrets for the next start of the process.
     secrets: Arc<ArcSwap<Records>>,
     stop: CancellationToken,
     status: Arc<ProcessStatus>,
@@ -161,7 +161,7 @@ impl ProcessStatus {
         details.is_crash_loop |= is_loop;
         if details.is_crash_loop {
             details.set_error(format!(
-                "its process keeps ending: {exit}; `weft logs` has its output"
+                "its process keeps exiting: {exit}; `weft logs` shows its output"
             ));
         }
     }

@@ -105,7 +105,11 @@ pub struct Config {
 
 /// All errors in a configuration, one sentence each.
 #[derive(Debug, thiserror::Error)]
-#[error("the configuration has {} fault(s):\n{}", .0.len(), .0.iter().map(|fault| format!("  - {fault}")).collect::<Vec<_>>().join("\n"))]
+#[error(
+    "the configuration has {} error(s):\n{}",
+    .0.len(),
+    .0.iter().map(|fault| format!("  - {fault}")).collect::<Vec<_>>().join("\n")
+)]
 pub struct ConfigError(pub Vec<String>);
 
 impl Config {

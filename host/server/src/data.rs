@@ -45,7 +45,8 @@ pub struct DataDir {
 #[derive(Debug, thiserror::Error)]
 pub enum DataError {
     /// The folder or a file in it can't be made, read or written.
-    #[error("failed to use the data folder {}: can't {act} {file}; check its owner and rights, or name another with --data", path.display())]
+    #[error("failed to use the data folder {}: can't {act} {file}; check its owner and permissions, or name another \
+        with --data", path.display())]
     Io {
         /// The data folder.
         path: PathBuf,
@@ -66,7 +67,8 @@ pub enum DataError {
         pid: Option<u32>,
     },
     /// It belongs to a host with another name.
-    #[error("the data folder {} is that of the host `{host_id}`, not `{name}`; leave --name out, or name another folder with --data", path.display())]
+    #[error("the data folder {} belongs to the host `{host_id}`, not `{name}`; leave --name out, or name another \
+        folder with --data", path.display())]
     Name {
         /// The data folder.
         path: PathBuf,

@@ -231,8 +231,8 @@ impl Deployer {
                 change = rollout::begin(current, (manifest, &digests), change, options.paused, (by, &at));
             } else if options.paused && !change.is_empty() {
                 return Err(DeployError::refused(
-                    "this would take effect at once, as only changed actors and links of a deployed app are rolled out: \
-                     deploy it without --paused",
+                    "this change would take effect at once, because only changed actors and links of a deployed app \
+                     are rolled out: deploy it without --paused",
                 ));
             } else {
                 if change.is_empty() {
@@ -584,8 +584,8 @@ impl Deployer {
             {
                 faults.push(provider.backend.span, || {
                     FaultKind::Found(format!(
-                        "the data of {name} is being migrated to {}: wait for its end, which `weft get providers` shows, \
-                         or cancel it with `weft provider cancel {name}`",
+                        "the data of {name} is being migrated to {}: wait for the migration to finish \
+                         (see `weft get providers`), or cancel it with `weft provider cancel {name}`",
                         migration.to.backend
                     ))
                 });

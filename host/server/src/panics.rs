@@ -41,7 +41,7 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
         thread = thread.name().unwrap_or_default(),
         place = panic.location().map(ToString::to_string),
         backtrace,
-        "panicked, which is a defect of weft: {}",
+        "panicked, which is a bug in weft: {}",
         panic.payload_as_str().unwrap_or("without a message")
     );
 }

@@ -29,7 +29,7 @@ pub(crate) enum SecretError {
     #[error("{0} is not set in this host's environment")]
     Env(String),
     /// No folder was configured.
-    #[error("this host has no folder of secrets: name one by --secret-files")]
+    #[error("this host has no folder of secrets: specify one with --secret-files")]
     NoFolder,
     /// The file is outside of the folder.
     #[error("{0} is outside of the folder of secrets")]
@@ -37,7 +37,7 @@ pub(crate) enum SecretError {
     /// The file can't be read, or is too long.
     #[error("failed to read {path} in the folder of secrets")]
     File {
-        /// The path, as it was requested.
+        /// The requested path.
         path: String,
         /// The cause.
         #[source]
@@ -47,7 +47,7 @@ pub(crate) enum SecretError {
     #[error(transparent)]
     TooLong(#[from] TooLong),
     /// The value is sealed: [`Vault::open_record`] opens it.
-    #[error("it is not read here")]
+    #[error("a sealed secret can't be read from the environment or a file")]
     Sealed,
 }
 
@@ -70,7 +70,8 @@ impl Vault {
                 let keys = Keyring::add(&key_file)?;
                 tracing::info!(
                     file = %key_file.display(),
-                    "created the root key of this host's secrets: back up the file, as without it no secret can be read"
+                    "created the root key of this host's secrets: back up the file, because no secret can be read \
+                     without it"
                 );
                 keys
             }
@@ -180,7 +181,7 @@ fn read_below(folder: &Path, path: &str) -> Result<Secret, SecretError> {
     if !file.metadata().map_err(failed)?.is_file() {
         return Err(failed(io::Error::new(
             io::ErrorKind::InvalidInput,
-            "it is no file",
+            "it is not a regular file",
         )));
     }
     Secret::read(File::open(file).map_err(failed)?).map_err(failed)

@@ -14,7 +14,7 @@ use crate::ingress::listener::Ingress;
 use crate::mesh::Mesh;
 use crate::utilization::Utilization;
 
-/// The state of this host, as the monitor and the admin API report it.
+/// The state of this host that the monitor and the admin API report.
 pub struct HostStatus {
     /// The host's name in its lattice.
     pub(crate) host_id: String,

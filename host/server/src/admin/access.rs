@@ -138,8 +138,8 @@ impl Guard {
             .get(AUTHORIZATION)
             .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         self.identify(given).await.ok_or_else(|| {
-            let detail = "the token is missing, wrong or revoked: expected `Authorization: Bearer` with one of \
-                          `weft token create`, or the one in the data folder's admin.token";
+            let detail = "the token is missing, wrong or revoked: expected `Authorization: Bearer` with a token from \
+                          `weft token create` or from admin.token in the data folder";
             Problem::new(StatusCode::UNAUTHORIZED, "token", detail)
         })
     }

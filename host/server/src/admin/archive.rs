@@ -76,7 +76,7 @@ fn record_of(entry: &Entry) -> StoredRecord {
 /// Returns a message for the operator if the records cannot have come from a valid control store.
 pub fn entries_of(store: &str, index: u64, records: &[StoredRecord]) -> Result<Vec<Entry>, String> {
     if !(1..=KEY_LEN_MAX).contains(&store.len()) || !(1..=INDEX_MAX).contains(&index) {
-        return Err("no control store has this id and this index".to_owned());
+        return Err("the store id or the index of the archive is invalid".to_owned());
     }
     let mut entries: Vec<Entry> = Vec::with_capacity(records.len());
     for (at, record) in records.iter().enumerate() {
@@ -98,7 +98,7 @@ pub fn entries_of(store: &str, index: u64, records: &[StoredRecord]) -> Result<V
             return wrong("it was written after the records were read");
         }
         if entries.last().is_some_and(|last| last.key >= record.key) {
-            return wrong("its key does not come after that of the record before it");
+            return wrong("its key is a duplicate or out of order");
         }
         entries.push(Entry {
             key: record.key.clone(),
@@ -109,7 +109,7 @@ pub fn entries_of(store: &str, index: u64, records: &[StoredRecord]) -> Result<V
     Ok(entries)
 }
 
-/// Returns the records after a key, as they are stored.
+/// Returns a page of raw records, starting after the key `after`.
 pub(super) async fn records(
     State(admin): State<Admin>,
     Checked(Query(RecordQuery { after })): Checked<Query<RecordQuery>>,
@@ -192,7 +192,7 @@ async fn fetch(admin: &Admin, digest: Digest) -> Result<(), Problem> {
     }
 }
 
-/// Replaces the records of the control store with those of an archive.
+/// Replaces the records of the control store with the records from an archive.
 pub(super) async fn import(
     State(admin): State<Admin>,
     sender: Sender,
@@ -226,7 +226,7 @@ pub(super) async fn import(
             let taken = store.take_over(TakeOver { entries, ..wanted }).await;
             let index = taken.map_err(|error| Problem::of_change(&DeployError::Commit(error), ""))?;
             let (by, from) = (sender.as_str(), import.store);
-            tracing::warn!(by, from, records, replaced, %index, "replaced the control store's records with those of an archive");
+            tracing::warn!(by, from, records, replaced, %index, "replaced the control store's records from an archive");
             index
         }
     };
@@ -277,7 +277,8 @@ fn missing_keys(vault: &Vault, entries: &[Entry]) -> Vec<MissingKey> {
 async fn store_of(admin: &Admin) -> Result<(&Mesh, &Store), Problem> {
     let refused = |code, detail: String| Err(Problem::new(StatusCode::CONFLICT, code, detail));
     let Some(mesh) = admin.status.mesh.as_deref() else {
-        let detail = "this host is in no lattice: start one with `weft host --controller`, and import the archive there";
+        let detail = "this host is not in a lattice: start one with `weft host --controller`, and import the archive \
+            there";
         return refused("no-lattice", detail.to_owned());
     };
     // Right after its start, a host does not know yet which others have records.
@@ -336,7 +337,7 @@ async fn plan(mesh: &Mesh, store: &Store, import: &Import) -> Result<(u64, TakeO
         let name = &host.name;
         return refused(format!(
             "{name} has records that the archive lacks (commit {} of {}), and nothing was changed: `weft controller restore \
-             --from {name}` has the controller take them, and `weft controller import --replace` drops them",
+             --from {name}` copies them to the controller, and `weft controller import --replace` drops them",
             details.applied,
             details.store_text()
         ));

@@ -70,7 +70,7 @@ async fn forward(
 ) -> Result<Response, Problem> {
     let mesh = admin.status.mesh.as_ref();
     let mesh =
-        mesh.ok_or_else(|| refused(format!("this host is in no lattice, so there is no host {host}")))?;
+        mesh.ok_or_else(|| refused(format!("this host is not in a lattice, so there is no host {host}")))?;
     if request
         .headers_mut()
         .insert(FORWARDED, HeaderValue::from_static("+"))
@@ -82,7 +82,7 @@ async fn forward(
     }
     if mesh.is_older(host, KNOWS_BACKUPS) {
         return Err(refused(format!(
-            "{host} runs a version that knows no backups: update it first"
+            "{host} runs a version that does not support backups: update it first"
         )));
     }
     let reach = reach_soon(&mesh.host(host))

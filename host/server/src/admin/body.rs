@@ -19,7 +19,7 @@ const RESERVED_MAX: u64 = 1 << 20;
 /// The whole body, if it has at most `len_max` bytes.
 pub(super) async fn read(mut body: Body, len_max: u64) -> Result<Vec<u8>, Problem> {
     let too_large = || {
-        let detail = format!("the body has more than the {len_max} bytes that this route takes");
+        let detail = format!("the request body exceeds this route's limit of {len_max} bytes");
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail)
     };
     let announced = body.size_hint().lower();
@@ -29,7 +29,7 @@ pub(super) async fn read(mut body: Body, len_max: u64) -> Result<Vec<u8>, Proble
     let mut bytes = Vec::with_capacity(usize::try_from(announced.min(RESERVED_MAX)).unwrap_or(0));
     loop {
         let frame = tokio::time::timeout(STALL_MAX, body.frame()).await.map_err(|_| {
-            let detail = format!("nothing of the body arrived for {} s", STALL_MAX.as_secs());
+            let detail = format!("the request body stalled for {} s", STALL_MAX.as_secs());
             Problem::new(StatusCode::REQUEST_TIMEOUT, "stalled", detail)
         })?;
         let Some(frame) = frame else { return Ok(bytes) };

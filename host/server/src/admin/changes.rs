@@ -29,7 +29,7 @@ use crate::desired::Desired;
 pub(super) const PUSHES_MAX: usize = 2;
 /// How long a push waits for its turn: compiling a large component takes a minute.
 const PUSH_WAIT_MAX: Duration = Duration::from_secs(120);
-/// Longest piece of a component, in bytes: one that fits into a message.
+/// Maximum size of one piece of a component in bytes, so that the piece fits into a NATS message.
 const PIECE_LEN_MAX: u64 = 1 << 20;
 /// Maximum length of a manifest's file name in bytes, because each error repeats the name.
 const FILE_LEN_MAX: usize = 255;
@@ -157,7 +157,7 @@ async fn push(
             Ok(Some(host)) => (Some(host), None),
             Ok(None) => (
                 None,
-                Some("this host is alone: no other one has the component".to_owned()),
+                Some("no second host has the component: this is the only host".to_owned()),
             ),
             Err(reason) => (None, Some(format!("no second host has the component: {reason}"))),
         },
@@ -441,7 +441,7 @@ pub(super) fn finish(
 fn log_refusal(by: &str, what: &str, problem: &Problem) {
     // Manifest errors are not logged, because they quote lines that may contain passwords. The response includes them.
     let detail = match problem.code {
-        "manifest" => "the response has the faults",
+        "manifest" => "the manifest has errors, which are listed in the response",
         _ => &problem.detail,
     };
     tracing::warn!(by, code = problem.code, detail, "{what}: refused");

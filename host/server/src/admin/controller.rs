@@ -40,7 +40,7 @@ pub(super) async fn reset(
 fn mesh_of(admin: &Admin) -> Result<&Mesh, Problem> {
     admin.refuse_when_draining()?;
     let alone = || {
-        let detail = "this host is in no lattice: there are no other hosts whose records could differ";
+        let detail = "this host is not in a lattice: there are no other hosts whose records could differ";
         Problem::new(StatusCode::CONFLICT, "no-lattice", detail)
     };
     admin.status.mesh.as_deref().ok_or_else(alone)

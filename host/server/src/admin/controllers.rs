@@ -57,7 +57,7 @@ pub(super) async fn replace(
     };
     if added.role == Role::Voter {
         let detail = format!(
-            "{} is one of the controllers that vote already: start another host with --controller, or remove {} by `weft \
+            "{} is already a voter: start another host with --controller, or remove {} with `weft \
              controller remove {}`",
             added.name, removed.name, removed.name
         );
@@ -68,7 +68,7 @@ pub(super) async fn replace(
         return Err(Problem::new(StatusCode::CONFLICT, "controllers", detail));
     }
     if added.is_learning() {
-        let detail = format!("{} still reads the records: try again in a moment", added.name);
+        let detail = format!("{} is still catching up: try again in a moment", added.name);
         return Err(Problem::new(StatusCode::CONFLICT, "controllers", detail));
     }
     refuse_without_majority(&status, removed, usize::from(added.role == Role::Learner))?;
@@ -84,7 +84,7 @@ pub(super) async fn transfer(
     let (mesh, status) = status_of(&admin)?;
     let next = find(&status, &request.name)?;
     if next.role == Role::Learner || next.is_active == Some(false) {
-        let detail = format!("{} can't lead: it has to vote, and be reached", next.name);
+        let detail = format!("{} can't become the leader: it must be a reachable voter", next.name);
         return Err(Problem::new(StatusCode::CONFLICT, "controllers", detail));
     }
     let store = mesh.controllers().store().ok_or_else(no_controller)?;
@@ -92,7 +92,7 @@ pub(super) async fn transfer(
     tracing::info!(
         by = sender.as_str(),
         to = next.name,
-        "handing over the lead of the controllers"
+        "transferring leadership to another controller"
     );
     let mut status = store.status();
     let led = status.wait_for(|status| status.leader == Some(next.id));
@@ -101,13 +101,13 @@ pub(super) async fn transfer(
 }
 
 fn no_controller() -> Problem {
-    let detail = "this host is no controller, and none can be reached";
+    let detail = "this host is not a controller, and no controller can be reached";
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-controller", detail)
 }
 
 fn status_of(admin: &Admin) -> Result<(&Mesh, Status), Problem> {
     let alone = || {
-        let detail = "this host is in no lattice: it has its records for itself";
+        let detail = "this host is not in a lattice, so there are no controllers";
         Problem::new(StatusCode::CONFLICT, "no-lattice", detail)
     };
     let mesh = admin.status.mesh.as_deref().ok_or_else(alone)?;
@@ -159,7 +159,8 @@ fn refuse_without_majority(status: &Status, removed: &Member, added: usize) -> R
     let detail = match left {
         0 => format!("{} is the only voter: add another controller first", removed.name),
         _ => format!(
-            "without {} only {active} of {left} voters could be reached, which is no majority: start the others first",
+            "without {} only {active} of {left} voters could be reached, so there would be no majority: start the \
+             others first",
             removed.name
         ),
     };
@@ -170,7 +171,7 @@ async fn change(admin: &Admin, sender: &Sender, removed: &[NodeId], added: &[Nod
     let (mesh, status) = status_of(admin)?;
     let store = mesh.controllers().store().ok_or_else(no_controller)?;
     if removed.iter().any(|node| status.node == Some(*node)) {
-        let detail = "this controller leads: `weft controller transfer NAME` first, then repeat this";
+        let detail = "this controller is the leader: run `weft controller transfer NAME` first, then try again";
         return Err(Problem::new(StatusCode::CONFLICT, "controllers", detail));
     }
     if !store.replace(removed, added).await {

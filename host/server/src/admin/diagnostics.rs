@@ -45,8 +45,8 @@ pub(super) async fn read(
         for answer in asked.buffered(HOSTS_AT_ONCE).collect::<Vec<_>>().await {
             let silent = (
                 "host",
-                "not checked, as no answer came".to_owned(),
-                "see `weft get hosts`; if it is there, update it",
+                "not checked, because the host did not respond".to_owned(),
+                "see `weft get hosts`; if the host is running, upgrade it",
             );
             match answer {
                 Ok(facts) => hosts.push(facts),
@@ -55,12 +55,12 @@ pub(super) async fn read(
         }
         let builds = Some(mesh.monitor().builds()).filter(|builds| builds.len() > 1);
         for ((level, version), names) in builds.into_iter().flatten() {
-            let problem = format!("builds are mixed: this one is {version} with feature level {level}");
+            let problem = format!("builds are mixed: these hosts run {version} with feature level {level}");
             found.insert(
                 (
                     "builds",
                     problem,
-                    "finish the upgrade, as new features wait for the oldest host",
+                    "finish the upgrade, because new features stay disabled until all hosts support them",
                 ),
                 names,
             );
@@ -123,8 +123,8 @@ fn check(facts: &HostFacts, reference: &str) -> Vec<Found> {
             .checked_sub(facts.time_ms.unsigned_abs() / 1_000)
             .map(|seconds| seconds / 86_400)
         {
-            None => format!("the certificate of {name} has ended"),
-            Some(days @ ..CERTIFICATE_MIN_DAYS) => format!("the certificate of {name} ends in {days} days"),
+            None => format!("the certificate of {name} has expired"),
+            Some(days @ ..CERTIFICATE_MIN_DAYS) => format!("the certificate of {name} expires in {days} days"),
             Some(_) => continue,
         };
         found.push((
@@ -168,7 +168,7 @@ fn check_nats(nats: &NatsFacts) -> Vec<Found> {
         ),
         (
             *slow_consumers > 0,
-            format!("messages were dropped {slow_consumers} times, as they were read too slowly"),
+            format!("messages were dropped {slow_consumers} times, because the host read them too slowly"),
             "add hosts or processors",
         ),
         (
@@ -203,8 +203,8 @@ mod tests {
             ("/clock_skew_ms", json!(-2_500), "-2.5 s from that of h1"),
             ("/disk_available_bytes", json!(149), "14 %"),
             ("/may_swap", json!(true), "swapped"),
-            ("/certificates/shop", json!(4 * 86_400), "ends in 3 days"),
-            ("/certificates/shop", json!(1), "has ended"),
+            ("/certificates/shop", json!(4 * 86_400), "expires in 3 days"),
+            ("/certificates/shop", json!(1), "has expired"),
             ("/nats/version", json!("2.9.10"), "2.9.10"),
             ("/nats/max_payload", json!(65_536), "65536"),
             ("/nats/servers_heard", json!(2), "2 of 3"),

@@ -68,7 +68,7 @@ pub(super) async fn capacity(
     let regions =
         crate::capacity::of_regions(&admin.status, &admin.services.deployer.progress().desired, target)
             .ok_or_else(|| {
-                let detail = "this host does not see the others: try again, or ask another one";
+                let detail = "this host cannot see the other hosts: try again, or ask another host";
                 Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
             })?;
     Ok(Json(Capacity {

@@ -176,7 +176,7 @@ fn find<'a>(
             offered.join(", ")
         };
         return Err(unknown(format!(
-            "it exports no {interface}; it exports {offered}"
+            "the actor exports no {interface}; it exports {offered}"
         )));
     }
     let near = Suggestion::of(function, functions.iter().copied()).to_string();
@@ -200,7 +200,7 @@ async fn export(
         Ok(loaded) => loaded.map_err(|error| unavailable(error.to_string()))?,
         Err(_) => {
             return Err(unavailable(
-                "its component is still being loaded: try again".to_owned(),
+                "the actor's component is still being loaded: try again".to_owned(),
             ));
         }
     };
@@ -225,7 +225,7 @@ fn arguments(export: &ComponentFunc, function: &str, text: &str) -> Result<Vec<V
     let text = text.trim();
     let bare = format!("f({text})");
     let parsed = if text.starts_with('(') && text.ends_with(')') {
-        // Either all arguments, or a single one that is a tuple.
+        // The parentheses enclose either the whole argument list or a single tuple argument.
         parse(&format!("f{text}"), &types).or_else(|error| parse(&bare, &types).map_err(|_| error))
     } else {
         parse(&bare, &types)
@@ -234,7 +234,7 @@ fn arguments(export: &ComponentFunc, function: &str, text: &str) -> Result<Vec<V
         let expected = Signature::from(export).to_string();
         refused(
             "arguments",
-            format!("the arguments don't fit `{function}`: {error}; it is {expected}"),
+            format!("the arguments don't fit `{function}`: {error}; its signature is {expected}"),
         )
     })
 }

@@ -130,7 +130,7 @@ fn known(mesh: &Arc<Mesh>, host: &str) -> Result<HostName, Problem> {
 }
 
 fn unknown(host: &str) -> Problem {
-    let detail = format!("there is no host `{host}`: `weft get hosts` lists those of this lattice");
+    let detail = format!("there is no host `{host}`: `weft get hosts` lists the hosts of this lattice");
     Problem::new(StatusCode::NOT_FOUND, "unknown-name", detail)
 }
 

@@ -98,7 +98,7 @@ pub(super) async fn list(
             Problem::new(
                 StatusCode::BAD_REQUEST,
                 "request",
-                "payloads are shown of one actor: name it",
+                "payloads can only be shown for one actor: specify the actor",
             )
         };
         rights
@@ -183,7 +183,7 @@ pub(super) async fn retry(
     }
     ended.map_err(|error| {
         let detail = format!(
-            "{error}; {} were retried, and the others are still there",
+            "{error}; {} were retried, and the others are still dead messages",
             retried.len()
         );
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)

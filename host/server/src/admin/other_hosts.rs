@@ -60,7 +60,7 @@ pub(super) async fn gather<T: DeserializeOwned>(
     (answers, unanswered)
 }
 
-/// The response of each other host to a `GET` of `path`; `None` for one that does not respond within `timeout`.
+/// Sends a `GET` of `path` to each other host. The result is `None` for a host that does not respond within `timeout`.
 pub(super) async fn ask<T: DeserializeOwned>(
     mesh: &Arc<Mesh>,
     (scope, sender): (&Scope, &str),

@@ -36,7 +36,7 @@ pub(super) async fn sample(
         },
     );
     let profiler = Profiler::start(actor).ok_or_else(|| {
-        let detail = format!("{PROFILERS_MAX} profilers run on this host already: end one");
+        let detail = format!("{PROFILERS_MAX} profilers are already running on this host: stop one first");
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", detail)
     })?;
     let own = async {

@@ -70,7 +70,8 @@ impl Rights {
     ) -> Result<(), Problem> {
         if !self.sees_payloads {
             return Err(denied(
-                "payloads need the rights of a host, or a token of `weft token create --payloads`".to_owned(),
+                "viewing payloads requires the permissions of a host, or a token from \
+                 `weft token create --payloads`".to_owned(),
             ));
         }
         let access = DataAccess {
@@ -102,7 +103,8 @@ pub(super) async fn report(admin: &Admin, sender: &Sender, access: &DataAccess) 
     };
     recorded.await.ok_or_else(|| {
         let detail =
-            "looking at an app's data is an event, and no controller records it: see `weft get controllers`";
+            "access to an app's data must be recorded as an event, but no controller could record it: see \
+             `weft get controllers`";
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-controller", detail)
     })
 }

@@ -67,7 +67,7 @@ async fn refuse_unless_ready(admin: &Admin, app: &AppName) -> Result<(), Problem
     else {
         return Ok(());
     };
-    let detail = format!("the new revision is not ready ({reason}): `weft rollout status {app}` follows it");
+    let detail = format!("the new revision is not ready ({reason}): `weft rollout status {app}` shows its progress");
     Err(Problem::new(StatusCode::CONFLICT, "conflict", detail))
 }
 
@@ -78,7 +78,8 @@ pub(super) fn refuse_during_rollout(admin: &Admin, app: &AppName) -> Result<(), 
         return Ok(());
     };
     let detail = format!(
-        "revision {} of {app} is being rolled out: wait for its end, or undo it with `weft rollout abort {app}`",
+        "revision {} of {app} is being rolled out: wait for the rollout to finish, or roll it back with \
+         `weft rollout abort {app}`",
         rollout.revision
     );
     Err(Problem::new(StatusCode::CONFLICT, "conflict", detail))

@@ -49,8 +49,8 @@ pub(super) async fn check(request: Request, next: Next) -> Response {
         && !is_open(request.method(), request.uri().path())
     {
         let detail = format!(
-            "this concerns the whole lattice, and the sender has rights for the namespace `{namespace}` alone: it needs the \
-             rights of a host, or a token with the role `admin`"
+            "this request concerns the whole lattice, but the sender is restricted to the namespace `{namespace}`: \
+             it requires the permissions of a host, or a token with the role `admin`"
         );
         return denied(detail).into_response();
     }
@@ -171,7 +171,7 @@ impl Scope {
     pub(super) fn allows(&self, namespace: &str) -> Result<(), Problem> {
         match self.namespace.as_deref() {
             Some(own) if own != namespace => Err(denied(format!(
-                "the sender has rights for the namespace `{own}` alone, and this is in `{namespace}`"
+                "the sender is restricted to the namespace `{own}`, but the request concerns `{namespace}`"
             ))),
             _ => Ok(()),
         }
@@ -185,7 +185,7 @@ impl Scope {
         self.allows(name.split('/').next().unwrap_or_default())?;
         match self.app.as_deref() {
             Some(own) if !name.split('/').take(2).eq(own.split('/')) => Err(denied(format!(
-                "the sender may change the app `{own}` alone, and this is `{name}`"
+                "the sender may only change the app `{own}`, but the request concerns `{name}`"
             ))),
             _ => Ok(()),
         }
@@ -217,7 +217,7 @@ impl Scope {
         }
     }
 
-    /// Completes the name `text` to one of `known`, as [`names::complete`] does, within the request's namespace.
+    /// Like [`names::complete`], but only accepts names within the request's namespace.
     ///
     /// # Errors
     /// No name matches, several do, or it is in another namespace.

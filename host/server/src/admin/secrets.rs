@@ -157,7 +157,7 @@ pub(super) async fn reseal(State(admin): State<Admin>, scope: Scope, sender: Sen
             .await;
         resealed.map_err(|error| Problem::of_change(&error, ""))
     };
-    finish(&scope, &by, "sealing anew", resealed.await)
+    finish(&scope, &by, "resealing of secrets", resealed.await)
 }
 
 fn failed(error: tokio::task::JoinError) -> Problem {

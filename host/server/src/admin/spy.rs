@@ -52,7 +52,7 @@ pub(super) async fn follow(
         rights.see_payloads(&admin, &sender, &actor, "calls").await?;
     }
     let spy = Spy::start(actor.clone(), rate).ok_or_else(|| {
-        let detail = format!("{SPIES_MAX} spies run on this host already: end one");
+        let detail = format!("{SPIES_MAX} spy sessions are already running on this host: stop one first");
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", detail)
     })?;
     let (host, redactor) = (

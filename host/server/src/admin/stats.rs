@@ -48,7 +48,7 @@ struct Sums {
     history: BTreeMap<u64, StatsSample>,
 }
 
-/// By name and target.
+/// Sums by name and target.
 type Rows = BTreeMap<(String, Option<String>), Sum>;
 
 #[derive(Default)]

@@ -82,7 +82,8 @@ pub(super) async fn operate(
         ),
     };
     if !is_allowed {
-        return Err(denied("stores need the rights of a host, or a token of `weft token create --stores`; for writes and SQL, of a deployer".to_owned()));
+        return Err(denied("access to stores requires the permissions of a host, or a token from \
+            `weft token create --stores`; writes and SQL also require the role `deployer`".to_owned()));
     }
     let progress = admin.progress(&scope);
     let app = scope.complete("app", &request.app, progress.desired.apps.keys())?;

@@ -141,7 +141,7 @@ pub(super) async fn gather(
     }))
 }
 
-/// The visible spans of this host that are `wanted`.
+/// Returns this host's spans that match `wanted` and are visible in `scope`.
 fn find(admin: &Admin, scope: &Scope, limit: usize, wanted: impl Fn(&SpanRecord) -> bool) -> Vec<Span> {
     let found = admin.services.tracer.find(limit, |span| {
         wanted(span) && scope.has_lines_of(Some(&span.actor))

@@ -128,7 +128,7 @@ impl Deployer {
         revisions.retain(|number, _| *number < current);
         let wanted = match revision {
             Some(revision) if revision == current => {
-                return refused(format!("revision {revision} of {app} is what is deployed"));
+                return refused(format!("revision {revision} of {app} is already deployed"));
             }
             Some(revision) => revision,
             None if revisions.is_empty() => return Err(missing("earlier revision")),
@@ -142,7 +142,7 @@ impl Deployer {
             ));
         }
         let parts = found.ok_or_else(|| missing(&format!("revision {wanted}")))?;
-        let text = manifest_of(parts).ok_or_else(|| missing(&format!("whole revision {wanted}")))?;
+        let text = manifest_of(parts).ok_or_else(|| missing(&format!("complete copy of revision {wanted}")))?;
         Ok(Retained {
             revision: wanted,
             manifest: parse("the retained manifest", &text).map_err(DeployError::Faults)?,

@@ -141,7 +141,7 @@ pub enum DeployError {
         by: String,
     },
     /// The app has no such revision.
-    #[error("{app} has no {revision}: `weft history {app}` lists those that it has")]
+    #[error("{app} has no {revision}: `weft history {app}` lists its revisions")]
     NoRevision {
         /// The app.
         app: AppName,

@@ -19,7 +19,7 @@ use crate::mesh::{Member, seconds_now};
 /// How long the command that places an actor waits until the host runs it. The component may come from another region.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The hosts that serve, as the planner sees them.
+/// Converts the serving hosts to the planner's input.
 pub(crate) fn hosts_to_plan(
     serving: &BTreeMap<HostName, Member>,
     desired: &Desired,
@@ -158,11 +158,12 @@ impl Deployer {
             if runs && choice.hosts.is_empty() {
                 if is_uncertain {
                     return Err(
-                        ReadError::Unavailable(format!("its leader hears no host that fits {name}")).into(),
+                        ReadError::Unavailable(format!("its leader cannot reach any host that matches the placement \
+                            of {name}")).into(),
                     );
                 }
                 let text = format!(
-                    "{name} would run nowhere, as {}: start such a host first, or change its placement",
+                    "{name} would run nowhere, because {}: start such a host first, or change its placement",
                     choice.unmet.unwrap_or_default()
                 );
                 return Err(DeployError::Faults(
@@ -296,7 +297,7 @@ impl Deployer {
             Some(mesh) if mesh.homes().is_there(host) => Ok(desired),
             Some(mesh) => Err(DeployError::refused(mesh.homes().not_there(host))),
             None => Err(DeployError::refused(
-                "this host is in no lattice: it runs every actor",
+                "this host is not in a lattice: it runs every actor",
             )),
         }
     }

@@ -26,7 +26,7 @@ impl Deployer {
     pub(crate) async fn delete_quota(&self, namespace: &str, by: &str) -> Result<Deployed, DeployError> {
         if !self.desired().await?.quotas.contains_key(namespace) {
             let none =
-                format!("the namespace `{namespace}` has no quota: `weft get quotas` lists those that have");
+                format!("the namespace `{namespace}` has no quota: `weft get quotas` lists all quotas");
             return Err(DeployError::Refused(FaultKind::Found(none)));
         }
         let mut change = Change::default();

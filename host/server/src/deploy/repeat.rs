@@ -93,7 +93,7 @@ impl Deployer {
                     return Ok(Some(Deployed {
                         index: index.0,
                         changed: true,
-                        summary: vec!["changed already, when this was sent before".to_owned()],
+                        summary: vec!["already applied by an earlier attempt of this request".to_owned()],
                         conditions,
                         warnings: Vec::new(),
                         planned: None,

@@ -35,7 +35,8 @@ pub(super) fn refuse_during_migration(desired: &Desired, app: &AppName) -> Resul
         .filter(|(name, _)| name.app_name() == *app);
     match of_app.find(|(_, migration)| migration.step < Step::Switched) {
         Some((name, _)) => Err(DeployError::refused(format!(
-            "the data of {name} is being migrated: wait for its end before a rollout, or deploy with --immediate"
+            "the data of {name} is being migrated: wait for the migration to finish before a rollout, or deploy with \
+             --immediate"
         ))),
         None => Ok(()),
     }

@@ -29,7 +29,7 @@ use crate::secret::opened::{Expanded, OpenSecrets, redacted};
 pub(crate) const TIME_MAX: Duration = Duration::from_secs(150);
 const SQLITE: &str = "sqlite";
 /// Why schema migrations do not run in a database that is being copied: the copy would miss their changes.
-const IS_BEING_COPIED: &str = "its data is being copied: wait for the end, which `weft get providers` shows";
+const IS_BEING_COPIED: &str = "its data is being copied: wait for the copy to finish (see `weft get providers`)";
 
 /// The resources that are needed to open a database.
 #[derive(Clone)]
@@ -262,7 +262,7 @@ async fn migrate(backend: &Backend, request: &MigrateSchema) -> MigratedSchema {
             .await
             .err()
             .map(|error| error_chain(&error)),
-        _ => Some("it is no database".to_owned()),
+        _ => Some("the provider is not an SQL database".to_owned()),
     };
     done
 }

@@ -400,7 +400,7 @@ mod tests {
     async fn client_below_the_minimum_rate_is_disconnected_after_a_grace_period() {
         let mut rate = rate(true, None);
         let mut sent = 0;
-        // One byte a second, as a slow-body attack sends.
+        // Send one byte a second, like a slow-body attack.
         loop {
             assert!(!wait(&mut rate, SECOND).await);
             sent += 1;

@@ -65,7 +65,7 @@ impl BusyThreads {
         })
     }
 
-    /// Makes the polls of a guest of `actor` take turns with those of all guests that compute.
+    /// Wraps a guest of `actor` so that it takes turns with all other CPU-bound guests.
     pub(crate) fn in_turn<O>(&self, guest: GuestFuture<O>, actor: &ActorInfo) -> GuestFuture<O>
     where
         O: Send + 'static,

@@ -162,7 +162,7 @@ impl Handler {
             return Err(refuse(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 "body-too-large",
-                "the request's body is larger than this actor takes",
+                "the request's body exceeds this actor's size limit",
             ));
         }
         Ok((route, info, choice))

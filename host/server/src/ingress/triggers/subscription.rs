@@ -1,4 +1,4 @@
-//! Subscriptions: messages of a provider, as calls of `handle-message`. [`handle`] handles one message.
+//! Subscriptions: calls `handle-message` for each message from a provider. [`handle`] handles one message.
 
 mod handle;
 
@@ -70,7 +70,7 @@ impl EventSource for SubscriptionSource {
                 actor = info.name.as_str(),
                 subject = self.record.subject,
                 lost = dropped,
-                "messages were dropped because more came than the actor handles"
+                "messages were dropped because they arrived faster than the actor handles them"
             );
         }
     }

@@ -138,7 +138,7 @@ impl EventSource for WatchSource {
                 provider = self.record.provider.as_str(),
                 bucket = self.record.bucket,
                 lost = dropped,
-                "changes of keys were dropped because more came than the actor handles"
+                "changes of keys were dropped because they arrived faster than the actor handles them"
             );
         }
     }
