@@ -155,7 +155,8 @@ pub(in crate::admin) fn check_homes_agree(
             return Err(format!(
                 "{host} serves the data of {name}, but the controller's records say that it is on {home}, and nothing was \
                  changed: `weft controller restore --from {host}` copies that host's records to the controller. \
-                 To keep the controller's records and the data on {host}, first run `weft provider move {name} --to {host} --no-copy --force`. \
+                 To keep the controller's records and the data on {host}, first run \
+                 `weft provider move {name} --to {host} --no-copy --force`. \
                  If the data on {home} is the right one, stop {host} during the reset"
             ));
         }
