@@ -1,4 +1,4 @@
-//! The commands, each in a file of its own, grouped by purpose.
+//! The commands, one per file, grouped by purpose.
 
 pub(crate) mod deploy;
 pub(crate) mod develop;

@@ -1,4 +1,4 @@
-//! Why a command failed, and the exit code that tells scripts so.
+//! The error of a failed command, and the exit codes that report it to scripts.
 
 use std::error::Error;
 use std::path::Path;
@@ -14,11 +14,11 @@ use weft_runtime::component::ComponentError;
 pub(crate) enum Exit {
     /// Success.
     Ok = 0,
-    /// Failure for a reason without a code of its own.
+    /// A failure that no other code describes.
     Failed = 1,
     /// The command line or the configuration is invalid.
     Usage = 2,
-    /// A component, manifest, link, name or other input is refused.
+    /// A component, manifest, link, name or other input was rejected.
     Input = 3,
     /// A local resource is not available: a port, the data folder, an address.
     Environment = 4,
@@ -41,7 +41,7 @@ impl Failure {
         }
     }
 
-    /// For an `act` on a local file, such as "write".
+    /// Returns a function that converts an I/O error on `path`. `act` is the verb for the message, such as "write".
     pub(crate) fn io(act: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
         move |error| {
             Self::text(

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use clap::Command;
 use clap::builder::StyledStr;
 
-/// The widest line of the help.
+/// The maximum width of the help, in columns.
 pub(crate) const WIDTH_MAX: usize = 100;
 
 /// The headings, and the commands under each of them.
@@ -81,7 +81,8 @@ pub(crate) fn template(cli: &Command) -> StyledStr {
             Command::new(command.get_name().to_owned())
                 .about(command.get_about().cloned().unwrap_or_default())
         });
-        // clap aligns and wraps the entries, as the help of a command that has only these.
+        // Render the entries as the help of a command that has only these subcommands, so that clap aligns and wraps
+        // them.
         let list = Command::new(heading)
             .subcommands(entries)
             .disable_help_subcommand(true)

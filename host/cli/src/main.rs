@@ -307,7 +307,7 @@ fn wants_json() -> bool {
     output.is_some_and(|output| output == "json")
 }
 
-/// Adds the settings of the file that `--config` names, for flags that are not set otherwise.
+/// Adds the settings from the `--config` file, except for flags that the command line or the environment sets.
 fn with_config_file(host: host::HostCommand) -> Result<host::HostCommand, Failure> {
     let Some(file) = &host.config else {
         return Ok(host);

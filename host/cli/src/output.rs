@@ -38,7 +38,7 @@ pub(crate) fn print_stderr(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
-/// Runs `work`, and reports on stderr every few seconds that it still runs. With JSON output it reports nothing.
+/// Runs `work`, and reports on stderr every few seconds that it is still running. With JSON output it reports nothing.
 pub(crate) fn with_progress<T>(what: &str, output: Output, work: impl FnOnce() -> T) -> T {
     const FIRST: Duration = Duration::from_secs(1);
     const EVERY: Duration = Duration::from_secs(5);
@@ -69,7 +69,7 @@ pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     use std::io::Write as _;
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
-        // A closed pipe is no failure: its reader, such as `head`, needs no more output.
+        // A closed pipe is not a failure, because it means that the reader, such as `head`, needs no more output.
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(Failure::new(Exit::Failed, &error))
         }

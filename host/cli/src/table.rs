@@ -16,11 +16,11 @@ pub(crate) fn print_table<T>(kind: &str, columns: &[Column<T>], items: &[T]) -> 
     print(&table(columns, items))
 }
 
-/// Says which hosts gave no answer.
+/// Warns about each host that did not respond, and whose `what` are therefore missing from a list.
 pub(crate) fn print_unanswered(hosts: &[String], what: &str) {
     for host in hosts {
         print_stderr(&format!(
-            "{} does not answer: its {what} are not listed",
+            "{} does not answer, so its {what} are not listed",
             text(host)
         ));
     }
@@ -44,7 +44,7 @@ pub(crate) fn table<T>(columns: &[Column<T>], items: &[T]) -> String {
 
 /// Aligns cells in columns with two spaces between them.
 pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
-    /// A longer cell shifts the rest of its own row only.
+    /// The maximum width of a column. A longer cell shifts only the rest of its own row.
     const WIDTH_MAX: usize = 500;
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
@@ -63,7 +63,7 @@ pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// A text in one line: control characters in a name or reason could move the cursor.
+/// Replaces control characters with spaces, because in a name or a reason they could move the cursor.
 pub(crate) fn text(text: &str) -> String {
     let shown = text.chars().map(|c| if c.is_control() { ' ' } else { c });
     shown.collect()
@@ -78,13 +78,13 @@ pub(crate) fn joined(texts: &[String]) -> String {
     or_dash((!texts.is_empty()).then(|| texts.join(", ")))
 }
 
-/// A time in seconds since 1970, as in RFC 3339.
+/// Formats a Unix timestamp in seconds as RFC 3339.
 pub(crate) fn moment(seconds: u64) -> Option<String> {
     let moment = jiff::Timestamp::from_second(i64::try_from(seconds).ok()?).ok()?;
     Some(moment.to_string())
 }
 
-/// Microseconds in a fitting unit.
+/// Formats a number of microseconds in a suitable unit.
 pub(crate) fn micros(time: f64) -> String {
     match time {
         ..1e3 => format!("{time:.0} us"),

@@ -1,5 +1,5 @@
-//! The command line as a whole: that it is consistent, and that it takes the commands which the documentation and the
-//! help show.
+//! Tests that the command line definition is consistent, and that it accepts the commands in the documentation and the
+//! help.
 
 use std::fs;
 use std::path::Path;
@@ -32,7 +32,7 @@ fn words(line: &str) -> Vec<String> {
     words
 }
 
-/// The `weft` commands in a line of a shell, without variables before them and redirections.
+/// Extracts the `weft` commands from a shell line, without leading variable assignments and without redirections.
 fn weft_commands(line: &str) -> Vec<Vec<String>> {
     let words = words(line);
     let commands = words.split(|word| ["|", "&&", ";"].contains(&word.as_str()));
@@ -53,7 +53,7 @@ fn weft_commands(line: &str) -> Vec<Vec<String>> {
     commands.filter(is_weft).collect()
 }
 
-/// Why `weft` refuses a command line.
+/// Returns the error if `weft` rejects a command line.
 fn refusal(command: &[String]) -> Option<String> {
     let error = Cli::try_parse_from(command).err()?;
     error.use_stderr().then(|| error.to_string())

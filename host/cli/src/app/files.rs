@@ -20,8 +20,8 @@ use super::source::{self, RegistryArgs, is_reference, suggested_reference};
 use super::{generate, packing, preview1, schema_files};
 use crate::failure::{Exit, Failure};
 
-/// Reads all files. A single component is served at `/`, several each at `/NAME`. If one of them imports what another
-/// exports, all components become one app.
+/// Reads all files. A single component is served at `/`; with several, each is served at `/NAME`. If one component
+/// imports an interface that another exports, all components are combined into one app.
 pub(crate) fn read(
     files: &[PathBuf],
     limits: &Limits,
@@ -64,7 +64,8 @@ pub(crate) fn read(
     Ok(apps)
 }
 
-/// The deployment that `--print-manifest` prints: that of the only file, or several components as one app.
+/// Returns the deployment that `--print-manifest` prints: the only deployment, or several components combined into one
+/// app.
 pub(crate) fn printed(mut deployments: Vec<Deployment>) -> Result<Deployment, Failure> {
     let is_bare = deployments.iter().all(|deployment| deployment.by == BY_COMPONENT);
     if is_bare && deployments.len() > 1 {
@@ -74,7 +75,8 @@ pub(crate) fn printed(mut deployments: Vec<Deployment>) -> Result<Deployment, Fa
     match (deployments.pop(), deployments.is_empty()) {
         (Some(only), true) => Ok(only),
         (Some(_), false) => refused(
-            "--print-manifest prints one manifest: name only components, which become one app, and leave out files that are manifests already",
+            "--print-manifest prints a single manifest: name only components, which are combined into one app, \
+             and leave out files that are manifests already",
         ),
         (None, _) => refused("--print-manifest prints the manifest of components: name at least one"),
     }
@@ -123,7 +125,8 @@ pub(crate) fn is_component(file: &Path) -> bool {
         .is_some_and(|own| own.eq_ignore_ascii_case("wasm"))
 }
 
-/// The app that the file `text` deploys; `None` if `text` is the name of an app, which has no dot. Reads no component.
+/// Returns the app that the file named `text` deploys, without reading any component. Returns `None` if `text` is not a
+/// file name but an app name, which cannot contain a dot.
 pub(crate) fn app_of(text: &str) -> Result<Option<AppName>, Failure> {
     let file = Path::new(text);
     if is_manifest(file) {
@@ -158,7 +161,7 @@ pub(crate) fn one(
     Ok((with_components(manifest, &text, file, &registries)?, text))
 }
 
-/// Checks a manifest against its components, without a host and without compiling them. Reports all faults at once.
+/// Checks a manifest against its components, without a host and without compiling them. Reports all errors at once.
 pub(crate) fn check(deployment: &Deployment, text: &str) -> Result<(), Failure> {
     let manifest = &deployment.manifest;
     // Several actors may run the same component.
@@ -223,8 +226,8 @@ pub(crate) fn references(manifest: &Manifest) -> impl Iterator<Item = &str> {
         .chain(files)
 }
 
-/// Reads the components that the manifest in `file` names by path or in a registry, and its migrations. Reports all faults
-/// at once.
+/// Reads the components that the manifest in `file` refers to by path or registry reference, and its schema migrations.
+/// Reports all errors at once.
 pub(crate) fn with_components(
     manifest: Manifest,
     text: &str,
@@ -252,7 +255,7 @@ pub(crate) fn with_components(
                 let read = preview1::read(&folder.join(path));
                 read.map_err(|error| match suggested_reference(Path::new(path), &error) {
                     Some(suggested_reference) => format!(
-                        "there is no file {path}; for one in a registry write `{suggested_reference}`"
+                        "there is no file {path}; for a component in a registry write `{suggested_reference}`"
                     ),
                     None => weft_capabilities::error_chain(&error),
                 })
@@ -300,7 +303,7 @@ pub(crate) fn text(file: &Path) -> Result<String, Failure> {
     text_of("the manifest", file)
 }
 
-/// Reads a text file, which errors call `what`.
+/// Reads a text file. Error messages refer to the file as `what`.
 pub(crate) fn text_of(what: &str, file: &Path) -> Result<String, Failure> {
     let refused = |why: String| {
         let text = format!("failed to read {what} {}: {why}", file.display());

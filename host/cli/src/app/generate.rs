@@ -1,8 +1,8 @@
-//! Generates the manifest for bare components: `weft up x.wasm`.
+//! Generates the manifest for components that are deployed without one, as in `weft up x.wasm`.
 //!
-//! Owns the defaults: an app and an actor named after the file, a route if the component handles HTTP requests, and an
-//! embedded provider for each capability that it imports. Outgoing HTTP is denied unless its hosts are allowed. If one
-//! component imports what another exports, they form one app.
+//! The app and its actor are named after the file. The app gets a route if the component handles HTTP requests, and an
+//! embedded provider for each capability that the component imports. Outgoing HTTP is denied except to the allowed
+//! hosts. If one component imports an interface that another exports, they form one app.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -32,7 +32,7 @@ pub(crate) fn embedded(capability: Capability) -> (&'static str, &'static str) {
     }
 }
 
-/// Such a provider.
+/// Returns a provider for `capability` with the backend that [`embedded`] chooses.
 pub(crate) fn embedded_provider(name: ProviderName, capability: Capability) -> Provider {
     Provider {
         name: name.into(),
@@ -54,7 +54,7 @@ fn default_of(import: &str) -> Option<(InterfacePattern, Capability)> {
         return None;
     };
     let is_served = only_backend(&interface).is_none_or(|backend| backend == embedded(capability).1);
-    // Spin's first package has several capabilities.
+    // The package `fermyon:spin` spans several capabilities, so its interfaces are linked individually.
     let package = interface
         .package()
         .parse()
@@ -91,7 +91,7 @@ pub(crate) fn manifest(
     };
     let mut actor = Actor::new(ActorName::new(DEFAULT_NAMESPACE, &label, &label)?, source);
     actor.limits = limits.clone();
-    // If its WIT can't be read, loading the component reports that.
+    // If the component's WIT can't be read, the error is reported later, when the component is loaded.
     let inspection = inspect(component).ok();
     let serves_http = inspection
         .as_ref()
@@ -138,8 +138,8 @@ pub(crate) fn has_default(import: &str) -> bool {
     default_of(import).is_some()
 }
 
-/// Combines the manifests of several components into one, named after the first. If one of them imports what another
-/// exports, they are linked.
+/// Combines the manifests of several components into one app, which is named after the first. Each import that another
+/// of the components exports is linked to that component's actor.
 ///
 /// # Errors
 /// A name is invalid.

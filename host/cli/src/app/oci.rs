@@ -1,10 +1,12 @@
 //! Pulls components from OCI registries and pushes them there.
 //!
-//! Owns the format, the CNCF's layout for Wasm: a manifest, a configuration of the type
-//! `application/vnd.wasm.config.v0+json`, and one layer of the type `application/wasm`. It must not know hosts: only
-//! commands use registries, so that a tag is resolved once, when an app is deployed. Read [`reference`] for names,
-//! [`credentials`] for users and passwords, [`registry`] for the few requests of the distribution specification. They
-//! use Weft's own HTTP client: oci-client needs reqwest, a second one, and some 35 crates for six requests.
+//! The format is the CNCF's layout for Wasm: a manifest, a configuration of the type
+//! `application/vnd.wasm.config.v0+json`, and one layer of the type `application/wasm`. Only the CLI uses registries,
+//! never a host, so a tag is resolved once, when an app is deployed.
+//!
+//! [`reference`] parses names, [`credentials`] finds users and passwords, and [`registry`] sends the requests of the
+//! distribution specification. They use Weft's own HTTP client, because the crate oci-client would add reqwest and
+//! about 35 crates for six requests.
 
 pub(crate) mod credentials;
 pub(crate) mod reference;
@@ -32,10 +34,10 @@ const LEGACY_LAYERS: [&str; 2] = [
     "application/vnd.wasm.content.layer.v1+wasm",
     "application/vnd.module.wasm.content.layer.v1+wasm",
 ];
-/// What a tag may name besides a [`MANIFEST`].
+/// The media types other than [`MANIFEST`] that a tag may refer to.
 const OTHER_MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json, application/vnd.docker.distribution.manifest.list.v2+json";
-/// The longest manifest; registries accept no longer ones.
+/// The maximum size of a manifest, in bytes. Registries reject larger manifests.
 const MANIFEST_LEN_MAX: usize = 4 << 20;
 
 /// The settings for registries.
@@ -62,13 +64,14 @@ pub(crate) struct OciError {
 /// The cause of an [`OciError`].
 #[derive(Debug, thiserror::Error)]
 enum Problem {
-    #[error("the registry can't be reached: {0}; is its address right, and does it speak {1}?")]
+    #[error("the registry can't be reached: {0}; check its address, and that it supports {1}")]
     Http(HttpError, &'static str),
     #[error(
-        "the registry can't be reached: {error}; if it speaks no TLS, add --plain-http {registry}, or set WEFT_PLAIN_HTTP={registry} for commands without that flag"
+        "the registry can't be reached: {error}; if it does not use TLS, add --plain-http {registry}, or set \
+         WEFT_PLAIN_HTTP={registry} for commands without that flag"
     )]
     NoTls { error: HttpError, registry: String },
-    #[error("{0}; if a private authority issued it, name that with --registry-ca or WEFT_REGISTRY_CA")]
+    #[error("{0}; if a private CA issued the certificate, set --registry-ca or WEFT_REGISTRY_CA")]
     Untrusted(HttpError),
     #[error("the registry answered {status}{said}; {remedy}")]
     Answer {
@@ -76,21 +79,21 @@ enum Problem {
         said: String,
         remedy: &'static str,
     },
-    #[error("the registry's answer is not what the distribution specification says: {0}")]
+    #[error("the registry's response does not follow the OCI distribution specification: {0}")]
     Unexpected(String),
     #[error("the registry returned {found} in place of {wanted}: the content is damaged or was replaced")]
     Digest { wanted: String, found: Digest },
     #[error(
-        "it is not a component: {0}; expected one layer of the type {LAYER}, as `weft push --to` makes it"
+        "it is not a component: {0}; expected one layer of the type {LAYER}, which `weft push --to` creates"
     )]
     Layout(String),
     #[error("it is an index with {0} manifests for Wasm: name one by its digest")]
     Index(usize),
     #[error(transparent)]
     Tls(#[from] weft_tls::TlsError),
-    #[error("it has {len} bytes, and a component may have {COMPONENT_LEN_MAX}")]
+    #[error("it is {len} bytes long, but components are limited to {COMPONENT_LEN_MAX} bytes")]
     TooLarge { len: u64 },
-    #[error("the reference to push to has a digest, which follows from the content: name a tag only")]
+    #[error("the target reference contains a digest, but the content determines the digest: name a tag only")]
     Pinned,
 }
 
@@ -103,7 +106,7 @@ struct Manifest {
     config: Option<Descriptor>,
     #[serde(default)]
     layers: Vec<Descriptor>,
-    /// Those of an index.
+    /// The listed manifests, if this is an index.
     #[serde(default, skip_serializing)]
     manifests: Vec<Listed>,
 }
@@ -126,7 +129,7 @@ impl Manifest {
             .map_err(|error| Problem::Unexpected(format!("its manifest can't be read ({error})")))
     }
 
-    /// The digest of the manifest for Wasm in an index: the only one, or else the one for components.
+    /// Returns the digest of the Wasm manifest in an index. If there are several, chooses the manifest for `wasip2`.
     fn chosen(&self) -> Result<String, Problem> {
         let is_wasm =
             |listed: &&Listed| listed.platform.is_null() || listed.platform["architecture"] == "wasm";
@@ -139,7 +142,7 @@ impl Manifest {
         let (([listed], _) | (_, [listed])) = (&all[..], &for_components[..]) else {
             return Err(Problem::Index(all.len()));
         };
-        // The digest becomes a part of a URL.
+        // Validate the digest, because it becomes part of a URL.
         let digest = listed.digest.parse::<Digest>();
         digest
             .map(|digest| digest.to_string())
@@ -165,10 +168,11 @@ impl Descriptor {
     }
 }
 
-/// Pulls the component that `reference` names. Checks its digest, and that of the manifest if the reference has one.
+/// Pulls the component that `reference` names. Verifies the component's digest, and also the manifest's digest if the
+/// reference contains one.
 ///
 /// # Errors
-/// [`OciError`].
+/// The registry is unreachable, rejects the request, or returns something other than the expected component.
 pub(crate) async fn pull(reference: &Reference, registries: &Registries) -> Result<ComponentBytes, OciError> {
     let pulled = try_pull(reference, registries).await;
     pulled.map_err(|problem| OciError {
@@ -194,7 +198,7 @@ async fn try_pull(reference: &Reference, registries: &Registries) -> Result<Comp
             .map(|layer| layer.media_type.as_str())
             .collect();
         return Err(Problem::Layout(match (&types[..], wasm.len()) {
-            ([], _) => format!("it has no layer, and the type `{}`", manifest.media_type),
+            ([], _) => format!("it has no layers, and its media type is `{}`", manifest.media_type),
             (_, 0) => format!("its layers have the types {}", types.join(", ")),
             (_, count) => format!("it has {count} layers with components"),
         }));
@@ -202,7 +206,7 @@ async fn try_pull(reference: &Reference, registries: &Registries) -> Result<Comp
     if layer.size > COMPONENT_LEN_MAX {
         return Err(Problem::TooLarge { len: layer.size });
     }
-    // The digest becomes a part of a URL.
+    // Validate the digest, because it becomes part of a URL.
     if let Err(error) = layer.digest.parse::<Digest>() {
         return Err(Problem::Unexpected(error.to_string()));
     }
@@ -225,11 +229,11 @@ fn check(wanted: &str, bytes: &[u8]) -> Result<Digest, Problem> {
     Err(Problem::Digest { wanted, found })
 }
 
-/// Pushes a component to `reference`. Returns the reference with the digest of the manifest, which always names this
-/// component. The same component always gives the same digest.
+/// Pushes a component to `reference`. Returns the reference with the digest of the manifest, which permanently
+/// identifies this component. Pushing a component again produces an identical digest.
 ///
 /// # Errors
-/// [`OciError`].
+/// The reference already contains a digest, or the registry is unreachable or rejects the upload.
 pub(crate) async fn push(
     component: &ComponentBytes,
     reference: &Reference,
@@ -273,8 +277,8 @@ async fn try_push(
     Ok(digest)
 }
 
-/// The configuration of the layout, which describes the component. Readers require its time, which is fixed, so that
-/// the same component always gives the same digest.
+/// Returns the OCI configuration that describes the component. Readers require the `created` time. It is a constant, so
+/// that a component always produces the same digest.
 fn config(component: &ComponentBytes) -> serde_json::Value {
     let (imports, exports) = inspect(component).map_or_else(
         |_| (Vec::new(), Vec::new()),

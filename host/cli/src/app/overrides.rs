@@ -1,4 +1,4 @@
-//! What overrides parts of a manifest, so that one file serves several environments.
+//! The flags `--overlay` and `--set`, which override parts of a manifest so that one file serves several environments.
 
 use std::path::{Path, PathBuf};
 
@@ -21,17 +21,17 @@ pub(crate) struct Overrides {
 }
 
 impl Overrides {
-    /// Whether there are none.
+    /// Whether no override was given.
     pub(crate) fn is_empty(&self) -> bool {
         self.overlays.is_empty() && self.set.is_empty()
     }
 
-    /// The files among them.
+    /// The overlay files.
     pub(crate) fn files(&self) -> &[PathBuf] {
         &self.overlays
     }
 
-    /// Reads the manifest in `file`, and applies these. Returns it with its text.
+    /// Reads the manifest in `file` and applies the overrides. Returns the resulting manifest and its text.
     pub(crate) fn apply(&self, file: &Path) -> Result<(Manifest, String), Failure> {
         if self.is_empty() {
             return files::parsed(file);
@@ -54,7 +54,7 @@ impl Overrides {
             lines.extend((faults.more > 0).then(|| format!("and {} more", faults.more)));
             Failure::text(Exit::Input, lines.join("\n"))
         })?;
-        // What is found later, such as interfaces that don't fit, is shown in the merged text.
+        // Parse the merged text, so that later errors, such as mismatched interfaces, point at positions in that text.
         let (name, text) = (format!("{} with its overrides", file.display()), merged.to_yaml());
         match parse(&name, &text) {
             Ok(manifest) => Ok((manifest, text)),
@@ -63,7 +63,7 @@ impl Overrides {
     }
 }
 
-/// The text of a manifest that has only what `set` assigns, such as `a.b=c`.
+/// Converts an assignment such as `a.b=c` to a YAML document that contains only that value.
 fn assigned(set: &str) -> Result<String, &'static str> {
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     let (mut keys, mut key, mut in_quotes) = (Vec::new(), String::new(), false);

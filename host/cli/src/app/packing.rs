@@ -1,4 +1,5 @@
-//! Packs what an actor's `files` name into one artifact. The same files give the same digest on any machine.
+//! Packs the files that an actor's `files` entries list into one artifact. Identical files produce an identical digest
+//! on any machine.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,7 +16,8 @@ use weft_runtime::digest::Digest;
 use super::oci::Registries;
 use super::source::{self, is_reference};
 
-/// What has secrets or history, and is packed only if an entry names it.
+/// Whether a file or folder typically contains secrets or history. It is then packed only if an entry names it
+/// explicitly.
 fn is_private(name: &str) -> bool {
     [".env", ".git", ".spin", ".weft"].contains(&name) || name.starts_with(".env.")
 }
@@ -23,7 +25,8 @@ fn is_private(name: &str) -> bool {
 #[derive(Default)]
 struct Packer {
     excluded: Vec<GlobMatcher>,
-    /// By their paths for the actor. A later entry replaces an earlier one's file.
+    /// The contents, keyed by the path that the actor sees. A file from a later entry replaces a file from an earlier
+    /// entry.
     files: BTreeMap<String, Vec<u8>>,
     len: u64,
 }
@@ -72,7 +75,8 @@ pub(crate) fn pack(
     }
     if entries(&bytes).is_none() {
         let text = format!(
-            "expected at most {FILES_MAX} files and folders, with paths of 1 to {PATH_LEN_MAX} bytes, and no file in the place of a folder"
+            "expected at most {FILES_MAX} files and folders, with paths of 1 to {PATH_LEN_MAX} bytes, and no path \
+             that is both a file and a folder"
         );
         return Err(PackError {
             span: mounts.first().map(|mount| mount.span).unwrap_or_default(),
@@ -94,7 +98,7 @@ pub(crate) fn root(folder: &Path, mount: &Mount) -> Option<PathBuf> {
     }
 }
 
-/// The part of a source without wildcards, and the pattern below it.
+/// Splits a source into its leading path without wildcards and the pattern below that path.
 fn split<'a>(folder: &Path, source: &'a str) -> (&'a str, &'a str) {
     match source
         .find(['*', '?', '[', '{'])
@@ -137,7 +141,7 @@ impl Packer {
         for entry in
             walk.filter_entry(|entry| entry.depth() == 0 || !is_private(&entry.file_name().to_string_lossy()))
         {
-            // Before errors: what is left out may have links to nothing.
+            // Check exclusions before errors, because an excluded folder may contain broken symbolic links.
             let path = entry
                 .as_ref()
                 .map_or_else(walkdir::Error::path, |entry| Some(entry.path()));
@@ -159,7 +163,8 @@ impl Packer {
             has_found = true;
             if !real(file).map(|real| allowed.iter().any(|folder| real.starts_with(folder)))? {
                 return Err(format!(
-                    "a link leads from {shown} out of the app's folder: list its target in `files`, or leave it out with `!`"
+                    "a symbolic link leads from {shown} out of the app's folder: list its target in `files`, or \
+                     leave it out with `!`"
                 ));
             }
             self.make_room(entry.metadata().map_or(0, |about| about.len()))?;
@@ -172,7 +177,7 @@ impl Packer {
         }
         has_found
             .then_some(())
-            .ok_or_else(|| "there is no file: correct the entry, or remove it".to_owned())
+            .ok_or_else(|| "no file matches: correct the entry, or remove it".to_owned())
     }
 
     fn add_artifact(&mut self, reference: &str, to: &str, registries: &Registries) -> Result<(), String> {
@@ -199,7 +204,7 @@ impl Packer {
         match self.len <= COMPONENT_LEN_MAX && self.files.len() < FILES_MAX {
             true => Ok(()),
             false => Err(format!(
-                "an actor has at most {FILES_MAX} files of {} MiB together: put more into a blob store",
+                "an actor is limited to {FILES_MAX} files and {} MiB in total: use a blob store for more",
                 COMPONENT_LEN_MAX >> 20
             )),
         }

@@ -1,4 +1,5 @@
-//! Makes components of modules for WASI preview 1, as Spin does when it starts an app that was built for `wasm32-wasip1`.
+//! Converts WASI preview 1 modules to components, as Spin does when it starts an app that was built for
+//! `wasm32-wasip1`.
 
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use weft_runtime::component::{ComponentBytes, ComponentError};
 use weft_runtime::digest::Digest;
 use wit_component::ComponentEncoder;
 
-/// Reads a component, or a module that is a command or describes its interfaces.
+/// Reads a component. A core module is converted if it is a command or if it embeds a description of its interfaces.
 pub(crate) fn read(path: &Path) -> Result<ComponentBytes, ComponentError> {
     ComponentBytes::read(path).or_else(|error| match error {
         ComponentError::CoreModule { .. } => adapted(path).ok_or(error),

@@ -16,15 +16,16 @@ use weft_capabilities::sql::tables::Dialect;
 use super::files;
 use crate::failure::{Exit, Failure};
 
-/// Bytes of all files, which are sent with each deploy: years of changes to a large schema.
+/// The maximum total size of the files, which are sent with each deploy. It is enough for years of changes to a large
+/// schema.
 const LEN_MAX: u64 = 4 << 20;
 /// Extensions of files that contain SQL. Only the first is run.
 const EXTENSIONS: [&str; 3] = [".sql", ".psql", ".pgsql"];
 /// The file that runs in the folder of one migration: Prisma and Drizzle use the first name, Diesel and Hasura the second.
 const FORWARD_FILES: [&str; 2] = ["migration.sql", "up.sql"];
-/// Words by which a file's name says that the file undoes a migration.
+/// Words in a file name that indicate that the file undoes a migration.
 const UNDO_WORDS: [&str; 4] = ["down", "undo", "rollback", "revert"];
-/// Folders with the migrations of one dialect. Weft runs no dialect that has `None`.
+/// Names of folders that contain the migrations of one dialect. `None` marks a dialect that Weft does not support.
 const DIALECT_FOLDERS: [(&str, Option<Dialect>); 9] = [
     ("sqlite", Some(Dialect::Sqlite)),
     ("sqlite3", Some(Dialect::Sqlite)),
@@ -46,7 +47,8 @@ struct Found {
 }
 
 impl Found {
-    /// Whether versions up to 0.2 read this file. They read only the folder itself, and knew two kinds of undo files.
+    /// Whether versions up to 0.2 read this file. They did not read subfolders, and recognized only two kinds of undo
+    /// files.
     fn was_read(&self) -> bool {
         let name = self.name.to_lowercase();
         let was_undo = name.ends_with(".down.sql") || is_numbered_after_u(&name);
@@ -83,7 +85,7 @@ pub(crate) fn read(folder: &Path, backend: &str) -> Result<Vec<SchemaFile>, Fail
             .len();
         if len > LEN_MAX {
             let text = format!(
-                "the migrations have more than {} MiB: load data with the database's own tools",
+                "the migrations are larger than {} MiB: load data with the database's own tools",
                 LEN_MAX >> 20
             );
             return Err(Failure::text(Exit::Input, text));
@@ -122,7 +124,8 @@ fn unreadable(name: &str, problem: String) -> SchemaFile {
     }
 }
 
-/// Finds the files of SQL that apply to `dialect`. Also returns the folder of another dialect, if this one has none.
+/// Finds the SQL files that apply to `dialect`. If `dialect` has no folder but another dialect does, also returns that
+/// folder's name.
 fn find(folder: &Path, dialect: Dialect) -> Result<(Vec<Found>, Option<String>), Failure> {
     let (mut found, mut has_own, mut other) = (Vec::new(), false, None);
     // A missing folder gets the usual message.
@@ -191,7 +194,7 @@ fn is_undo(name: &str, all: &BTreeSet<String>) -> bool {
                 .any(|up| all.contains(&format!("{folder}/{up}")));
     }
     let parts: Vec<_> = stem.split('.').skip(1).collect();
-    // In `0003_scale_down.sql`, the word undoes nothing unless there is a file for it to undo.
+    // A name such as `0003_scale_down.sql` marks an undo file only if the matching forward file exists.
     let undoes_sibling = stem.rsplit_once(['_', '-']).is_some_and(|(base, word)| {
         let siblings = ["", "_up", "-up", ".up"].map(|up| format!("{base}{up}.sql"));
         UNDO_WORDS.contains(&word) && siblings.iter().any(|sibling| all.contains(sibling))
@@ -202,12 +205,13 @@ fn is_undo(name: &str, all: &BTreeSet<String>) -> bool {
     undoes_sibling || is_marked && parts.last() != Some(&"up") || is_of_flyway
 }
 
-/// Says why a file may not be meant to run, although it is in the place of a migration.
+/// Returns the reason, if any, to suspect that a file is not meant to run although its name and location fit a
+/// migration.
 fn doubt(file: &Found, all: &BTreeSet<String>) -> Option<String> {
     let (name, lower) = (&file.name, file.name.to_lowercase());
     if file.path.with_added_extension("conf").exists() {
         return Some(format!(
-            "{name}.conf has settings of Flyway, which Weft does not apply: remove it"
+            "{name}.conf contains Flyway settings, which Weft does not apply: remove it"
         ));
     }
     let may_undo = lower
@@ -217,8 +221,8 @@ fn doubt(file: &Found, all: &BTreeSet<String>) -> Option<String> {
     let is_twin = |other: &&String| **other != lower && order(other) == order(&lower) && !is_undo(other, all);
     let twin = all.iter().filter(|_| may_undo).find(is_twin)?;
     Some(format!(
-        "{name} has the number of {twin} and may undo it: end its name in .down.sql if it does, and give it a number of its own \
-         otherwise"
+        "{name} has the same number as {twin} and may undo it: if it does, end its name in .down.sql; \
+         otherwise give it its own number"
     ))
 }
 

@@ -1,4 +1,5 @@
-//! Components that the command line names, in files or OCI registries, and the flags for registries.
+//! Reads the components that the command line names, from files or OCI registries, and defines the flags for
+//! registries.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -46,10 +47,12 @@ impl RegistryArgs {
         }
     }
 
-    /// The settings for all registries of a command, which `references` name. Other texts in `references` are ignored.
+    /// Returns the settings for all registries that `references` name. Strings that are not registry references are
+    /// ignored.
     ///
     /// # Errors
-    /// There is a user for several registries: the password must not go to those that it is not for.
+    /// The credentials can't be read, or `--registry-user` is set and there are several registries. That is rejected
+    /// because the password must not be sent to a registry that it is not meant for.
     pub(crate) fn registries<'r>(
         &self,
         references: impl IntoIterator<Item = &'r str>,
@@ -73,7 +76,8 @@ impl RegistryArgs {
             }
             (Some(user), names) => {
                 let text = format!(
-                    "--registry-user {user} is for one registry, and this command uses {}: run `docker login` for each that needs a user, and leave out --registry-user and {USER}",
+                    "--registry-user {user} is for one registry, and this command uses {}: run `docker login` for \
+                     each registry that needs credentials, and leave out --registry-user and {USER}",
                     names.join(", ")
                 );
                 return Err(Failure::text(Exit::Usage, text));
@@ -127,8 +131,8 @@ pub(crate) fn is_reference(text: &str) -> bool {
     text.starts_with(SCHEME)
 }
 
-/// The reference that `source` probably is, if there is no such file and it looks like a reference without a scheme, as
-/// Docker accepts them: its first part is a host if it has a dot or a port.
+/// Suggests an `oci://` reference if the file `source` does not exist and its name looks like a Docker-style reference
+/// without a scheme. As in Docker, the first part counts as a host if it contains a dot or a port.
 pub(crate) fn suggested_reference(source: &Path, error: &ComponentError) -> Option<String> {
     let is_missing =
         matches!(error, ComponentError::Read { source, .. } if source.kind() == std::io::ErrorKind::NotFound);
@@ -180,7 +184,8 @@ mod tests {
             text.contains("a.test, b.test:") && text.contains("docker login"),
             "{text}"
         );
-        // The registry of docker.io has several names. This fails later, as there is no password.
+        // The docker.io registry has several names, which count as one registry. This fails only because there is no
+        // password.
         let text = refused(&["oci://docker.io/x:1", "oci://index.docker.io/library/y:1"]);
         assert!(text.contains(PASSWORD), "{text}");
         assert!(args.registries(["x.wasm", "oci://"]).is_ok());

@@ -34,10 +34,10 @@ use crate::failure::{Exit, Failure};
 
 /// The longest accepted line of a log. Hosts truncate guests' lines far below this length.
 const LINE_LEN_MAX: usize = 1 << 20;
-/// Bytes of an upload that go into one message, where a request has to fit into one: NATS servers accept 1 MiB by
-/// default, which includes the rest of the message.
+/// The size of each chunk of an upload, when every request must fit into one NATS message. By default, NATS servers
+/// accept 1 MiB, including the rest of the message.
 const UPLOAD_CHUNK_LEN: usize = 768 << 10;
-/// How often an upload is begun.
+/// The maximum number of attempts at a chunked upload.
 const UPLOAD_TRIES_MAX: usize = 3;
 /// The longest accepted response: several hundred bytes for each of 100,000 links.
 const ANSWER_LEN_MAX: usize = 64 << 20;
@@ -46,7 +46,7 @@ const ANSWER_LEN_MAX: usize = 64 << 20;
 /// so without this limit the command would hang.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a command that follows something goes on without an answer: longer than the restart of a host.
+/// How long a polling command keeps retrying without a response. This is longer than the restart of a host.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Environment variable with the token for `--server`. It has no flag, since other users can read command lines.
 const TOKEN: &str = "WEFT_TOKEN";
@@ -125,7 +125,8 @@ impl HostArgs {
         })
     }
 
-    /// The data folder, if the flags name one and it has a control store. For changes while its host is stopped.
+    /// Returns the data folder, if the flags name one and it contains a control store. Used to make changes while the
+    /// host is stopped.
     pub(crate) fn stopped(&self) -> Option<&Path> {
         let folder =
             Some(self.0.data.as_path()).filter(|_| !self.is_over_nats() && self.0.server.is_none())?;
@@ -167,7 +168,7 @@ impl HostArgs {
 fn tcp_endpoint(server: &str) -> Result<Endpoint, Failure> {
     let address = server.trim().trim_start_matches("http://").trim_end_matches('/');
     if address.contains('/') {
-        let text = "--server takes HOST:PORT; the admin API has no TLS, so reach it by a private network or a tunnel";
+        let text = "--server takes HOST:PORT; the admin API has no TLS, so reach it over a private network or a tunnel";
         return Err(Failure::text(Exit::Usage, text));
     }
     let token = std::env::var(TOKEN).ok().filter(|token| !token.trim().is_empty());
@@ -185,14 +186,15 @@ fn tcp_endpoint(server: &str) -> Result<Endpoint, Failure> {
 pub(crate) enum Endpoint {
     /// To a host, over the socket in its data folder.
     Socket(PathBuf),
-    /// To a host at this address, with this `Authorization`.
+    /// Over TCP to a host at this address, with this `Authorization` header.
     Tcp(String, HeaderValue),
-    /// Over NATS: to the controller of a lattice, or to any host with rights for this namespace.
+    /// Over NATS. Without a namespace, requests go to a controller. With a namespace, they go to any host and need
+    /// permissions only for that namespace.
     Lattice(Box<LatticeSettings>, Option<String>),
 }
 
-/// A response for commands that print it as JSON or as text: the JSON as the host sent it, which may have fields that
-/// this build does not know. [`Answer::read`] returns it as its type.
+/// A response that a command prints as JSON or as text. It keeps the JSON as the host sent it, including fields that
+/// this build does not know. [`Answer::read`] converts it to `T`.
 pub(crate) struct Answer<T> {
     pub(crate) json: Value,
     is: PhantomData<T>,
@@ -238,7 +240,7 @@ impl AdminClient {
         self.json(Method::GET, path, Bytes::new())
     }
 
-    /// The same for a command that follows something: it is repeated while hosts restart or controllers change.
+    /// Like [`Self::get`], but retries while hosts restart or the leader changes. For commands that poll for progress.
     pub(crate) fn get_patiently<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         let started = Instant::now();
         loop {
@@ -262,7 +264,7 @@ impl AdminClient {
         self.json(method, path, body.into())
     }
 
-    /// Uploads a component; in several requests if each has to fit into one message.
+    /// Uploads a component. The upload is split into chunks if each request must fit into one NATS message.
     pub(crate) fn put(&self, path: &str, bytes: Bytes) -> Result<Pushed, Failure> {
         let total = bytes.len();
         let is_split = matches!(self.endpoint, Endpoint::Lattice(_, Some(_))) && total > UPLOAD_CHUNK_LEN;
@@ -279,7 +281,7 @@ impl AdminClient {
                 Ok((response.status(), read_body(response).await?))
             })?;
             if status == StatusCode::CONFLICT && tries < UPLOAD_TRIES_MAX {
-                // Another controller leads than the one that has the first pieces.
+                // The leader has changed, and the new leader does not have the earlier chunks. Start again.
                 (at, tries) = (0, tries + 1);
                 continue;
             }
@@ -413,7 +415,8 @@ impl AdminClient {
 }
 
 impl Endpoint {
-    /// Sends one request. Over NATS, it uses the connection in `shared`, or without that one of its own.
+    /// Sends one request. Over NATS, it uses the connection in `shared` if that is given, and otherwise opens a
+    /// temporary connection.
     pub(crate) async fn exchange<T>(
         &self,
         request: Builder,
@@ -526,7 +529,7 @@ fn connection_failed(error: hyper::Error) -> Failure {
 }
 
 fn incomplete_response(error: axum::Error) -> Failure {
-    Failure::text(Exit::Unreachable, format!("the host's answer broke off: {error}"))
+    Failure::text(Exit::Unreachable, format!("the host's response was cut off: {error}"))
 }
 
 /// Reads the body of a response to its end.
@@ -536,7 +539,7 @@ pub(crate) async fn read_body(response: Response<Body>) -> Result<Bytes, Failure
         .map_err(incomplete_response)
 }
 
-/// The body of a response is not of the expected type.
+/// The failure for a response body that does not have the expected type.
 fn unreadable(error: &serde_json::Error) -> Failure {
     let text = format!("failed to read the host's answer ({error}): is it another version of weft?");
     Failure::text(Exit::Failed, text)

@@ -1,5 +1,8 @@
-//! Requests to the admin API over NATS, from any machine that reaches the lattice's NATS servers: to the controller
-//! with the rights of a host, or to any host with rights for one namespace.
+//! Sends requests to the admin API over NATS, from any machine that can reach the lattice's NATS servers.
+//!
+//! A client with the NATS permissions of a host finds a controller and sends requests to it, retrying if the controller
+//! stops responding. A client with permissions for only one namespace publishes to that namespace's subjects, where any
+//! host responds.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -31,22 +34,24 @@ use crate::failure::{Exit, Failure};
 
 /// How long a host may take to return its address.
 const FIND_TIMEOUT: Duration = Duration::from_secs(8);
-/// NATS also chooses hosts that are suspended or without power, so the question is repeated at this interval.
+/// The interval at which the request for an address is repeated, because NATS may deliver it to a host that is
+/// suspended or has lost power.
 const FIND_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a read waits for a controller before it goes to any host, whose records may be older.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
 
-/// How long a request is sent again after a controller fell silent: several times the duration of an election.
+/// How long a request is retried after a controller stops responding. This is several times the duration of an
+/// election.
 const REPEAT_MAX: Duration = Duration::from_secs(15);
 
-/// The pause before it is sent again.
+/// The pause between retries.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The longest request that is sent as one message, in bytes.
 const REQUEST_LEN_MAX: usize = 960 << 10;
 /// How long the next part of a response may take. A host waits up to 10 s for data before it sends an empty part.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
-/// The interval of checks whether the NATS server has refused a message.
+/// The interval at which the client checks whether the NATS server has rejected a message.
 const REFUSAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A connection for any number of requests. The caller closes it after reading the last response.
@@ -54,7 +59,7 @@ pub(crate) struct LatticeConnection {
     transport: NatsTransport,
     client: Client,
     rights: Rights,
-    /// Whether none was found for the last request.
+    /// Whether no controller was found for the last request.
     lacks_controller: AtomicBool,
 }
 
@@ -67,8 +72,8 @@ impl LatticeConnection {
     pub(crate) async fn open(settings: &LatticeSettings, namespace: Option<&str>) -> Result<Self, Failure> {
         let failed = |error: &dyn std::error::Error| Failure::new(Exit::Unreachable, error);
         let subjects = settings.subjects.clone();
-        // The inbox starts with this name, so that operators can grant rights for it. All clients with rights for a
-        // namespace can read each other's responses: each of them may request the same data anyway.
+        // The inbox starts with this name, so that operators can grant permissions for it. All clients of a namespace
+        // can read each other's responses. That is harmless because each of them may request the same data anyway.
         let (kind, name) = match namespace {
             Some(namespace) => {
                 subjects.api_read(namespace).map_err(wrong_namespace)?;
@@ -79,7 +84,7 @@ impl LatticeConnection {
         let transport = NatsTransport::connect(&settings.nats(&name, Role::Calls))
             .await
             .map_err(|error| failed(&error))?;
-        // Not the id of the process, which is the same in each container.
+        // Use a random number, because the process id is often identical in different containers.
         let address = Address::new(kind, rand::random::<u32>().into()).map_err(|error| failed(&error))?;
         let shared: Arc<dyn Transport> = Arc::new(transport.clone());
         let rights = match namespace {
@@ -121,7 +126,8 @@ fn wrong_namespace(error: impl std::fmt::Display) -> Failure {
     Failure::text(Exit::Usage, format!("--namespace: {error}"))
 }
 
-/// Sends a request to a controller, and to the next one if it falls silent.
+/// Sends a request to a controller. If that controller stops responding, retries with another controller where that is
+/// safe.
 async fn send_to_controller(
     connection: &LatticeConnection,
     streams: &Streams,
@@ -133,7 +139,7 @@ async fn send_to_controller(
         let id = RequestId::random().header();
         request.headers_mut().insert(REQUEST_ID, id);
     }
-    // A component is the same one however often it arrives.
+    // A PUT, such as the upload of a component, is idempotent.
     let is_repeatable =
         reads || *request.method() == Method::PUT || is_made_once(request.method(), request.uri().path());
     let mut silent_since: Option<(Instant, String)> = None;
@@ -146,7 +152,7 @@ async fn send_to_controller(
                 sleep(REPEAT_INTERVAL).await;
                 continue;
             }
-            // The first one says whether the change may have been made.
+            // Report the first failure, because it says whether the change may have been made.
             (Err(_), Some((_, failure))) => return Err(Failure::text(Exit::Failed, failure)),
         };
         let reach = GroupClient {
@@ -237,8 +243,8 @@ async fn controller(
         .map_err(|error| failed(&error))
 }
 
-/// Sends a request to any host, with rights for `namespace` only. These allow one message for the request and one for
-/// the response. A response that is longer, or has no end yet, is requested part by part.
+/// Sends a request to any host, using only the permissions for `namespace`. These permissions allow one message for the
+/// request and one for the response, so a long or streaming response is fetched part by part.
 async fn send_with_namespace_rights(
     LatticeConnection {
         transport, client, ..
@@ -263,8 +269,8 @@ async fn send_with_namespace_rights(
         answered = client.call(&asking, asked) => answered,
         () = refused(transport, transport.stats().server_errors) => {
             let text = format!(
-                "the NATS server does not let this user publish to `{subject}`: it needs that right{}",
-                if writes { " to change something" } else { "" }
+                "the NATS server does not let this user publish to `{subject}`: the user needs that permission{}",
+                if writes { " to make changes" } else { "" }
             );
             return Err(Failure::text(Exit::Failed, text));
         }
@@ -345,7 +351,7 @@ async fn encoded(request: Request<Full<Bytes>>) -> Result<Bytes, Failure> {
         .map_or_else(|never| match never {}, |body| body.to_bytes());
     if body.len() > REQUEST_LEN_MAX {
         let text = format!(
-            "the request has {} bytes: with rights for one namespace at most {REQUEST_LEN_MAX} are possible",
+            "the request is {} bytes long, but requests with --namespace are limited to {REQUEST_LEN_MAX} bytes",
             body.len()
         );
         return Err(Failure::text(Exit::Input, text));
@@ -365,8 +371,8 @@ async fn encoded(request: Request<Full<Bytes>>) -> Result<Bytes, Failure> {
     encoded.map_err(|error| Failure::new(Exit::Failed, &error))
 }
 
-/// Waits until the NATS server has refused a message. The server drops what a user may not publish, and reports that as
-/// an error of the connection, not as a reply.
+/// Waits until the NATS server has rejected a message. The server drops a message that the user may not publish, and
+/// reports that as an error of the connection, not as a reply.
 async fn refused(transport: &NatsTransport, errors_before: u64) {
     while transport.stats().server_errors == errors_before {
         tokio::time::sleep(REFUSAL_POLL_INTERVAL).await;

@@ -12,15 +12,15 @@ use weft_lattice::transport::nats::{Auth, Tls, check_server};
 /// Environment variable with a NATS token. It has no flag, since other users can read command lines.
 const TOKEN: &str = "WEFT_NATS_TOKEN";
 
-/// Flags that exclude each other: each names the identity that the NATS server is told.
+/// Flags that are mutually exclusive, because each sets the identity that is presented to the NATS server.
 pub(crate) const IDENTITY_FLAGS: [&str; 2] = ["nats-creds", "nats-nkey"];
 
 /// The flags that name a lattice and its NATS servers.
 #[derive(Debug, Clone)]
 pub(crate) struct LatticeArgs(LatticeFlags);
 
-/// The flags as clap parses them. clap counts variables as given, so with its `conflicts_with` a flag could not override
-/// the variable of another one. [`LatticeArgs`] drops that variable instead.
+/// The flags as clap parses them. clap treats an environment variable like a given flag, so with `conflicts_with` a
+/// flag could not override the variable of a conflicting flag. [`LatticeArgs`] drops that variable instead.
 #[derive(Debug, Clone, clap::Args)]
 struct LatticeFlags {
     /// URL of a NATS server that connects the lattice (the cluster of hosts), such as nats://10.0.0.1:4222; may be
@@ -96,7 +96,7 @@ impl LatticeArgs {
             faults.push("no NATS server: name one with --nats nats://HOST:4222".to_owned());
         }
         for (at, url) in flags.nats.iter().enumerate() {
-            // Without the URL, which may contain a password.
+            // The message omits the URL, because it may contain a password.
             if let Err(reason) = check_server(url) {
                 faults.push(format!("--nats, URL {}: {reason}", at + 1));
             }

@@ -1,4 +1,5 @@
-//! Credentials for OCI registries, as `docker login` and `podman login` leave them: in files, or with a helper.
+//! Finds the credentials for OCI registries that `docker login` and `podman login` store in files or with a helper
+//! program.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -15,19 +16,20 @@ use super::Reference;
 
 /// The longest credentials file that is read, in bytes.
 const FILE_LEN_MAX: u64 = 1 << 20;
-/// How long a helper may take: it may ask a cloud, or the user for a keyring's password.
+/// How long a credential helper may take. It may have to contact a cloud service, or ask the user for a keyring's
+/// password.
 const HELPER_WAIT: Duration = Duration::from_secs(60);
-/// The user of a helper's answer whose secret is an identity token.
+/// The user name that a helper returns when the secret is an identity token.
 const TOKEN_USER: &str = "<token>";
 
 /// Other names of `docker.io`, which `docker login` and the registry itself use.
 const HUB: &[&str] = &["index.docker.io", "registry-1.docker.io"];
 
-/// Credentials by registry. The first file that has some counts.
+/// The credentials files. The first file that contains credentials for a registry is used.
 #[derive(Clone, Default)]
 pub(crate) struct Credentials(Vec<File>);
 
-/// What proves a user.
+/// A way to authenticate to a registry.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Login {
     /// The value of the `Authorization` header for a user and a password.
@@ -59,7 +61,7 @@ struct HelperAnswer {
 }
 
 impl Credentials {
-    /// A user and password for one registry. No other one gets them.
+    /// Creates credentials that are sent only to `registry`.
     pub(crate) fn of(registry: &str, user: &str, password: &str) -> Self {
         let entry = Entry {
             auth: STANDARD.encode(format!("{user}:{password}")),
@@ -76,10 +78,10 @@ impl Credentials {
         Self(vec![serde_json::from_str(text).unwrap()])
     }
 
-    /// Reads those of the files of Docker and Podman that exist.
+    /// Reads the credentials files of Docker and Podman, skipping files that do not exist.
     ///
     /// # Errors
-    /// An error message, if one can't be read.
+    /// An error message, if a file can't be read.
     pub(crate) fn from_files() -> Result<Self, String> {
         let path = |name, rest| Some(PathBuf::from(std::env::var_os(name)?).join(rest));
         let paths = [
@@ -96,8 +98,8 @@ impl Credentials {
             .map(Self)
     }
 
-    /// The login for a repository, if there is one. A helper that fails is reported and passed over, as a registry may
-    /// need no login.
+    /// Returns the login for a repository, if there is one. A helper that fails is reported and skipped, because the
+    /// registry may not require a login.
     pub(super) async fn login(&self, reference: &Reference) -> Option<Login> {
         for file in &self.0 {
             if let Some(helper) = file.helper(&reference.registry) {
@@ -140,7 +142,8 @@ impl File {
         Some(own.map_or(&self.creds_store, |(_, helper)| helper).as_str()).filter(|helper| !helper.is_empty())
     }
 
-    /// Podman's keys may have the start of a repository, and the longest one counts. Docker's may be URLs.
+    /// Returns the stored login for a repository. Podman's keys may include a repository prefix, and the longest match
+    /// wins. Docker's keys may be URLs.
     fn stored(&self, reference: &Reference) -> Option<Login> {
         let repository = format!("{}/", reference.repository);
         let fitting = self.auths.iter().filter_map(|(key, entry)| {
@@ -164,7 +167,7 @@ impl Entry {
     }
 }
 
-/// Runs `docker-credential-NAME get`. An error completes a sentence about it.
+/// Runs `docker-credential-NAME get`. An error message is worded to follow the helper's name.
 async fn ask_helper(name: &str, registry: &str) -> Result<Option<Login>, String> {
     let server = match canonical(registry) {
         "docker.io" => format!("https://{}/v1/", HUB[0]),
@@ -178,7 +181,7 @@ async fn ask_helper(name: &str, registry: &str) -> Result<Option<Login>, String>
             .kill_on_drop(true)
             .spawn()?;
         if let Some(mut input) = helper.stdin.take() {
-            // It may answer without reading.
+            // Ignore errors, because the helper may respond without reading its input.
             let _ = input.write_all(server.as_bytes()).await;
         }
         helper.wait_with_output().await

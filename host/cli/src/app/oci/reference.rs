@@ -6,11 +6,11 @@ use std::str::FromStr;
 
 use weft_runtime::digest::Digest;
 
-/// The start of each reference.
+/// The prefix of every reference.
 pub(crate) const SCHEME: &str = "oci://";
-/// The longest name of a repository, in bytes; registries accept no longer ones.
+/// The maximum length of a repository name, in bytes. Registries reject longer names.
 const REPOSITORY_LEN_MAX: usize = 255;
-/// The longest tag by the specification, in bytes.
+/// The maximum length of a tag according to the specification, in bytes.
 const TAG_LEN_MAX: usize = 128;
 /// The default tag.
 const TAG: &str = "latest";
@@ -24,11 +24,11 @@ pub(crate) struct Reference {
     pub repository: String,
     /// The tag. It can be moved to another manifest at any time.
     pub tag: String,
-    /// The digest of the manifest, which always names the same one. If there is a digest, the tag is ignored.
+    /// The digest of the manifest, which is immutable. If there is a digest, the tag is ignored.
     pub digest: Option<String>,
 }
 
-/// A text that is not a valid reference.
+/// The error for a string that is not a valid reference.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{text}` is not a valid reference: {problem}; expected oci://REGISTRY/REPOSITORY:TAG, such as oci://ghcr.io/me/hello:1.0"
@@ -96,14 +96,14 @@ impl FromStr for Reference {
         };
         if repository.len() > REPOSITORY_LEN_MAX || !repository.split('/').all(part) {
             return Err(wrong(
-                "its repository is not of lower-case letters, digits, `.`, `_`, `-` and `/`",
+                "its repository may contain only lower-case letters, digits, `.`, `_`, `-` and `/`",
             ));
         }
         let in_tag = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         if !(1..=TAG_LEN_MAX).contains(&tag.len()) || !tag.bytes().all(in_tag) || tag.starts_with(['.', '-'])
         {
             return Err(wrong(
-                "its tag is not of 1 to 128 letters, digits, `.`, `_` and `-`",
+                "its tag must consist of 1 to 128 letters, digits, `.`, `_` and `-`",
             ));
         }
         let repository = match repository.contains('/') || registry != "docker.io" {

@@ -1,7 +1,7 @@
-//! The requests of the OCI distribution specification that pulling and pushing a component takes.
+//! The requests of the OCI distribution specification that are needed to pull and push a component.
 //!
-//! Owns authentication: with a token if the registry names a service for tokens, and else with user and password. These
-//! are sent to no other host than the registry and its token service.
+//! The client authenticates with a token if the registry names a token service, and otherwise with a user and password.
+//! Credentials are sent only to the registry and its token service.
 
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, LOCATION, WWW_AUTHENTICATE};
@@ -141,7 +141,7 @@ impl<'r> Registry<'r> {
             host => host,
         };
         let text = format!("{}://{host}/v2/{}/{rest}", self.scheme, self.reference.repository);
-        Url::parse(&text).map_err(|error| Problem::Unexpected(format!("{text} is no URL ({error})")))
+        Url::parse(&text).map_err(|error| Problem::Unexpected(format!("{text} is not a URL ({error})")))
     }
 
     /// Sends a request, and repeats it once with authentication if the registry asks for it. Follows redirects of `GET`
@@ -154,7 +154,8 @@ impl<'r> Registry<'r> {
         body: Bytes,
     ) -> Result<Response<ResponseBody>, Problem> {
         let mut url = url;
-        // The registry's origin, not that of `url`: an upload may go to any host, which must not get the credentials.
+        // Compare with the registry's origin, because an upload's `url` may point to any host, which must not get the
+        // credentials.
         let own = self.url("")?.origin();
         let (mut asked, mut redirects) = (false, 0);
         loop {
@@ -195,7 +196,7 @@ impl<'r> Registry<'r> {
             .body(Full::new(body))
             .map_err(|error| Problem::Unexpected(format!("{url} can't be requested ({error})")))?;
         *request.headers_mut() = headers;
-        // The user of the command may connect to any address. `check_scheme` limits what is sent without TLS.
+        // The CLI may connect to any address. `check_scheme` restricts which requests are sent without TLS.
         let answered = self.http.send(&AllowAll, request, Options::default()).await;
         answered.map_err(|error| {
             let is_own = self.url("").is_ok_and(|own| own.origin() == url.origin());
@@ -239,7 +240,7 @@ impl<'r> Registry<'r> {
         let wanted = |name| parameter(challenge, name);
         let no_realm = || {
             Problem::Unexpected(format!(
-                "it asks for a token, but names no service for tokens: {challenge}"
+                "it asks for a token, but names no token service: {challenge}"
             ))
         };
         let mut url = Url::parse(wanted("realm").ok_or_else(no_realm)?).map_err(|_| no_realm())?;
@@ -301,7 +302,7 @@ impl<'r> Registry<'r> {
         let whole = Limited::new(answer.into_body(), len_max).collect().await;
         whole.map(|whole| whole.to_bytes().into()).map_err(|error| {
             Problem::Unexpected(format!(
-                "its answer broke off, or has more than the {len_max} bytes that it should ({error})"
+                "its response was cut off, or is longer than the expected {len_max} bytes ({error})"
             ))
         })
     }
@@ -328,7 +329,7 @@ impl<'r> Registry<'r> {
             });
         let remedy = match status.as_u16() {
             401 => "run `docker login`, or name a user with --registry-user and WEFT_REGISTRY_PASSWORD",
-            403 => "is this user allowed to do that in this repository?",
+            403 => "check this user's permissions for the repository",
             404 => "are the repository and the tag right?",
             429 | 500.. => "try again later",
             _ => "does it implement the OCI distribution specification?",
@@ -337,8 +338,8 @@ impl<'r> Registry<'r> {
     }
 }
 
-/// Describes why there is no response. If the registry speaks no TLS, the message suggests `--plain-http`; not if its
-/// certificate is not trusted, since users would then bypass the check.
+/// Describes why a request got no response. If the registry does not use TLS, the message suggests `--plain-http`. It
+/// does not suggest that for an untrusted certificate, because users would then bypass the check.
 fn describe_failure(error: HttpError, scheme: &'static str, registry: &str, is_own: bool) -> Problem {
     match error {
         HttpError::TlsProtocolError(_) | HttpError::ConnectionTerminated | HttpError::ConnectionTimeout
@@ -354,7 +355,7 @@ fn describe_failure(error: HttpError, scheme: &'static str, registry: &str, is_o
 
 fn header(text: &str) -> Result<http::HeaderValue, Problem> {
     text.parse()
-        .map_err(|_| Problem::Unexpected("a header can't be sent as it has control characters".to_owned()))
+        .map_err(|_| Problem::Unexpected("a header can't be sent because it contains control characters".to_owned()))
 }
 
 fn location(url: &Url, headers: &HeaderMap) -> Result<Url, Problem> {

@@ -16,7 +16,8 @@ use super::*;
 
 const WASM: &[u8] = b"\0asm\x0d\0\x01\0";
 
-/// A fake registry: its address, that of its blob storage, and the requests that it got, with their authorization.
+/// A fake registry, with its address, the address of its blob storage, and the requests that it received. Each request
+/// is recorded with its authorization.
 #[derive(Clone)]
 struct Fake {
     own: SocketAddr,
@@ -133,7 +134,7 @@ async fn a_token_comes_from_the_named_service_and_goes_only_to_the_registry() {
     );
 }
 
-/// As `az acr login` stores it.
+/// `az acr login` stores credentials as an identity token.
 #[tokio::test]
 async fn identity_token_is_exchanged_by_oauth() {
     let mut servers = JoinSet::new();
@@ -189,8 +190,8 @@ async fn refuses_content_that_is_no_component_or_longer_than_announced() {
             "v1.tar",
         ),
         (json!([layer(LAYER, 8), layer(LAYER, 8)]), "2 layers"),
-        (json!([layer(LAYER, 7)]), "more than the 7 bytes"),
-        (json!([layer(LAYER, 1 << 40)]), "a component may have"),
+        (json!([layer(LAYER, 7)]), "longer than the expected 7 bytes"),
+        (json!([layer(LAYER, 1 << 40)]), "components are limited to"),
         (
             json!([{ "mediaType": LAYER, "digest": "sha256:00", "size": 8 }]),
             "not a digest",

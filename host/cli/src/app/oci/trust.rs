@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use rustls::pki_types::CertificateDer;
 use weft_tls::TlsError;
 
-/// Those in `file`, and in the files `*.crt` of the registry's folders of Docker and Podman.
+/// Returns the CA certificates in `file`, and in the `*.crt` files of Docker's and Podman's folders for this registry.
 pub(super) fn authorities(
     registry: &str,
     file: Option<&Path>,
@@ -18,7 +18,7 @@ pub(super) fn authorities(
     let entries = folders.filter_map(|folder| folder.join("certs.d").join(registry).read_dir().ok());
     let found = entries.flatten().flatten().map(|entry| entry.path());
     let found = found.filter(|path| path.extension().is_some_and(|extension| extension == "crt"));
-    // Files of the system may be for root alone.
+    // Skip unreadable files, because system files may be readable only by root.
     let mut all: Vec<_> = found
         .filter_map(|path| weft_tls::read_certificates(&path).ok())
         .flatten()

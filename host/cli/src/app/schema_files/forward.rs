@@ -8,7 +8,7 @@ use weft_capabilities::sql::lexer::{Piece, PieceKind, line_at, pieces};
 use weft_capabilities::sql::tables::Dialect;
 use weft_runtime::digest::Digest;
 
-/// The comments that begin a part, as lower-case words. Options may follow them.
+/// The comments with which migration tools begin a part, as lower-case words. Options may follow them.
 const OF_TOOLS: [(&str, Marker); 10] = [
     ("+goose up", Marker::Up),
     ("+goose down", Marker::Down),
@@ -35,14 +35,15 @@ const DOUBTFUL: [&str; 10] = [
     "revert migration",
 ];
 
-/// What a comment says about the statements below it.
+/// The meaning of a comment for the statements below it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Marker {
     Up,
     Down,
     /// The statements undo the migration if the file also marks its forward part. Otherwise that is unclear.
     DownIfUp,
-    /// The comment begins with a word such as "down" and goes on. It is unclear only in a file that marks no undo part.
+    /// The comment begins with a word such as "down", followed by more words. It is ambiguous only in a file that marks
+    /// no undo part.
     Unclear,
 }
 
@@ -104,8 +105,8 @@ fn is_condition(comment: &str) -> bool {
         .any(|start| words.starts_with(start))
 }
 
-/// Gives a file the line ends of Unix, if an editor or git gave it others. In a file that has such line ends, a carriage return
-/// is part of a value, as in the output of `pg_dump`.
+/// Converts line endings to LF if an editor or git changed all of them. In a file that already has LF line endings, a
+/// carriage return is part of a value, as in the output of `pg_dump`.
 fn with_line_feeds(text: &str) -> String {
     match (text.matches('\n').count(), text.matches("\r\n").count()) {
         (0, _) => text.replace('\r', "\n"),
@@ -131,7 +132,8 @@ pub(super) fn read(name: &str, text: &str, dialect: Dialect, was_read: bool) -> 
             .filter(Piece::is_code)
             .map(|piece| piece.text)
     };
-    // Where only comments differ, the earlier text keeps the digest that databases have recorded.
+    // If only comments differ, use the text that earlier versions ran, so that the digest recorded in databases still
+    // matches.
     let sql = match earlier {
         Some(earlier) if code(earlier).eq(code(&sql)) => earlier.to_owned(),
         _ => sql.clone(),
@@ -250,7 +252,8 @@ fn forward_part(text: &str, dialect: Dialect) -> Result<String, Problem> {
     Ok(sql)
 }
 
-/// The text that versions up to 0.2 ran of a file. `None` if they skipped the file because they found no statement.
+/// Returns the part of a file that versions up to 0.2 ran, or `None` if they skipped the file because they found no
+/// statement.
 fn earlier_forward_part(text: &str) -> Option<&str> {
     let is_down = |line: &str| {
         let comment = line.trim_start().strip_prefix("--").unwrap_or_default();

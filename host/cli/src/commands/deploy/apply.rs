@@ -66,8 +66,8 @@ pub(crate) struct Deploy {
     /// such as functions or other schemas.
     #[arg(long, requires = "copy")]
     leave_behind: bool,
-    /// What to do with schema migrations that an earlier version of Weft skipped in a database. Without this option they
-    /// stay skipped, and a warning names them.
+    /// How to handle schema migrations that an earlier version of Weft skipped in a database. Without this option they
+    /// stay skipped, and a warning lists them.
     #[arg(long, value_enum, value_name = "ACTION")]
     skipped_migrations: Option<Skipped>,
     #[command(flatten)]
@@ -118,7 +118,8 @@ pub(crate) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// The request that deploys the app or component in `file`. The components that the host lacks are sent to it.
+/// Uploads the components that the host is missing, and returns the request that deploys the app or component in
+/// `file`.
 pub(crate) fn request(
     client: &AdminClient,
     (file, overrides): (&Path, &Overrides),
@@ -134,7 +135,7 @@ pub(crate) fn request(
         text = deployment.manifest.to_yaml();
         let name = deployment.manifest.app.value.app();
         print_stderr(&format!(
-            "weft: {name} is served at /{name}, as {holder} has the route /"
+            "weft: {name} is served at /{name}, because {holder} has the route /"
         ));
     }
     pushed(client, deployment, text, file, output)
@@ -171,7 +172,7 @@ pub(crate) fn pushed(
     })
 }
 
-/// Another app with a route for all requests that match no other route.
+/// Returns the name of another app that has a catch-all route, if there is one.
 fn root_holder(client: &AdminClient, own: &AppName) -> Result<Option<String>, Failure> {
     let Apps { apps, .. } = client.get("/v1/apps")?;
     let takes_all = |route: &Route| {
@@ -195,7 +196,7 @@ pub(crate) fn show(changed: &Answer<Changed>, output: Output) -> Result<(), Fail
     Ok(())
 }
 
-/// Prints the warnings of a change, and the conditions: what the host could not apply yet.
+/// Prints the warnings of a change, and a condition for each part that the host could not apply yet.
 pub(crate) fn print_warnings_and_conditions(changed: &Changed) {
     for warning in &changed.warnings {
         print_stderr(&format!("weft: warning: {warning}"));

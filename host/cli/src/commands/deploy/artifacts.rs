@@ -13,7 +13,7 @@ use crate::table::{Column, moment, or_dash, table, text};
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  weft artifacts\n  weft artifacts gc --dry-run         list components that no app uses\n  weft artifacts gc                   delete them\n\n\
-        A component is pinned if an app uses it now, or used it before the app's components last changed.\n\
+        A component is pinned if an app uses it, in its current revision or in a retained earlier one.\n\
         Pinned components are never deleted. A host also keeps the most recently used unpinned components,\n\
         up to the size that its --artifact-bytes flag sets.",
     args_conflicts_with_subcommands = true
@@ -87,7 +87,7 @@ fn collect(dry_run: bool, host: &HostArgs, output: Output) -> Result<(), Failure
     Ok(())
 }
 
-/// Prints components, one a line. Nothing else goes to stdout, since scripts count its lines.
+/// Prints one component per line. Nothing else goes to stdout, because scripts count its lines.
 fn print_table(artifacts: &[Artifact]) -> Result<(), Failure> {
     match artifacts {
         [] => Ok(()),

@@ -36,7 +36,7 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 struct Put {
-    /// Actor whose import to link, as NAMESPACE/APP/ACTOR. APP/ACTOR or ACTOR is enough if it is unique.
+    /// Actor that has the import: NAMESPACE/APP/ACTOR, or just APP/ACTOR or ACTOR if that is unique.
     actor: String,
     /// Import to link: a whole package, such as wasi:keyvalue, or one interface, such as shop:pricing/pricing.
     interface: LinkKey,
@@ -65,9 +65,9 @@ struct Put {
 
 #[derive(Debug, clap::Args)]
 struct Delete {
-    /// Actor whose link to delete, as NAMESPACE/APP/ACTOR. APP/ACTOR or ACTOR is enough if it is unique.
+    /// Actor that has the link: NAMESPACE/APP/ACTOR, or just APP/ACTOR or ACTOR if that is unique.
     actor: String,
-    /// Import whose link to delete, as `weft get links` shows it.
+    /// Import to unlink, from the INTERFACE column of `weft get links`.
     interface: LinkKey,
     #[command(flatten)]
     named: Named,

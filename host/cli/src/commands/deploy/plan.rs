@@ -12,7 +12,7 @@ use crate::client::admin::{Answer, HostArgs};
 use crate::failure::Failure;
 use crate::output::{Output, print, print_json, with_progress};
 
-/// The exit code with `--exit-code` if something would change, as of `git diff`.
+/// The exit code of `--exit-code` if something would change. It matches `git diff --exit-code`.
 pub(crate) const CHANGES: u8 = 1;
 
 #[derive(Debug, clap::Args)]
@@ -55,15 +55,15 @@ pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
     }
     show(&planned)?;
     if let Some(index) = planned.app_index {
-        // Not a whole command: it would need all flags of this one.
+        // Print only the flag, because a complete command would have to repeat all flags of this command.
         print(&format!(
-            "\nto have `weft deploy` refuse it if the app is changed meanwhile, add: --expect {index}"
+            "\nto make `weft deploy` fail if the app changes before then, add: --expect {index}"
         ))?;
     }
     Ok(true)
 }
 
-/// Prints what would change: line by line, and in short.
+/// Prints the diff of the manifests, followed by a summary.
 pub(crate) fn show(planned: &Changed) -> Result<(), Failure> {
     let difference = planned.difference.as_deref().unwrap_or_default().trim_end();
     let summary = planned.summary.join("\n");

@@ -35,7 +35,7 @@ pub(crate) struct Push {
 }
 
 pub(crate) fn run(push: &Push, output: Output) -> Result<(), Failure> {
-    // Between two registries, the user is that of the one to push to.
+    // When copying between two registries, `--registry-user` applies to the destination.
     let user_at = push.to.as_deref().unwrap_or(&push.source);
     let registries = push.registries.registries([user_at])?;
     let source = Path::new(&push.source);

@@ -15,7 +15,7 @@ use crate::table::{Column, or_dash, table, text};
         Weft keeps the current revision and the 10 revisions before it, including their components."
 )]
 pub(crate) struct History {
-    /// Name of the app, as NAMESPACE/APP. APP alone is enough if it is unique.
+    /// Name of the app: NAMESPACE/APP, or just APP if that is unique.
     app: String,
     #[command(flatten)]
     host: HostArgs,
@@ -28,9 +28,9 @@ pub(crate) struct History {
         earlier revision. It does not change secrets or the data in stores."
 )]
 pub(crate) struct Rollback {
-    /// Name of the app, as NAMESPACE/APP. APP alone is enough if it is unique.
+    /// Name of the app: NAMESPACE/APP, or just APP if that is unique.
     app: String,
-    /// Revision to roll back to, as `weft history` lists it. Defaults to the previous revision.
+    /// Number of the revision to roll back to, from `weft history`. Defaults to the previous revision.
     #[arg(long, value_name = "NUMBER")]
     to: Option<u64>,
     /// Show what would change, without deploying it.

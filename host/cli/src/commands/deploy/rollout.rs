@@ -13,10 +13,11 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
 use crate::table::text;
 
-/// The pause between two requests grows from the first to the second: most rollouts without steps end within a second.
+/// The pause between polls grows from `POLL_MIN` to `POLL_MAX`, because most rollouts without steps end within a
+/// second.
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(1);
-/// How often counts, and what hosts wait for, are printed.
+/// The interval at which the call counts, or the reasons why hosts are waiting, are printed.
 const DETAILS_INTERVAL: Duration = Duration::from_secs(5);
 /// The most waiting hosts that are printed at once.
 const WAITING_MAX: usize = 10;
@@ -53,7 +54,7 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 struct App {
-    /// Name of the app, as NAMESPACE/APP. APP alone is enough if it is unique.
+    /// Name of the app: NAMESPACE/APP, or just APP if that is unique.
     app: String,
     #[command(flatten)]
     host: HostArgs,
@@ -86,7 +87,7 @@ fn status(App { app, host }: &App, output: Output) -> Result<(), Failure> {
     let Some(Rollout { app, revision, .. }) = rollouts.pop() else {
         return Err(Failure::text(
             Exit::Input,
-            format!("{app} had no rollout: `weft history {app}` lists its revisions"),
+            format!("{app} has not had a rollout: `weft history {app}` lists its revisions"),
         ));
     };
     let followed = StartedRollout { app, revision };
@@ -97,8 +98,8 @@ fn status(App { app, host }: &App, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// Reports on a rollout, which the control store has as of `index`, until it ends, or with `until_paused` until it is
-/// paused and probed. Fails if it is undone.
+/// Reports the progress of a rollout until it ends or, with `until_paused`, until it is paused and has passed its
+/// probes. `index` is the commit of the control store that started the rollout. Fails if the rollout is rolled back.
 pub(crate) fn follow(
     client: &AdminClient,
     started: &StartedRollout,
@@ -132,14 +133,14 @@ pub(crate) fn follow(
                     break;
                 }
                 return undone(&format!(
-                    "was replaced by another deploy: `weft events {app}` says by whom"
+                    "was replaced by another deploy: `weft events {app}` shows who deployed it"
                 ));
             }
         };
         let reason = rollout.reason.as_deref().unwrap_or_default();
         match rollout.phase {
             Phase::Promoted => break,
-            Phase::Failed => return undone(&format!("failed and was undone: {reason}")),
+            Phase::Failed => return undone(&format!("failed and was rolled back: {reason}")),
             Phase::Aborted => return undone(&format!("was aborted: {reason}")),
             _ if until_paused
                 && rollout.paused
@@ -153,7 +154,7 @@ pub(crate) fn follow(
             _ => {}
         }
     }
-    done("has all calls")
+    done("now serves all calls")
 }
 
 /// Prints the state of a rollout if it has changed since the `last` report, and its details from time to time.
@@ -161,7 +162,7 @@ fn report(rollout: &Rollout, last: &mut Option<(String, Instant)>) {
     let (state, revision) = (state(rollout), rollout.revision);
     match last {
         None => print_stderr(&format!(
-            "weft: revision {revision}: {state} (Ctrl-C detaches, and the rollout goes on)"
+            "weft: revision {revision}: {state} (Ctrl-C detaches; the rollout continues)"
         )),
         Some((before, _)) if *before != state => print_stderr(&format!("weft: revision {revision}: {state}")),
         Some((_, at)) if at.elapsed() < DETAILS_INTERVAL => return,
@@ -173,7 +174,7 @@ fn report(rollout: &Rollout, last: &mut Option<(String, Instant)>) {
     *last = Some((state, Instant::now()));
 }
 
-/// The phase and the share of a rollout.
+/// Describes the phase of a rollout, and the percentage of calls that the new revision receives.
 pub(crate) fn state(rollout: &Rollout) -> String {
     match rollout.phase {
         _ if rollout.paused => format!("paused at {}%", rollout.percent),
@@ -182,7 +183,7 @@ pub(crate) fn state(rollout: &Rollout) -> String {
     }
 }
 
-/// Why a rollout was undone, what its hosts wait for, or how its calls have gone.
+/// Describes why a rollout was rolled back, why its hosts are waiting, or how many of its calls failed or were slow.
 pub(crate) fn details(rollout: &Rollout) -> String {
     if !rollout.phase.is_active() {
         return text(rollout.reason.as_deref().unwrap_or("-"));

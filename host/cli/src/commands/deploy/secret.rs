@@ -48,7 +48,7 @@ enum Command {
     /// Actors lose access immediately. A provider that is already open keeps using the value, and the host reports the
     /// missing secret in `weft get conditions`.
     Delete {
-        /// Name of the secret, as NAMESPACE/APP/NAME. APP/NAME or NAME is enough if it is unique.
+        /// Name of the secret: NAMESPACE/APP/NAME, or just APP/NAME or NAME if that is unique.
         name: String,
         #[command(flatten)]
         host: HostArgs,
@@ -69,7 +69,7 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 struct Put {
-    /// Name of the secret, as APP/NAME or NAMESPACE/APP/NAME. For an existing secret, NAME is enough if it is unique.
+    /// Name of the secret: APP/NAME or NAMESPACE/APP/NAME. For an existing secret, NAME is enough if it is unique.
     name: String,
     /// File to read the value from; by default stdin.
     #[arg(long, value_name = "FILE")]
@@ -298,7 +298,7 @@ fn key(keys: &Keyring, file: &KeyFile, output: Output) -> Result<(), Failure> {
         Output::Text => {
             let public = public.unwrap_or_default();
             print(&format!(
-                "{}\nkeys, the newest last: {}\npublic half of the newest: {public}",
+                "{}\nkeys, the newest last: {}\npublic key of the newest: {public}",
                 path.display(),
                 ids.join(", ")
             ))

@@ -18,7 +18,7 @@ use crate::output::{Output, print, print_json};
         1 and reports whether the function may have run."
 )]
 pub(crate) struct CallArgs {
-    /// Name of the actor, as NAMESPACE/APP/ACTOR. APP/ACTOR or ACTOR is enough if it is unique.
+    /// Name of the actor: NAMESPACE/APP/ACTOR, or just APP/ACTOR or ACTOR if that is unique.
     actor: String,
     /// Interface and function, for example shop:pricing/pricing.price. The interface's version is optional.
     #[arg(value_name = "INTERFACE.FUNCTION", value_parser = function)]

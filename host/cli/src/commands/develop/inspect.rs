@@ -80,7 +80,7 @@ fn candidates(known: &[Provider], capability: Capability, only: Option<&str>) ->
     candidates.collect()
 }
 
-/// What serves an import, in one line.
+/// Describes in one line how an import is served.
 fn answer(import: &Import) -> String {
     let mut answer = import.provision.note().to_owned();
     if let Some(capability) = import.capability {
@@ -142,7 +142,7 @@ fn text(report: &Report) -> String {
             format!("can be served with a manifest that links {}", unlinked.join(", "))
         }
         (true, true) => "can be served by `weft up`".to_owned(),
-        (true, false) => "can run here, but exports nothing that answers HTTP".to_owned(),
+        (true, false) => "can run here, but exports no HTTP handler".to_owned(),
         (false, _) => "can't run here: some imports are not provided".to_owned(),
     };
     let _ = writeln!(text, "verdict  {verdict}");

@@ -1,7 +1,7 @@
 //! The commands for a project: a folder with a manifest and the sources of its actors.
 //!
-//! `new`, `add` and `wit` write its files, through a [`draft`]. `build` runs its commands. `dev` and `test` also start a
-//! [`host`], and use it through the admin API as any client does.
+//! `new`, `add` and `wit` write the project's files through a [`draft`]. `build` runs the manifest's build commands.
+//! `dev` and `test` also start a [`host`], and use it through the admin API like any other client.
 
 mod add;
 mod answers;
@@ -90,7 +90,7 @@ struct Project {
 }
 
 impl Project {
-    /// A path that is given relative to the manifest.
+    /// Resolves a path that is relative to the manifest.
     fn path(&self, relative: impl AsRef<Path>) -> PathBuf {
         let path = self.manifest.parent().unwrap_or(Path::new("")).join(relative);
         let is_named = |part: &std::path::Component<'_>| *part != std::path::Component::CurDir;

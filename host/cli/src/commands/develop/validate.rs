@@ -48,7 +48,8 @@ pub(crate) fn files(files: &[PathBuf], output: Output) -> Result<(), Failure> {
             }
         };
         let before = faults.len();
-        // Whether these refuse a deploy depends on the database, which may have run the files already.
+        // These are only warnings, because whether they block a deploy depends on whether the database has already run
+        // the files.
         for problem in deployment
             .migrations
             .values()

@@ -1,6 +1,6 @@
-//! `weft console`: serves the page of `observability/console/`, and passes its requests on to the admin API.
+//! `weft console`: serves the page in `observability/console/`, and forwards its requests to the admin API.
 //!
-//! The page has the rights of this command. [`access`] decides which browsers get them.
+//! The page acts with the permissions of this command. [`access`] decides which browsers may use it.
 
 mod access;
 mod files;
@@ -51,10 +51,10 @@ pub(crate) struct ConsoleArgs {
     host: HostArgs,
 }
 
-/// Where requests are passed on to.
+/// The admin API that requests are forwarded to.
 struct Upstream {
     endpoint: Endpoint,
-    /// A page reads a dozen lists for each refresh.
+    /// A connection that all reads share, because a page reads about a dozen lists for each refresh.
     for_reads: OnceCell<LatticeConnection>,
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
     })
 }
 
-/// Without a desktop, the printed link has to do.
+/// Opens `link` in a browser. Returns `None` if there is no desktop or `xdg-open` can't be started.
 pub(crate) fn open_browser(link: &str) -> Option<Child> {
     std::env::var_os("DISPLAY").or_else(|| std::env::var_os("WAYLAND_DISPLAY"))?;
     let mut command = Command::new("xdg-open");
@@ -109,14 +109,14 @@ pub(crate) fn open_browser(link: &str) -> Option<Child> {
         .ok()
 }
 
-/// No header of the browser is passed on.
+/// Forwards a request to the admin API, without any of the browser's headers.
 async fn pass_on(
     State(upstream): State<Arc<Upstream>>,
     method: Method,
     uri: Uri,
     body: Bytes,
 ) -> Result<Response, Problem> {
-    // NATS reports a refused change as an error of the whole connection, so each change has its own.
+    // NATS reports a denied publish as an error of the whole connection, so each change uses a separate connection.
     let shared = method.is_safe().then_some(&upstream.for_reads);
     let request = Request::builder().method(method).uri(uri);
     let answered = upstream

@@ -1,4 +1,5 @@
-//! `weft doctor`: shows which settings of this machine limit a host, and what is about to break in a lattice.
+//! `weft doctor`: shows which settings of this machine limit a host, and which problems are likely to cause failures in
+//! a lattice.
 
 use serde_json::json;
 use weft_api::Diagnostics;
@@ -25,13 +26,13 @@ pub(crate) struct Doctor {
 }
 
 pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
-    // A host does the same, so the report shows its limit and not that of the shell.
+    // Raise the limit as a host does, so that the report shows the host's limit instead of the shell's.
     raise_open_files();
     let facts = SystemFacts::read();
     let engine =
         Engine::new(args.profile.into(), None, &facts).map_err(|error| Failure::new(Exit::Failed, &error))?;
     let report = engine.report();
-    // The machine is checked in any case: this command is also run before there is a host.
+    // An unreachable host is not an error, because this command is also run before any host is started.
     let lattice = args
         .host
         .client()

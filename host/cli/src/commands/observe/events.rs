@@ -1,4 +1,4 @@
-//! `weft events`: who changed what, and what the lattice did by itself.
+//! `weft events`: lists the changes that users made, and the automatic actions of the lattice.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_stderr};
 use crate::table::{moment, or_dash, text};
 
-/// The interval at which new events are asked for.
+/// The interval at which the host is polled for new events.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]

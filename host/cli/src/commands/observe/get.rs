@@ -37,7 +37,7 @@ pub(crate) struct Get {
     /// With `apps` and a name: print the deployed manifest, with `***` in place of secrets.
     #[arg(long, requires = "name")]
     manifest: bool,
-    /// With --manifest: print the manifest of this revision, as `weft history` lists it.
+    /// With --manifest: print the manifest of this revision. `weft history` lists the revisions.
     #[arg(long, value_name = "NUMBER", requires = "manifest")]
     revision: Option<u64>,
     /// With `capacity`: utilization of hosts to plan for, such as 70%. Default: the host's --capacity-target.
@@ -227,8 +227,8 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
                 Some(_) if list.may_fail == 1 => print_stderr("1 more voter may fail"),
                 Some(_) => print_stderr(&format!("{} more voters may fail", list.may_fail)),
                 None => print_stderr(
-                    "no majority of the controllers can be reached: nothing can be changed until they are started again, or \
-                     see `weft controller recover --help`",
+                    "no majority of the controllers can be reached: changes are blocked until enough of them are \
+                     running and reachable; if they are permanently lost, see `weft controller recover --help`",
                 ),
             }
             list.controllers
@@ -489,7 +489,7 @@ fn labels(labels: Option<&BTreeMap<String, String>>) -> String {
     or_dash((!labels.is_empty()).then(|| labels.join(",")))
 }
 
-/// Why a host keeps an artifact: what pins it, or that it is in use.
+/// Describes why a host keeps an artifact: the names that pin it, or that it is in use.
 pub(crate) fn pins(artifact: &Artifact) -> String {
     match artifact.pinned_by.is_empty() && artifact.in_use {
         true => "(in use)".to_owned(),
@@ -497,7 +497,7 @@ pub(crate) fn pins(artifact: &Artifact) -> String {
     }
 }
 
-/// The state of a provider, since when it has it, and the reason.
+/// Formats the state of a provider, the time at which it entered that state, and the reason.
 fn state(provider: &Provider) -> String {
     let since = provider.since.and_then(moment);
     let since = since.map(|since| format!(" since {since}"));

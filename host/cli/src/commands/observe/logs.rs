@@ -64,7 +64,8 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
     let (trace, mut lines) = (trace::gather(&client, id)?, Vec::new());
     client.lines(&path, |line| {
         let fields: Value = serde_json::from_str(line).unwrap_or_default();
-        // A host of an older version sends all its lines. Those with the target `weft` say which logs are missing.
+        // Filter here, because a host of an older version sends all its lines. Lines with the target `weft` report
+        // missing logs.
         if fields["root_id"].is_string() || fields["target"] == "weft" {
             lines.push((
                 fields["timestamp"]
@@ -78,13 +79,13 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
     lines.sort_by_key(|(time, _)| *time);
     match output {
         Output::Text if !trace.spans.is_empty() => print(&format!("{}\n", trace::waterfall(&trace)))?,
-        Output::Text if lines.is_empty() => print_stderr("no host has a line or a span with this id"),
+        Output::Text if lines.is_empty() => print_stderr("no host has a log line or a span with this id"),
         _ => {}
     }
     lines.iter().try_for_each(|(_, line)| show(line))
 }
 
-/// A JSON line with the start of its request's id in place of all ids.
+/// Replaces all ids in a JSON log line with the first digits of its request's id.
 fn shortened(line: &str) -> String {
     let Ok(Value::Object(mut fields)) = serde_json::from_str(line) else {
         return line.to_owned();

@@ -15,10 +15,10 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, with_progress};
 use crate::table::{print_unanswered, text};
 
-/// Functions that are printed.
+/// The number of functions that the summary lists.
 const LISTED_MAX: usize = 10;
 
-/// The number of samples by stack, whose outermost function is the first.
+/// The number of samples for each stack. A stack begins with its outermost function.
 type Stacks = BTreeMap<Vec<String>, u64>;
 
 #[derive(Debug, clap::Args)]
@@ -57,7 +57,7 @@ pub(crate) fn run(args: &ProfileArgs, output: Output) -> Result<(), Failure> {
     )?;
     let mut stacks = Stacks::new();
     for (stack, count) in &profile.stacks {
-        // As while an instance is made.
+        // The stack is empty while an instance is being created, for example.
         let stack = if stack.is_empty() {
             "(no function of the guest)"
         } else {
@@ -75,7 +75,7 @@ pub(crate) fn run(args: &ProfileArgs, output: Output) -> Result<(), Failure> {
     if samples == 0 {
         return Err(Failure::text(
             Exit::Failed,
-            format!("{actor} used too little processor time for a sample: send it requests meanwhile"),
+            format!("{actor} used too little processor time for a sample: send it requests while this command runs"),
         ));
     }
     let file = args
@@ -107,7 +107,7 @@ fn folded(stacks: &Stacks) -> String {
     lines.collect()
 }
 
-/// The functions with the most samples of their own.
+/// Lists the functions with the most self time, which excludes the samples in their callees.
 fn busiest(stacks: &Stacks, samples: u64) -> String {
     let mut own = BTreeMap::<_, u64>::new();
     for (names, count) in stacks {

@@ -20,7 +20,7 @@ use crate::table::{micros, text};
         that `weft token create --payloads` grants. Each use of this command is recorded in `weft events`."
 )]
 pub(crate) struct SpyArgs {
-    /// Name of the actor, as NAMESPACE/APP/ACTOR. APP/ACTOR or ACTOR is enough if it is unique.
+    /// Name of the actor: NAMESPACE/APP/ACTOR, or just APP/ACTOR or ACTOR if that is unique.
     actor: String,
     /// Also hide fields whose name contains one of these words.
     #[arg(long, value_name = "WORD", value_delimiter = ',')]
@@ -99,7 +99,7 @@ fn readable(call: &SpiedCall) -> String {
         timestamp.get(11..23).unwrap_or(timestamp),
         micros(call.duration_us as f64),
     );
-    let mut lines = Vec::from_iter((*skipped > 0).then(|| format!("({skipped} on {host} are not shown)")));
+    let mut lines = Vec::from_iter((*skipped > 0).then(|| format!("({skipped} calls on {host} are not shown)")));
     lines.push(format!(
         "{time} {host} {root_id:.12} {function}{caller}: {outcome}, {took}"
     ));

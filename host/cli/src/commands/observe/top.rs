@@ -1,5 +1,5 @@
-//! `weft top`: rates, errors and durations of all hosts. Requests run on a thread of their own, so that keys work while
-//! a host does not answer.
+//! `weft top`: shows the rates, errors and durations of all hosts. Requests run on a separate thread, so that the
+//! keyboard works while a host is unresponsive.
 
 mod screen;
 mod table;
@@ -21,9 +21,9 @@ use crate::output::{Output, print, print_json};
 use crate::table::{aligned, print_unanswered};
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
-/// How long an answer may wait to be drawn.
+/// The maximum delay before a response is drawn.
 const DRAW_INTERVAL: Duration = Duration::from_millis(200);
-/// The most rows of a table: more than a host has series of actors.
+/// The maximum number of rows in a table. It exceeds the number of actors for which a host keeps metrics.
 const ROWS_MAX: usize = 5_000;
 
 #[derive(Debug, clap::Args)]
@@ -82,7 +82,7 @@ pub(crate) fn run(args: &Top, output: Output) -> Result<(), Failure> {
         ));
     }
     let ((ask, asked), (answer, answers)) = (mpsc::sync_channel::<StatsQuery>(0), mpsc::sync_channel(1));
-    // It ends with the process, which does not wait for a request that hangs.
+    // The thread is never joined, so that a hanging request does not delay the exit.
     std::thread::spawn(move || {
         asked
             .iter()

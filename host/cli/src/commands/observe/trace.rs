@@ -1,4 +1,4 @@
-//! `weft trace` and `weft get traces`: what requests did, from the memory of all hosts.
+//! `weft trace` and `weft get traces`: show the spans that the hosts keep in memory.
 
 use weft_api::{Span, Trace, TraceQuery, Traces, TracesQuery};
 use weft_host::admin::with_query;
@@ -9,7 +9,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
 use crate::table::{Column, aligned, micros, moment, or_dash, print_table, print_unanswered, text};
 
-/// Characters of the bar of a whole trace.
+/// The width of the bar for a whole trace, in characters.
 const BAR_LEN: usize = 24;
 /// Deeper spans are not indented further.
 const INDENT_MAX: usize = 20;
@@ -35,7 +35,8 @@ pub(crate) fn run(args: &TraceArgs, output: Output) -> Result<(), Failure> {
     match output {
         _ if trace.spans.is_empty() => Err(Failure::text(
             Exit::Input,
-            "no host has a span with this id: newer requests may have replaced it; `weft get traces` lists what is there",
+            "no host has a span with this id: newer requests may have replaced it; `weft get traces` lists the \
+             available traces",
         )),
         Output::Json => print_json(&trace),
         Output::Text => print(&waterfall(&trace)),
@@ -68,12 +69,12 @@ pub(crate) fn list(host: &HostArgs, query: &TracesQuery, output: Output) -> Resu
     }
     print_unanswered(&listed.unanswered, "traces");
     if listed.traces.len() == query.limit.unwrap_or(50) {
-        print_stderr("these are the newest ones: --limit lists more");
+        print_stderr("showing only the newest traces: raise --limit to list more");
     }
     print_table("traces", COLUMNS, &listed.traces)
 }
 
-/// The spans as a tree with a bar for each, and where failures began.
+/// Draws the spans as a tree with a bar for each span, and lists where failures began.
 pub(crate) fn waterfall(trace: &Trace) -> String {
     let spans = &trace.spans;
     let Some(first) = spans.iter().min_by_key(|span| span.start_us) else {
@@ -161,7 +162,7 @@ fn started(span: &Span) -> String {
     or_dash(moment(span.start_us.unsigned_abs() / 1_000_000))
 }
 
-/// A function without the package and version of its interface, or a request with its path.
+/// Returns a span's short name: a function without its interface's package and version, or a request with its path.
 pub(crate) fn name(span: &Span) -> String {
     text(
         &match ["rpc.service", "rpc.method", "url.path"].map(|key| span.attributes.get(key)) {

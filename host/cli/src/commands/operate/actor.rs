@@ -32,9 +32,9 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 struct Placement {
-    /// Name of the actor, as NAMESPACE/APP/ACTOR. APP/ACTOR or ACTOR is enough if it is unique.
+    /// Name of the actor: NAMESPACE/APP/ACTOR, or just APP/ACTOR or ACTOR if that is unique.
     actor: String,
-    /// Name of the host, as `weft get hosts` shows it. The host may be offline.
+    /// Name of the host, from `weft get hosts`. The host may be offline.
     #[arg(long = "host", value_name = "NAME")]
     name: HostName,
     #[command(flatten)]

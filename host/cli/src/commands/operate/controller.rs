@@ -1,5 +1,5 @@
-//! `weft controller`: changes the hosts that share the control store, decides which records a lattice uses when its hosts
-//! have different ones, and writes them to an archive ([`backup`]).
+//! `weft controller`: changes the set of controllers, chooses which records a lattice uses when its hosts disagree, and
+//! exports and imports the records ([`backup`]).
 
 mod archive;
 mod backup;
@@ -185,7 +185,7 @@ fn recover(folder: &Path, from: Option<RecordsFile>, output: Output) -> Result<(
     }
 }
 
-/// Sends a change of the controllers and prints who they are then.
+/// Sends a change to the set of controllers, and prints the resulting controllers.
 fn change(host: &HostArgs, path: &str, body: &impl serde::Serialize, output: Output) -> Result<(), Failure> {
     let changed: Answer<Controllers> = host.client()?.send(Method::POST, path, body)?;
     if output == Output::Json {
@@ -242,7 +242,7 @@ pub(crate) fn run(controller: &Controller, output: Output) -> Result<(), Failure
         Some(from) => format!("the controller took {records} records from {from}"),
         None => {
             let hosts: Vec<_> = hosts.into_iter().collect();
-            format!("{} use the {records} records of the controller", hosts.join(", "))
+            format!("{} now use the {records} records of the controller", hosts.join(", "))
         }
     })
 }

@@ -1,4 +1,4 @@
-//! `weft cordon`, `weft uncordon` and `weft delete host`: what is recorded of a host.
+//! `weft cordon`, `weft uncordon` and `weft delete host`: change the records about a host.
 
 use http::Method;
 use weft_api::{Cordon, NamedHost};
@@ -11,7 +11,7 @@ use crate::output::Output;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct OfHost {
-    /// Name of the host, as `weft get hosts` shows it.
+    /// Name of the host, from `weft get hosts`.
     #[arg(value_name = "HOST")]
     name: HostName,
     #[command(flatten)]

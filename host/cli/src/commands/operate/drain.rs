@@ -1,7 +1,8 @@
 //! `weft drain`: makes a host safe to stop.
 //!
-//! Owns the order: what runs or is stored nowhere else gets another host first, and leaves this one once it is served
-//! there. Each step is a change of its own, so an interrupted command can be run again.
+//! The command checks that the host can be stopped, cordons it, moves its actors and data, and finally transfers
+//! leadership. An actor or store that exists only on this host is first set up on another host, and is removed from
+//! this host once it is served there. Each step is a separate change, so an interrupted command can be run again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -19,12 +20,12 @@ use crate::client::admin::{AdminClient, Answer, HostArgs, percent_encoded};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
 
-/// How long an actor may take to run on its new host: its component may come from another region.
+/// How long an actor may take to start on its new host. Its component may have to be fetched from another region.
 const START_MAX: Duration = Duration::from_secs(120);
-/// Longer than the controllers take to miss one that was killed, a new leader to hear the others, or the planner
-/// to see a cordon.
+/// Longer than it takes the controllers to notice that one of them was killed, a new leader to hear from the others, or
+/// the planner to see a cordon.
 const NOTICED_AFTER: Duration = Duration::from_secs(3);
-/// The interval at which the host is asked whether it does.
+/// The interval at which progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
@@ -37,7 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
         uncordon`. It is safe to interrupt this command and run it again."
 )]
 pub(crate) struct Drain {
-    /// Name of the host, as `weft get hosts` shows it.
+    /// Name of the host, from `weft get hosts`.
     #[arg(value_name = "HOST")]
     name: HostName,
     /// Also move the provider data that is stored on this host. Actors can use the data during the move.
@@ -50,7 +51,7 @@ pub(crate) struct Drain {
     host: HostArgs,
 }
 
-/// What was done, and what is left.
+/// The result of a drain: what was moved, and what still prevents stopping the host.
 #[derive(Debug, Default, Serialize)]
 struct Drained {
     /// The host.
@@ -61,11 +62,11 @@ struct Drained {
     providers: BTreeMap<String, String>,
     /// Whether the host can be stopped.
     may_stop: bool,
-    /// Why it can't.
+    /// The reasons why the host can't be stopped.
     reasons: Vec<String>,
 }
 
-/// The other hosts that are there, with what they were given.
+/// The other available hosts, each with the number of actors and stores that are assigned to it.
 struct Others(BTreeMap<String, usize>);
 
 impl Others {
@@ -130,7 +131,7 @@ fn others(client: &AdminClient, own: &str) -> Result<Others, Failure> {
     let Hosts { hosts, .. } = client.get("/v1/hosts")?;
     if !hosts.iter().any(|host| host.host == own) {
         let names: Vec<_> = hosts.iter().map(|host| host.host.as_str()).collect();
-        let text = format!("no host `{own}` is there; there are {}", names.join(", "));
+        let text = format!("no host `{own}` is running; the known hosts are {}", names.join(", "));
         return Err(Failure::text(Exit::Input, text));
     }
     let alive = hosts.iter().filter(|host| {
@@ -144,7 +145,7 @@ fn others(client: &AdminClient, own: &str) -> Result<Others, Failure> {
     let others: BTreeMap<_, _> = alive.map(|host| (host.host.clone(), 0)).collect();
     if others.is_empty() {
         let text = format!(
-            "{own} is the only host that is there and not cordoned: start or uncordon another one first"
+            "{own} is the only running host that is not cordoned: start or uncordon another host first"
         );
         return Err(Failure::text(Exit::Input, text));
     }
@@ -207,7 +208,8 @@ fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drain
     }
 }
 
-/// Gives each actor that an operator placed on the host another one, unless it has one, and removes it from there.
+/// Removes each manually placed actor from the host. An actor that is placed on no other available host is first placed
+/// on one.
 fn move_actors(
     client: &AdminClient,
     own: &str,
@@ -269,7 +271,7 @@ fn wait_until_it_runs(client: &AdminClient, actor: &str) -> Result<(), Failure> 
         };
         if Instant::now() >= until {
             let text = format!(
-                "{actor} does not run on all its other hosts yet, and stays where it was as well: {}",
+                "{actor} is not running on all of its other hosts yet, so it also stays on this host: {}",
                 condition.reason
             );
             return Err(Failure::text(Exit::Failed, text));
@@ -278,8 +280,8 @@ fn wait_until_it_runs(client: &AdminClient, actor: &str) -> Result<(), Failure> 
     }
 }
 
-/// The providers whose data has to move. Says why the host can't be stopped if it should stay, or for processes that only
-/// this host starts.
+/// Returns the providers whose data has to move. Adds a reason why the host can't be stopped if there is such data but
+/// no `--move-data`, or if only this host runs an external provider.
 fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<Vec<String>, Failure> {
     let own = drain.name.as_str();
     let Providers { providers, .. } = client.get("/v1/providers")?;
@@ -290,7 +292,7 @@ fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<
             .and_then(|command| command.host.as_ref());
         if started_by == Some(&drain.name) {
             drained.reasons.push(format!(
-                "it alone starts the process of {}: name another `host` in the manifest",
+                "only this host runs the external provider {}: name another `host` in the manifest",
                 provider.name
             ));
         }
@@ -301,14 +303,15 @@ fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<
     let names: Vec<_> = stored.map(|provider| provider.name).collect();
     if !drain.move_data && !names.is_empty() {
         drained.reasons.push(format!(
-            "it has the data of {}: `weft drain {own} --move-data` moves it, `--keep-data` leaves it",
+            "it stores the data of {}: `weft drain {own} --move-data` moves it, `--keep-data` leaves it",
             names.join(", ")
         ));
     }
     Ok(names)
 }
 
-/// Why the controllers need this host, if so. Waits until they must have noticed one that has just stopped.
+/// Returns the reason why the controllers need this host, if they do. Waits long enough for them to notice a controller
+/// that has just stopped.
 fn needed_by_controllers(client: &AdminClient, own: &str) -> Result<Option<String>, Failure> {
     let votes = |known: &Controllers| {
         let mut voters = known
@@ -332,14 +335,14 @@ fn needed_by_controllers(client: &AdminClient, own: &str) -> Result<Option<Strin
         .filter_map(|controller| controller.fault.clone());
     let remedy = away.next().unwrap_or_else(|| {
         let missing = 3_usize.saturating_sub(known.controllers.len()).max(1);
-        format!("start {missing} more with --controller before")
+        format!("first start {missing} more with --controller")
     });
     Ok(Some(format!(
-        "without it the controllers have no majority, and nothing can be changed: {remedy}"
+        "without it the controllers have no majority, which would block all changes: {remedy}"
     )))
 }
 
-/// Has another controller lead if this host does. Returns whether it did.
+/// Transfers leadership to another controller if this host is the leader. Returns whether leadership was transferred.
 fn hand_over_lead(client: &AdminClient, own: &str) -> Result<bool, Failure> {
     let mut known: Controllers = client.get("/v1/controllers")?;
     if known.leader.as_deref() != Some(own) {

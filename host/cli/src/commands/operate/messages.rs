@@ -11,7 +11,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
 use crate::table::{Column, or_dash, print_table, text};
 
-/// Messages of one request.
+/// The maximum number of messages in one request.
 const PAGE_LEN: usize = 200;
 
 #[derive(Debug, clap::Subcommand)]
@@ -24,9 +24,9 @@ pub(crate) enum Command {
         after_help = "Examples:\n  weft get messages --dead\n  weft messages retry mailer 7 8\n  weft messages retry mailer --all"
     )]
     Retry {
-        /// Name of the actor, as NAMESPACE/APP/ACTOR. APP/ACTOR or ACTOR is enough if it is unique.
+        /// Name of the actor: NAMESPACE/APP/ACTOR, or just APP/ACTOR or ACTOR if that is unique.
         actor: String,
-        /// Ids of the messages, as `weft get messages --dead` lists them.
+        /// Ids of the messages, from `weft get messages --dead`.
         #[arg(required_unless_present = "all", value_delimiter = ',')]
         ids: Vec<u64>,
         /// Messaging provider that the ids belong to, if the actor uses several.
@@ -49,7 +49,7 @@ pub(crate) fn run(command: &Command, output: Output) -> Result<(), Failure> {
         host,
     } = command;
     let client = host.client()?;
-    // All are listed first: those that fail again get new ids.
+    // List all ids before retrying any, because a message that fails again gets a new id.
     let ids = match all {
         true => all_ids(&client, actor)?,
         false => [(provider.clone(), ids.iter().copied().collect())].into(),
@@ -80,7 +80,7 @@ pub(crate) fn run(command: &Command, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// By provider.
+/// Returns the ids of all dead messages of an actor, grouped by provider.
 fn all_ids(client: &AdminClient, actor: &str) -> Result<BTreeMap<Option<String>, BTreeSet<u64>>, Failure> {
     let (mut ids, mut after) = (BTreeMap::<_, BTreeSet<_>>::new(), None);
     loop {
@@ -92,7 +92,7 @@ fn all_ids(client: &AdminClient, actor: &str) -> Result<BTreeMap<Option<String>,
         };
         let page: DeadMessages = client.get(&with_query("/v1/messages/dead", &query))?;
         check(&page)?;
-        // Another provider may have the last id too.
+        // Start the next page at the last id again, because another provider may use that id too.
         let next = page.messages.last().map(|last| last.id.saturating_sub(1));
         after = next.max(after.map(|after| after + 1));
         for message in page.messages {
@@ -130,7 +130,7 @@ pub(crate) fn list(host: &HostArgs, query: &DeadMessageQuery, output: Output) ->
         Output::Text => print_table("dead messages", COLUMNS, &listed.messages)?,
     }
     if listed.is_truncated && output == Output::Text {
-        print_stderr("these are the oldest ones: --limit lists more");
+        print_stderr("showing only the oldest messages: raise --limit to list more");
     }
     check(&listed)
 }

@@ -69,7 +69,7 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 struct MoveArgs {
-    /// Name of the provider, as NAMESPACE/APP/PROVIDER. APP/PROVIDER or PROVIDER is enough if it is unique.
+    /// Name of the provider: NAMESPACE/APP/PROVIDER, or just APP/PROVIDER or PROVIDER if that is unique.
     provider: String,
     /// Name of the host to move the data to.
     #[arg(long, value_name = "HOST")]
@@ -90,7 +90,7 @@ struct MoveArgs {
 
 #[derive(Debug, clap::Args)]
 struct Cancel {
-    /// Name of the provider, as NAMESPACE/APP/PROVIDER. APP/PROVIDER or PROVIDER is enough if it is unique.
+    /// Name of the provider: NAMESPACE/APP/PROVIDER, or just APP/PROVIDER or PROVIDER if that is unique.
     provider: String,
     #[command(flatten)]
     host: HostArgs,
@@ -121,7 +121,8 @@ fn if_host_is_older(failure: Failure) -> Failure {
     if !failure.message.contains("there is nothing here") {
         return failure;
     }
-    let text = "the host that answered runs a version that knows no backups: update it, or reach a newer host with --data or --server";
+    let text = "the host that answered runs a version without backups: update it, or connect to a newer host with \
+                --data or --server";
     Failure::text(failure.exit, text)
 }
 
@@ -156,7 +157,7 @@ pub(crate) struct MigrationOptions {
     pub(crate) leave_behind: bool,
 }
 
-/// Has the host migrate the data of each provider whose store `deploy` changes, and waits until that is done.
+/// Asks the host to migrate the data of each provider whose store `deploy` changes, and waits until that is done.
 pub(crate) fn migrate_data(
     client: &AdminClient,
     deploy: &Deploy,
@@ -222,7 +223,7 @@ fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
     loop {
         let Providers { providers, .. } = client.get(&path)?;
         let Some(provider) = providers.first() else {
-            let text = format!("{name} was not migrated, as it was deleted meanwhile");
+            let text = format!("{name} was not migrated, because it was deleted during the migration");
             return Err(Failure::text(Exit::Failed, text));
         };
         match &provider.moving {
@@ -231,7 +232,7 @@ fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
                 let is_there = begun.to_host.is_none() || provider.host == begun.to_host;
                 if provider.backend != begun.to || !is_there {
                     let text =
-                        format!("{name} was not migrated, as it was changed meanwhile: see `weft logs`");
+                        format!("{name} was not migrated, because it was changed during the migration: see `weft logs`");
                     return Err(Failure::text(Exit::Failed, text));
                 }
                 print_stderr(&format!("weft: {name} is migrated"));

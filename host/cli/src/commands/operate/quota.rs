@@ -1,4 +1,4 @@
-//! `weft quota`: sets what a namespace may use of each host.
+//! `weft quota`: limits the resources that a namespace may use on each host.
 
 use http::Method;
 use weft_api::{DeleteQuota, PutQuota};

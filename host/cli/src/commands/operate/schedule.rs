@@ -1,4 +1,4 @@
-//! `weft schedule`: runs a schedule besides its ticks.
+//! `weft schedule`: runs a scheduled call outside its regular times.
 
 use http::Method;
 use weft_api::{RunSchedule, ScheduleRun};

@@ -1,4 +1,4 @@
-//! `weft kv`, `weft sql` and `weft blob`: look into the stores of an app.
+//! `weft kv`, `weft sql` and `weft blob`: read and change the stores of an app.
 
 use std::io::{IsTerminal as _, Read as _};
 
@@ -13,7 +13,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_bytes, print_json, print_stderr};
 use crate::table::{aligned, text};
 
-/// In base64 it fits into a request.
+/// The maximum size of a value, chosen so that it fits into a request when it is encoded in base64.
 const VALUE_LEN_MAX: usize = 7 << 20;
 
 #[derive(Debug, clap::Subcommand)]
@@ -213,7 +213,7 @@ fn list(
     }
     names.iter().try_for_each(|name| print(&text(name)))?;
     if is_truncated {
-        print_stderr("there are more: --limit lists them");
+        print_stderr("the list is truncated: raise --limit to list more");
     }
     Ok(())
 }

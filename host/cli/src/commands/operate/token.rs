@@ -58,7 +58,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             stores,
             host,
         } => {
-            // Only its digest leaves this process.
+            // Only the digest of the secret is sent to the host.
             let secret = weft_compose::token::secret(&name, rand::random());
             let request = PutToken {
                 name,
@@ -76,7 +76,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             }
             if let Role::NamespaceDeployer(name) = &role {
                 print_stderr(&format!(
-                    "weft: `{name}` is taken as a namespace; an app is named as NAMESPACE/APP"
+                    "weft: `{name}` is treated as a namespace; to name an app, write NAMESPACE/APP"
                 ));
             }
             print_stderr("weft: keep this token: it can't be shown again");

@@ -1,4 +1,4 @@
-//! `weft run`: runs a command component to its end, on a host of its own, with the standard streams of this process.
+//! `weft run`: runs a command component on a temporary host until it exits, with the standard streams of this process.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -25,7 +25,8 @@ use crate::app::{files, packing};
 use crate::args::{allow, bytes, duration};
 use crate::failure::{Exit, Failure};
 
-/// Enough for the one instance, and quickly reserved.
+/// The size of the instance pool. It is small so that it is quick to reserve, because the command needs only one
+/// instance.
 const INSTANCES: u32 = 16;
 
 #[derive(Debug, clap::Args)]
@@ -107,7 +108,7 @@ fn deployment(run: Run, limits: &Limits) -> Result<(Deployment, ActorName), Fail
         .filter(|_| is_command)
     else {
         let text = format!(
-            "{} exports no {INTERFACE}, so it is no command; `weft up` serves HTTP handlers",
+            "{} exports no {INTERFACE}, so it is not a command; `weft up` serves HTTP handlers",
             run.file.display()
         );
         return Err(Failure::text(Exit::Input, text));

@@ -120,7 +120,7 @@ pub(crate) struct Serving {
 }
 
 impl Serving {
-    /// The format of log lines: that of `--log-format`, or else `output`.
+    /// Returns the format of log lines: `--log-format` if it is set, and otherwise `output`.
     pub(crate) fn log_format(&self, output: Output) -> LogFormat {
         match self.log_format.unwrap_or(output) {
             Output::Text => LogFormat::Text,

@@ -1,7 +1,7 @@
 //! `--config FILE`: reads the flags of a command from a file.
 //!
-//! Owns the precedence: a flag overrides its environment variable, and that overrides the file. Values are checked by
-//! the parsers of their flags.
+//! A flag overrides its environment variable, and both override the file. Each value is checked by the parser of its
+//! flag.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -17,11 +17,11 @@ use crate::failure::{Exit, Failure};
 /// Flags that the file can't set.
 const NOT_IN_FILE: &[&str] = &["config", "help"];
 
-/// Returns the settings of `file` as flags, to be appended to the command line. Leaves out those that the command line
-/// or the environment sets, as `matches` has it. `A` are the command's flags.
+/// Returns the settings of `file` as flags, to be appended to the command line. Omits settings that the command line or
+/// the environment already sets, according to `matches`. `A` defines the command's flags.
 ///
 /// # Errors
-/// All faults of the file at once.
+/// The file can't be read or is invalid. All errors in the file are reported at once.
 pub(crate) fn flags<A: Args>(file: &Path, matches: &ArgMatches) -> Result<Vec<OsString>, Failure> {
     let name = file.display().to_string();
     let refused = |why: &str| Failure::text(Exit::Usage, format!("--config: failed to read {name}: {why}"));
@@ -55,7 +55,7 @@ pub(crate) fn flags<A: Args>(file: &Path, matches: &ArgMatches) -> Result<Vec<Os
         let source = find(name).and_then(|arg| matches.value_source(arg.get_id().as_str()));
         matches!(source, Some(ValueSource::CommandLine | ValueSource::EnvVariable))
     };
-    // What excludes a flag or variable is overridden as well.
+    // A flag or variable also overrides any setting that conflicts with it.
     let has_identity = IDENTITY_FLAGS.iter().any(|flag| said(flag));
     let is_overridden = |name: &str| said(name) || has_identity && IDENTITY_FLAGS.contains(&name);
     let flags = settings

@@ -121,7 +121,7 @@ pub(crate) fn run(up: Up, output: Output) -> Result<(), Failure> {
     let is_bare =
         |deployment: &Deployment| deployment.by == BY_COMPONENT && deployment.manifest.triggers.is_empty();
     if !deployments.is_empty() && deployments.iter().all(is_bare) {
-        // Other faults of the components are reported first.
+        // Report any other errors in the components first.
         for deployment in &deployments {
             for component in deployment.files.values() {
                 component.validate().and_then(|()| component.check_imports())?;
@@ -130,8 +130,9 @@ pub(crate) fn run(up: Up, output: Output) -> Result<(), Failure> {
         }
         let files: Vec<_> = up.files.iter().map(|file| file.display().to_string()).collect();
         let text = format!(
-            "{} exports no {INCOMING_HANDLER}@0.2 or {HANDLER}@0.3, so there is nothing to serve: `weft deploy` it beside an app that calls it, \
-             `weft run` it if it is a command, or name a component that does",
+            "{} exports no {INCOMING_HANDLER}@0.2 or {HANDLER}@0.3, so there is nothing to serve: name a \
+             component that handles HTTP, `weft deploy` this one beside an app that calls it, or `weft run` it if it \
+             is a command",
             files.join(", ")
         );
         return Err(Failure::text(Exit::Input, text));
@@ -144,7 +145,7 @@ pub(crate) fn run(up: Up, output: Output) -> Result<(), Failure> {
         } else {
             Purpose::Development
         };
-        // A parent that is killed can't stop it.
+        // Exit with the parent, because a parent that is killed can't stop this host.
         weft_runtime::platform::stop_with_parent()
             .map_err(|error| Failure::new(Exit::Environment, &error))?;
     }
@@ -204,7 +205,8 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
     let signal = tokio::select! {
         signal = signals.next() => Some(signal),
         () = panics::fatal() => None,
-        // A drain would keep accepting writes to the stores that the other process also has.
+        // Exit without draining, because a drain would keep accepting writes to stores that the duplicate process also
+        // serves.
         duplicate = host.duplicate_found() => return Err(Failure::new(Exit::Environment, &duplicate)),
     };
     tracing::info!(target: "weft_host", signal, "draining");
@@ -220,7 +222,7 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
         Some(_) => Ok(()),
         None => Err(Failure::text(
             Exit::Failed,
-            "stopped, as an essential part of the host panicked: the log has the details",
+            "stopped because an essential part of the host panicked: the log has the details",
         )),
     }
 }
@@ -231,7 +233,8 @@ fn print_manifest(deployments: Vec<Deployment>) -> Result<(), Failure> {
     // Only a manifest that can be deployed is printed.
     files::check(&deployment, &text).map_err(|failure| {
         let text = format!(
-            "{}\nno manifest is printed, as a host would refuse it: also name the component that exports what is missing",
+            "{}\nno manifest is printed, because a host would reject it: also name the component that exports what \
+             is missing",
             failure.message
         );
         Failure::text(failure.exit, text)

@@ -48,7 +48,7 @@ fn name(text: &str) -> Result<String, &'static str> {
         );
     }
     if RESERVED.split(' ').any(|word| word == text) {
-        return Err("it is a keyword or a name that projects use themselves: choose a longer one");
+        return Err("it is a keyword or a reserved name: choose another name");
     }
     Ok(text.to_owned())
 }
@@ -89,7 +89,7 @@ pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
     draft.save(output)
 }
 
-/// Refuses the name of an actor that the app does not have.
+/// Fails if the app has no actor with this name.
 pub(super) fn check_actor(manifest: &Manifest, actor: &str) -> Result<(), Failure> {
     let known: Vec<_> = manifest.actors.keys().map(String::as_str).collect();
     match known.contains(&actor) {

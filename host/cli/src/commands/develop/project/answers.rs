@@ -1,8 +1,8 @@
-//! Makes a component from a file of answers, so that hosts need not know fakes.
+//! Generates a component from a file of canned answers, so that hosts need no special support for fakes.
 //!
-//! Each line is `FUNCTION(ARGUMENTS) -> RESULT`, with values in WAVE and `..` for any arguments. The types are those with
-//! which the callers import the function. Its code tries the lines in their order ([`code`]), by the bytes that the values
-//! have in the canonical ABI ([`layout`]).
+//! Each line is `FUNCTION(ARGUMENTS) -> RESULT`, with values in WAVE and `..` for any arguments. The function's types
+//! come from the imports of its callers. The generated function tries the lines in order ([`code`]), and compares
+//! arguments by their representation in the canonical ABI ([`layout`]).
 
 mod code;
 mod layout;
@@ -23,7 +23,7 @@ pub(super) struct Interfaces {
     ids: BTreeMap<String, InterfaceId>,
 }
 
-/// A function with its lines.
+/// An exported function, with the answers that the file lists for it.
 struct Export<'a> {
     interface: &'a str,
     function: &'a Function,
@@ -31,7 +31,7 @@ struct Export<'a> {
 }
 
 struct Answer {
-    /// `None` for any.
+    /// `None` matches any arguments.
     arguments: Option<Vec<Value>>,
     result: Option<Value>,
 }
@@ -41,7 +41,7 @@ fn text(error: impl std::fmt::Display) -> String {
 }
 
 impl Interfaces {
-    /// Adds the interfaces that a component imports, as far as they are `wanted`.
+    /// Adds each interface that the component imports and for which `wanted` returns true.
     pub(super) fn add_imports(
         &mut self,
         component: &[u8],
@@ -58,7 +58,8 @@ impl Interfaces {
         if imports.is_empty() {
             return Ok(());
         }
-        // The worlds of all components have the same name, and must be equal to be merged.
+        // Empty the world, because the worlds of all components have the same name and can be merged only if they are
+        // equal.
         resolve.worlds[world].imports.clear();
         resolve.worlds[world].exports.clear();
         let moved = self.resolve.merge(resolve).map_err(text)?;
@@ -70,7 +71,7 @@ impl Interfaces {
         Ok(())
     }
 
-    /// The component that gives the answers in `file`. An error begins with the number of its line.
+    /// Generates the component that returns the answers in `file`. An error message begins with a line number.
     pub(super) fn component(mut self, file: &str) -> Result<Vec<u8>, String> {
         let mut exports = Vec::new();
         for (interface, id) in &self.ids {
@@ -97,7 +98,7 @@ impl Interfaces {
     }
 
     fn wrap(&mut self, mut module: Vec<u8>) -> Result<Vec<u8>, String> {
-        // `%` makes a name of what may be a keyword.
+        // `%` escapes names that may be WIT keywords.
         let exports: String = self
             .ids
             .keys()
@@ -126,7 +127,7 @@ fn add_line(resolve: &Resolve, exports: &mut [Export<'_>], line: &str) -> Result
     let (name, rest) = line.split_once('(').ok_or(FORM)?;
     let export = find(exports, name.trim())?;
     let types = resolve_wit_func_type(resolve, export.function).map_err(text)?;
-    // A text among the arguments may have an arrow too.
+    // Try each arrow, because a string among the arguments may also contain one.
     let arrows = rest
         .match_indices("->")
         .map(|(at, _)| (rest[..at].trim(), rest[at + 2..].trim()));
@@ -155,7 +156,7 @@ fn add_line(resolve: &Resolve, exports: &mut [Export<'_>], line: &str) -> Result
                 .map_err(|error| format!("the result does not fit {types}: {error}"))?,
         ),
         None if result.is_empty() => None,
-        None => return Err(format!("{name} has no result: remove it")),
+        None => return Err(format!("{name} returns nothing: remove the result")),
     };
     export.answers.push(Answer { arguments, result });
     Ok(())

@@ -1,6 +1,7 @@
 //! `weft build`: runs the `build` commands of a manifest.
 //!
-//! Beside each component, a file `.stamp` has the digests of the command, the sources and the component of the last build.
+//! A `.stamp` file beside each component records the digests of the last build's command, sources and component. An
+//! actor is rebuilt only if one of them has changed.
 
 use std::collections::HashSet;
 use std::fs;
@@ -43,7 +44,8 @@ pub(super) fn run(build: &Build, output: Output) -> Result<(), Failure> {
     validate::files(&[project.manifest], output)
 }
 
-/// Builds what is out of date, and stops at the first failure. `false` if sources changed while they were built.
+/// Builds the actors that are out of date, and stops at the first failure. Returns `false` if sources changed during
+/// the build.
 pub(super) fn build_all(
     project: &Project,
     manifest: &Manifest,
@@ -71,10 +73,11 @@ pub(super) fn build_all(
             run_command(project, name, command)?;
         }
         let stamp = stamp(scanner).ok_or_else(|| {
-            let text = format!("the build of {name} has not written {file}: correct its `component`; for cargo, `--target-dir` says where it writes");
+            let text = format!("the build of {name} has not written {file}: correct the actor's `component` path; \
+                for cargo, `--target-dir` sets the output folder");
             Failure::text(Exit::Input, text)
         })?;
-        // After a save during the build, it is unknown which version was read.
+        // If a source was saved during the build, it is unknown which version the build read.
         let is_certain = inputs == inputs_digest(project, actor, scanner)?;
         fs::write(&stamp_file, if is_certain { &stamp } else { "" })
             .map_err(Failure::io("write", &stamp_file))?;

@@ -1,6 +1,6 @@
-//! `weft dev`: builds, deploys, waits for a change, and begins again.
+//! `weft dev`: builds, deploys, waits for a change, and repeats.
 //!
-//! A build is never interrupted by a save: what was saved meanwhile is built next.
+//! Saving a file never interrupts a build. Changes that were saved during a build go into the next build.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -30,12 +30,13 @@ use crate::commands::observe::console::open_browser;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_stderr};
 
-/// The shortest pause between two scans. In a large project it is ten times as long as a scan.
+/// The shortest pause between two scans. In a large project, the pause is ten times the duration of a scan.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
-/// A file that only ever changes during builds may be written by them. The next build then waits, ten times as long each
-/// time: a loop dies down, and a save is still served.
+/// The first delay before a rebuild that was caused by a file which changes only during builds. The build itself may be
+/// writing that file, so the delay grows tenfold each time. A rebuild loop thus dies down, but a real edit is still
+/// built.
 const PAUSE_MIN: Duration = Duration::from_millis(30);
-/// From this pause on, the user is told.
+/// The user is warned once the delay reaches this duration.
 const PAUSE_NOTICED: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
@@ -81,7 +82,7 @@ pub(super) fn run(dev: &Dev, output: Output) -> Result<(), Failure> {
         output,
     };
     print_stderr(&format!(
-        "listening on {}; the app is there after its build",
+        "listening on {}; the app is served once it is built",
         watcher.host.url
     ));
     let is_old = AtomicBool::new(true);
@@ -97,10 +98,10 @@ struct Watcher<'a> {
     project: &'a Project,
     host: LocalHost,
     scanner: Scanner<'a>,
-    /// What is watched, and its files when the last build began.
+    /// The watched paths. `seen` contains their files as of the start of the last build.
     roots: Vec<PathBuf>,
     seen: Files,
-    /// Whether the last build may have read a save that was undone since.
+    /// Whether the last build may have read an edit that was reverted since.
     is_stale: bool,
     /// The migrations of databases on servers, as they were at the start.
     first_migrations: SchemaFiles,
@@ -133,7 +134,8 @@ impl Watcher<'_> {
                     if pause >= PAUSE_NOTICED {
                         let (file, seconds) = (file.display(), pause.as_secs());
                         print_stderr(&format!(
-                            "weft: {file} changes during each build, so the next one waits for a save or {seconds} s: if the build writes it, add it to .gitignore"
+                            "weft: {file} changes during each build, so the next build waits for a save or for \
+                             {seconds} s: if the build writes this file, add it to .gitignore"
                         ));
                     }
                     pause
@@ -147,7 +149,7 @@ impl Watcher<'_> {
             } else {
                 PAUSE_MIN
             };
-            // What git or `rm` does to an output is no edit.
+            // Changes that git or `rm` make to a build output do not count as edits.
             if saved.len() == 1 {
                 edited.extend(saved.into_iter().filter(|file| file.exists()));
             }
@@ -203,7 +205,8 @@ impl Watcher<'_> {
         Ok(built.elapsed())
     }
 
-    /// A file that is saved half-written must not run on a server, which `--fresh` does not reset.
+    /// Keeps the migrations of databases on servers as they were when `weft dev` started. A half-written migration must
+    /// not run on a server, because `--fresh` does not reset it.
     fn hold_migrations(
         &mut self,
         Deployment {
@@ -247,7 +250,7 @@ impl Watcher<'_> {
             let (scan, ended) = (Instant::now(), self.host.process.ended());
             let changed = self.changed()?;
             let has_changed = !changed.is_empty();
-            // Also after a change: editors and git write several files, in several steps.
+            // Sleep after a change too, because editors and git write several files in several steps.
             thread::sleep(if has_changed {
                 SCAN_INTERVAL
             } else {
@@ -256,7 +259,7 @@ impl Watcher<'_> {
             if let Some(status) = ended.filter(|_| !is_stopping()) {
                 return Err(Failure::text(
                     Exit::Failed,
-                    format!("the host has ended ({status})"),
+                    format!("the host has exited ({status})"),
                 ));
             }
             if has_changed {
@@ -271,7 +274,7 @@ impl Watcher<'_> {
         let Apps { apps, .. } = self.host.client.get("/v1/apps")?;
         let state = match apps.is_empty() {
             true => "nothing is served yet".to_owned(),
-            false => format!("{url} still has the old build"),
+            false => format!("{url} still serves the old build"),
         };
         let event = json!({ "event": "failed", "message": message, "has_old_build": !apps.is_empty() });
         self.report(&format!("{message}\n{state}; waiting for a change"), &event)

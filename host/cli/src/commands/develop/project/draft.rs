@@ -1,4 +1,5 @@
-//! Changes to the files of a project. They are written once all are known, so a command that is refused changes nothing.
+//! Pending changes to the files of a project. They are written together at the end, so a command that is rejected
+//! changes nothing.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,7 +17,7 @@ use crate::output::{Output, print, print_json};
 pub(super) struct Draft {
     project: Project,
     files: BTreeMap<PathBuf, String>,
-    /// What the user does next.
+    /// Next steps to print for the user.
     pub(super) hints: Vec<String>,
 }
 
@@ -54,7 +55,7 @@ impl Draft {
         }
     }
 
-    /// Edits a file. If that is not possible, the user is told to do it `by_hand`.
+    /// Edits a file. If that is not possible, the hint `by_hand` tells the user how to make the edit.
     pub(super) fn edit(&mut self, file: &str, by_hand: String, edit: impl FnOnce(&str) -> Option<String>) {
         let path = self.project.path(file);
         let text = self
@@ -68,7 +69,7 @@ impl Draft {
         }
     }
 
-    /// Adds an item to the world of an actor, unless it is there.
+    /// Adds an item to the WIT world of an actor, unless the world already contains it.
     pub(super) fn add_to_world(&mut self, actor: &str, item: &str) {
         let by_hand = format!("add `{item}` to the world that {actor} is built with");
         self.edit(&format!("wit/{actor}.wit"), by_hand, |text| {
@@ -99,7 +100,7 @@ impl Draft {
     pub(super) fn declare(&mut self, path: &[&str], entry: &str) -> Result<(), Failure> {
         let edited = edit::insert(&self.manifest_text()?, path, entry).ok_or_else(|| {
             let text = format!(
-                "failed to add to {} in {}: write it as a map of its own, without an alias",
+                "failed to add to {} in {}: write it as a plain map, without a YAML alias",
                 path.join("."),
                 self.project.manifest.display()
             );

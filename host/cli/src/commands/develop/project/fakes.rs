@@ -1,4 +1,4 @@
-//! What takes the place of servers, other apps and chosen actors in `weft test`.
+//! Replaces servers, other apps and selected actors with fakes in `weft test`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ pub(super) struct Fakes {
     keep: Vec<String>,
 }
 
-/// What belongs to another app gets a name in this one, made from its full name.
+/// Parses `NAME=FILE`. An actor or provider of another app gets a local name that is derived from its full name.
 fn fake(text: &str) -> Result<(String, PathBuf), &'static str> {
     let (name, file) = text.split_once('=').ok_or("expected NAME=FILE")?;
     Ok((label_from(name), file.into()))
@@ -72,16 +72,16 @@ impl Fakes {
             .find(|name| !manifest.providers.contains_key(*name))
         {
             return Err(refused(format!(
-                "`{name}` is no provider of the app, and no actor that can be faked: correct --fake or --keep"
+                "`{name}` is neither a provider of the app nor an actor that can be faked: correct --fake or --keep"
             )));
         }
         if let Some(name) = self.keep.iter().find(|name| self.has(name)) {
             return Err(refused(format!(
-                "only empty stores are filled: remove --keep or --fake for {name}"
+                "--fake fills only empty stores: remove --keep or --fake for {name}"
             )));
         }
         for (name, provider) in &mut manifest.providers {
-            // A test's data must not take the place of real backups.
+            // Backups of test data must not displace real backups.
             provider.backup = None;
             let backend = provider.backend.value.clone();
             if !(is_single_host(&backend) || backend == LATTICE || self.keep.contains(name)) {
@@ -90,7 +90,7 @@ impl Fakes {
                     ..embedded_provider(provider.name.value.clone(), provider.capability)
                 };
                 print_stderr(&format!(
-                    "weft: {name} uses {} instead of {backend}; `--keep {name}` leaves it as it is",
+                    "weft: {name} uses {} instead of {backend}; `--keep {name}` uses the real backend",
                     provider.backend.value
                 ));
             }
@@ -110,7 +110,7 @@ impl Fakes {
     ) -> Result<Deployment, Failure> {
         let registries = RegistryArgs::from_env().registries(files::references(&manifest))?;
         let mut deployment = files::with_components(manifest, text, &project.manifest, &registries)?;
-        // Components come first, as a file of answers gets its types from its callers.
+        // Process components first, because a file of answers gets its types from the components that call it.
         let mut fakes = Vec::from_iter(&self.fakes);
         fakes.sort_by_key(|(_, file)| !files::is_component(file));
         for (name, file) in fakes {
@@ -139,7 +139,7 @@ impl Fakes {
         Ok(deployment)
     }
 
-    /// Writes keys and objects. Databases are filled as a last migration.
+    /// Fills key-value and blob stores. SQL databases are filled by a final migration instead.
     pub(super) fn fill_stores(&self, client: &AdminClient, manifest: &Manifest) -> Result<(), Failure> {
         for (name, file) in self
             .fakes
@@ -164,7 +164,7 @@ impl Fakes {
                 Some(Capability::Sql) => {}
                 _ => {
                     return Err(refused(format!(
-                        "{name} stores nothing: fake the actor that answers its messages"
+                        "{name} is not a store: fake the actor that answers its messages instead"
                     )));
                 }
             }
@@ -177,7 +177,8 @@ fn no_component() -> ComponentRef {
     ComponentRef::Digest(Digest::of(&[]).to_string())
 }
 
-/// Gives the app providers and actors of its own for those of other apps. Returns the names that the actors had.
+/// Replaces references to the providers and actors of other apps with local stand-ins. Returns the original names of
+/// the replaced actors.
 fn adopt(manifest: &mut Manifest) -> Result<Vec<ActorName>, NameError> {
     let Manifest {
         app,
@@ -311,7 +312,7 @@ fn write_objects(
             .and_then(|path| path.to_str()?.split_once('/'));
         let (container, name) = below.ok_or_else(|| {
             refused(format!(
-                "{} is in no container: expected FOLDER/CONTAINER/OBJECT",
+                "{} is not in a container folder: expected FOLDER/CONTAINER/OBJECT",
                 file.display()
             ))
         })?;

@@ -1,4 +1,4 @@
-//! The host of `weft dev` and `weft test`: a child process, and the deploys to it.
+//! Runs the host of `weft dev` and `weft test` as a child process, and deploys to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader};
@@ -24,16 +24,16 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_stderr};
 
 pub(super) const ENV_FILE: &str = ".env";
-/// What the host records as the author of changes.
+/// The author that the host records for changes.
 const BY: &str = "weft dev";
 
 pub(super) struct LocalHost {
     pub(super) url: String,
     pub(super) client: AdminClient,
     pub(super) process: Process,
-    /// Dropped after the process, with whose log it ends.
+    /// Must be dropped after `process`, because the thread ends only when the process closes its log.
     _log: LogThread,
-    /// The values that it was given, by the full names of the secrets.
+    /// The secret values that were stored on the host, keyed by the full name of each secret.
     secrets: BTreeMap<String, String>,
     last_good: Option<Deploy>,
 }
@@ -97,7 +97,7 @@ impl LocalHost {
             secrets: BTreeMap::new(),
             last_good: None,
         };
-        // It prints one line when it is ready, and otherwise its error on stderr.
+        // The host prints one line to stdout when it is ready. If it fails to start, it prints the error to stderr.
         let ready = host
             .process
             .0
@@ -131,7 +131,7 @@ impl LocalHost {
         let (app, text) = (manifest.app.value.clone(), manifest.to_yaml());
         let mut request = apply::pushed(&self.client, deployment, text, &project.manifest, output)?;
         request.by = Some(BY.to_owned());
-        // Under its previous name, the app still has its routes.
+        // If the app was renamed, delete the old app, because it still holds the routes.
         let Apps { mut apps, .. } = self.client.get("/v1/apps")?;
         apps.retain(|other| other.by.contains(BY) && other.name != app.as_str());
         for renamed in &apps {
@@ -162,7 +162,7 @@ impl LocalHost {
         Ok(changed)
     }
 
-    /// Gives each `secret:NAME` the value that `.env` or else the environment has for it.
+    /// Sets each `secret:NAME` to its value from `.env`, or else from the environment.
     fn put_secrets(&mut self, project: &Project, manifest: &Manifest) -> Result<(), Failure> {
         let variables = read_env(project)?;
         for name in secrets_of(manifest) {
@@ -193,7 +193,7 @@ impl LocalHost {
         Ok(())
     }
 
-    /// Deletes the value that `.env` had before. One of `weft secret put` stays.
+    /// Deletes a secret that came from `.env`. A secret that was stored with `weft secret put` is kept.
     fn delete_secret(&mut self, name: String) -> Result<(), Failure> {
         self.secrets.remove(&name);
         let Secrets { secrets, .. } = self.client.get("/v1/secrets")?;

@@ -1,6 +1,7 @@
 //! The languages that have templates: their files, how they are built, and the tools that they need.
 //!
-//! In the files of `templates/`, `{{NAME}}` is a name, and the lines between `#if FLAG` and `#end` depend on a flag.
+//! In the files of `templates/`, `{{NAME}}` is a placeholder, and the lines between `#if FLAG` and `#end` are included
+//! only if the flag is set.
 
 use std::path::Path;
 use std::process::Command;
@@ -37,11 +38,11 @@ pub(super) enum Language {
     Python,
 }
 
-/// What templates are filled in with.
+/// The values that are substituted into templates.
 pub(super) struct Values<'a> {
     pub(super) app: &'a str,
     pub(super) actor: &'a str,
-    /// `http` or `callee`, and capabilities.
+    /// The flags for `#if`: either `http` or `callee`, and the names of capabilities.
     pub(super) flags: Vec<&'a str>,
 }
 
@@ -65,7 +66,7 @@ impl Values<'_> {
 }
 
 impl Language {
-    /// That of an actor which was made from a template.
+    /// Detects the language of an actor that was created from a template.
     pub(super) fn of_actor(draft: &Draft, actor: &str) -> Option<Self> {
         let files = [
             ("Cargo.toml", Self::Rust),
@@ -78,7 +79,7 @@ impl Language {
             .find_map(|(file, language)| draft.has(&format!("{actor}/{file}")).then_some(language))
     }
 
-    /// The one whose tools a build command begins with.
+    /// Detects the language from the program that a build command begins with.
     pub(super) fn of_command(command: &str) -> Option<Self> {
         match command.split_whitespace().next()? {
             "cargo" => Some(Self::Rust),
@@ -88,10 +89,11 @@ impl Language {
         }
     }
 
-    /// Adds the files of an actor, those that all actors in this language share, and its entry in the manifest.
+    /// Adds an actor's own files, the files that all actors in this language share, and the actor's entry in the
+    /// manifest.
     pub(super) fn add_actor(self, draft: &mut Draft, mut values: Values<'_>) -> Result<(), Failure> {
         let (actor, is_http) = (values.actor, values.flags.contains(&"http"));
-        // In Rust, wstd has the export.
+        // In Rust, the wstd crate declares the HTTP export.
         if is_http && self != Self::Rust {
             values.flags.push("http-export");
             wit::provide_http(draft);

@@ -1,4 +1,4 @@
-//! Shortens the log of a project's host to what a developer reads.
+//! Shortens the log of a project's host to the parts that a developer needs.
 
 use std::io::{BufRead as _, BufReader, Read};
 
@@ -17,7 +17,7 @@ const SKIPPED_FIELDS: [&str; 8] = [
     "elapsed_ms",
     "detail",
 ];
-/// Frames without a name, and those of Rust's panic.
+/// Backtrace frames to omit: unnamed functions and Rust's panic machinery.
 const SKIPPED_FRAMES: [&str; 7] = [
     "<wasm function",
     "!abort",
@@ -28,7 +28,7 @@ const SKIPPED_FRAMES: [&str; 7] = [
     "rust_panic",
 ];
 
-/// Prints a log in JSON until it ends.
+/// Reads a JSON log until it ends, and prints each line in a short form.
 pub(super) fn follow(log: impl Read) {
     let mut last_failed = Value::Null;
     for line in BufReader::new(log).split(b'\n').map_while(Result::ok) {
@@ -37,7 +37,7 @@ pub(super) fn follow(log: impl Read) {
             print_stderr(&String::from_utf8_lossy(&line));
             continue;
         };
-        // Callers fail with their callee.
+        // Print only the first failure of a request, because callers fail when their callee fails.
         if fields.contains_key("error.kind")
             && std::mem::replace(&mut last_failed, record["root_id"].clone()) == last_failed
             && !last_failed.is_null()
@@ -71,7 +71,7 @@ fn shortened(fields: &Map<String, Value>) -> String {
     detail.fold(text(&line), |all, next| format!("{all}\n  {}", text(next)))
 }
 
-/// What a guest that failed has said about it on stderr: a panic in Rust, an exception in Python, or else its first line.
+/// Extracts the cause of a failure from a guest's stderr: a Rust panic, a Python exception, or else the first line.
 pub(super) fn reason(stderr: &[String]) -> Option<String> {
     if let Some((at, place)) = stderr
         .iter()

@@ -38,7 +38,7 @@ pub(super) fn run(new: &New, output: Output) -> Result<(), Failure> {
         actor: "api",
         flags,
     };
-    // In the form that the paths of all other files have.
+    // Normalize the manifest's path in the same way as the paths of all other files.
     let manifest = Project {
         manifest: new.folder.join(MANIFEST),
     }

@@ -39,7 +39,7 @@ pub(super) fn catch_signals() -> Result<(), Failure> {
         signals.next().await;
         std::process::exit(Exit::Failed as i32);
     };
-    // It lives as long as the process.
+    // The thread runs until the process exits.
     std::thread::Builder::new()
         .spawn(move || runtime.block_on(listen))
         .map(drop)
@@ -50,7 +50,7 @@ pub(super) fn is_stopping() -> bool {
     IS_STOPPING.load(Relaxed)
 }
 
-/// A child that is ended when this is dropped; with its process group, if it leads one.
+/// A child process that is terminated on drop. If it leads a process group, the whole group is terminated.
 pub(super) struct Process(pub(super) Child);
 
 impl Process {
@@ -81,7 +81,7 @@ impl Drop for Process {
         if self.ended().is_some() {
             return;
         }
-        // These calls fail only for what has ended.
+        // These calls fail only if the process has already exited.
         let (pid, began) = (Pid::from_child(&self.0), Instant::now());
         let _ = kill_process_group(pid, Signal::TERM).or_else(|_| kill_process(pid, Signal::TERM));
         while self.ended().is_none() && began.elapsed() < GRACE {

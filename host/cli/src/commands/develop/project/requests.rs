@@ -1,4 +1,4 @@
-//! The line that `weft dev` prints for each request, from the spans that its host has.
+//! Prints a line for each request in `weft dev`, based on the spans that the host recorded.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -18,9 +18,10 @@ use crate::output::{Output, print, print_stderr};
 use crate::table::{micros, text};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Requests of one poll: more than anybody reads, and little work for a host under a load test.
+/// The maximum number of requests in one poll. It is more than anybody can read, and still cheap for a host under a
+/// load test.
 const REQUESTS_MAX: usize = 50;
-/// The different calls of an invocation that fit on a line.
+/// The maximum number of distinct calls of an invocation that are shown on one line.
 const CALLS_MAX: usize = 8;
 
 /// Prints requests until the sender of `ended` is dropped.
@@ -79,7 +80,8 @@ fn line(entry: &Span, spans: &[Span]) -> String {
     ))
 }
 
-/// Where a failure began, and why. A trap or a status says less than what the guest has printed.
+/// Describes where a failure began, and why. Prefers the guest's stderr, which is more informative than a trap or a
+/// status.
 fn cause(client: &AdminClient, spans: &[Span]) -> Option<String> {
     let (span, mut stderr) = (first_failures(spans).last()?, Vec::new());
     if span.kind != "client" && (span.outcome == "trap" || span.cause.is_none()) {
@@ -104,7 +106,7 @@ fn actor(span: &Span) -> &str {
     span.actor.rsplit('/').next().unwrap_or_default()
 }
 
-/// What `parent` called, in parentheses. Calls of the same function in a row are added up.
+/// Formats the calls that `parent` made, in parentheses. Consecutive calls of one function are summed up.
 fn calls(parent: &Span, spans: &[Span]) -> String {
     let children: Vec<_> = spans
         .iter()

@@ -1,7 +1,7 @@
-//! Finds the files that a build reads, and their digests.
+//! Finds the files that a build reads, and computes their digests.
 //!
-//! Changes are found by comparing two scans. Unlike notifications, that also works on network drives and in volumes of
-//! containers.
+//! Changes are detected by comparing two scans. Unlike file system notifications, that also works on network drives and
+//! in container volumes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::os::unix::fs::MetadataExt as _;
@@ -16,7 +16,7 @@ use weft_runtime::digest::Digest;
 use super::Project;
 use crate::failure::{Exit, Failure};
 
-/// Ignored besides hidden files, also without a `.gitignore`: what builds write, and the temporary files of editors.
+/// Build outputs and temporary files of editors. Like hidden files, they are ignored even without a `.gitignore`.
 const IGNORED: [&str; 12] = [
     "/target/",
     "node_modules/",
@@ -31,16 +31,16 @@ const IGNORED: [&str; 12] = [
     "*___jb_*",
     "*.tmp",
 ];
-/// A scan of this many takes about a second.
+/// The maximum number of source files. Scanning this many takes about a second.
 const FILES_MAX: usize = 200_000;
-/// A larger file is compared by its size and times.
+/// The size of the largest file that is hashed. A larger file is compared by its size and timestamps.
 const HASHED_LEN_MAX: u64 = 64 << 20;
-/// The coarsest clock of file systems: within it, a file can change and keep its times.
+/// The coarsest timestamp resolution of any file system. Within this time, a file can change and keep its timestamps.
 const CLOCK_STEP: Duration = Duration::from_secs(2);
 
 pub(super) type Files = BTreeMap<PathBuf, Digest>;
 
-/// Reads a file again only if its size or its times have changed.
+/// Computes the digests of files, and reads a file again only if its size or timestamps have changed.
 pub(super) struct Scanner<'p> {
     project: &'p Project,
     known: HashMap<PathBuf, (Version, Digest)>,
@@ -56,7 +56,7 @@ impl<'p> Scanner<'p> {
         }
     }
 
-    /// The files and folders that decide what the component of an actor is.
+    /// Returns the files and folders that an actor's component depends on.
     pub(super) fn inputs(&self, actor: &Actor) -> Vec<PathBuf> {
         match (&actor.component.value, &actor.build) {
             (ComponentRef::Path(file), None) => vec![self.project.path(file)],
@@ -68,7 +68,8 @@ impl<'p> Scanner<'p> {
         }
     }
 
-    /// Those of `roots` that are files, and the files below the others that are not ignored.
+    /// Returns the digests of the `roots` that are files, and of the files that are not ignored in the `roots` that are
+    /// folders.
     pub(super) fn scan(&mut self, roots: &[PathBuf]) -> Result<Files, Failure> {
         let mut ignored = GitignoreBuilder::new(self.project.path("."));
         for line in IGNORED {
@@ -93,13 +94,13 @@ impl<'p> Scanner<'p> {
                     .matched(entry.path(), entry.file_type().is_some_and(|kind| kind.is_dir()))
                     .is_ignore()
             });
-            // What is missing or can't be read is for the build to report.
+            // Skip missing and unreadable files, because the build will report them.
             for entry in walk.build().flatten() {
                 let path = entry.path().strip_prefix(".").unwrap_or(entry.path());
                 files.extend(self.digest(path).map(|digest| (path.to_owned(), digest)));
                 if files.len() > FILES_MAX {
                     let text = format!(
-                        "{} has more than {FILES_MAX} files: name fewer in `sources`, or more in .gitignore",
+                        "{} has more than {FILES_MAX} files: narrow `sources`, or exclude files in .gitignore",
                         root.display()
                     );
                     return Err(Failure::text(Exit::Input, text));
@@ -109,7 +110,7 @@ impl<'p> Scanner<'p> {
         Ok(files)
     }
 
-    /// `None` unless it is a file that can be read.
+    /// Returns the digest of a file, or `None` if the path is not a readable file.
     pub(super) fn digest(&mut self, file: &Path) -> Option<Digest> {
         let about = file.metadata().ok().filter(|about| about.is_file())?;
         let modified = about.modified().ok()?;

@@ -1,4 +1,4 @@
-//! `weft test`: runs a command against a host of its own, in a temporary folder.
+//! `weft test`: runs a command against a temporary host, whose data is in a temporary folder.
 
 use std::env;
 use std::ffi::OsString;
@@ -60,7 +60,8 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     ));
 
     set_environment(&mut command, &project, &host.url, data.path());
-    // Only the group in the foreground may read a terminal, and there Ctrl-C reaches all of it.
+    // On a terminal, the child stays in the foreground process group, because only that group may read input. Ctrl-C
+    // then reaches the whole group anyway.
     if !std::io::stdin().is_terminal() {
         command.process_group(0);
     }
@@ -109,7 +110,7 @@ fn command(project: &Project, given: &[OsString]) -> Result<Command, Failure> {
 
 fn set_environment(command: &mut Command, project: &Project, url: &str, data: &Path) {
     command.env("WEFT_URL", url).env("WEFT_DATA", data);
-    // Commands of weft in a test must not reach the user's lattice.
+    // `weft` commands in a test must not reach the user's lattice.
     for name in ["WEFT_NATS", "WEFT_SERVER", "WEFT_NAMESPACE"] {
         command.env_remove(name);
     }

@@ -45,18 +45,18 @@ pub(super) struct Package {
     name: &'static str,
     version: &'static str,
     interfaces: &'static [&'static str],
-    /// Its own file, and those of the packages that it uses.
+    /// The package's own file, followed by the files of the packages that it uses.
     files: Files,
     about: &'static str,
 }
 
-/// The version of WASI in projects: componentize-js exports its handler for no other.
+/// The WASI version that projects use. componentize-js exports its handler only for this version.
 const WASI: &str = "0.2.10";
 const WASI_IN_FILES: &str = "0.2.12";
 
 const HTTP: Files = files!("http", "cli", "clocks", "filesystem", "io", "random", "sockets");
 
-/// Of those with the same capability, the first is the default.
+/// The packages that actors can import. If several offer one capability, the first is the default.
 const PACKAGES: &[Package] = &[
     Package {
         name: "wasi:keyvalue",
@@ -148,7 +148,7 @@ pub(super) fn run(command: &Command, output: Output) -> Result<(), Failure> {
     check_actor(&manifest, actor)?;
     package.add(&mut draft, actor)?;
     draft.hints.push(format!(
-        "{actor} reaches {}: {} has the functions",
+        "{actor} can now use {}; see {} for the functions",
         package.about, package.files[0].0
     ));
     draft.save(output)
@@ -171,7 +171,7 @@ fn list(output: Output) -> Result<(), Failure> {
     }
 }
 
-/// The package that `text` names: itself, one of its interfaces, or its capability.
+/// Finds a package by its name, by one of its interfaces, or by its capability.
 pub(super) fn find(text: &str) -> Result<&'static Package, Failure> {
     let (name, version) = text
         .split_once('@')
@@ -230,7 +230,7 @@ impl Package {
         }
     }
 
-    /// Adds what `actor` lacks to use it.
+    /// Adds the WIT files, imports, link and provider that `actor` still needs to use this package.
     pub(super) fn add(&self, draft: &mut Draft, actor: &str) -> Result<(), Failure> {
         provide(draft, self.files);
         let import = |interface: &str| format!("{}/{interface}@{}", self.name, self.version);
@@ -257,7 +257,7 @@ impl Package {
         draft.declare(&["actors", actor, "links"], &link)
     }
 
-    /// The name of a provider that serves it, which is added if the app has none.
+    /// Returns the name of a provider that serves this package, and adds a provider if the app has none.
     fn provider(
         &self,
         draft: &mut Draft,
@@ -302,7 +302,8 @@ mod tests {
                 assert!(served.versions.contain(package.version), "{}", served.name);
             }
         }
-        // Components of other hosts bring their own WIT, and standard libraries that of sockets.
+        // Components that were built for other platforms bring their own WIT, and standard libraries bring the WIT for
+        // sockets.
         let is_for_others = |interface: &platform::Interface| {
             platform::is_of_spin(interface.name)
                 || interface.service == Service::Network

@@ -1,7 +1,8 @@
-//! Decides which requests the console takes: those of its own page, in a browser that has opened a printed link.
+//! Access control for the console. It accepts only requests from its own page, in a browser that has opened a printed
+//! link.
 //!
-//! A session has two secrets. Scripts can't read the cookie, but browsers send it to every port of the machine, also to
-//! that of a guest. The key stays with the console's origin.
+//! A session has two secrets: a cookie and a key. Scripts can't read the cookie, but browsers send it to every port of
+//! the machine, including a port that a guest serves. The key is available only to the console's origin.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -25,7 +26,7 @@ use weft_runtime::digest::Digest;
 use crate::failure::Failure;
 use crate::output::{Output, print};
 
-/// Browsers that are signed in: those of a team. One more signs out the oldest.
+/// The maximum number of signed-in browsers, which is enough for a team. A further sign-in ends the oldest session.
 const SESSIONS_MAX: usize = 64;
 const KEY: &str = "weft-console-key";
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
@@ -37,12 +38,12 @@ pub(super) struct Access {
     secrets: Mutex<Secrets>,
 }
 
-/// Digests, since the time that they take to compare says nothing about secrets.
+/// Secrets are stored as digests, so that the time that a comparison takes reveals nothing about them.
 #[derive(Default)]
 struct Secrets {
-    /// Of the link that has not been used.
+    /// The digest of the code in the link that has not been used yet.
     code: Option<Digest>,
-    /// Of cookie and key.
+    /// The digests of each session's cookie and key.
     sessions: VecDeque<[Digest; 2]>,
 }
 
@@ -67,7 +68,8 @@ impl Access {
         self.secrets.lock()
     }
 
-    /// Makes the next link. Its code is in the fragment, which neither proxies nor previews of links get.
+    /// Creates and prints the next sign-in link. Its code is in the URL fragment, which is not sent to proxies or link
+    /// previews.
     pub(super) fn print_link(&self) -> Result<String, Failure> {
         let code = secret();
         self.secrets().code = Some(Digest::of(code.as_bytes()));
@@ -79,7 +81,8 @@ impl Access {
         Ok(link)
     }
 
-    /// A page that rebinds its own name to this address still sends that name. Addresses can't be rebound.
+    /// Whether `name` is an allowed Host header. This prevents DNS rebinding, because an attacker's page still sends
+    /// its own host name. IP addresses are allowed because they can't be rebound.
     fn allows(&self, name: &str) -> bool {
         let mut names = self.names.iter().map(Authority::host).chain(["localhost"]);
         name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
@@ -97,7 +100,7 @@ pub(super) async fn require_own_site(
     next: Next,
 ) -> Result<impl IntoResponse, Problem> {
     let Some(host) = host_of(request.headers()).filter(|host| access.allows(host.host())) else {
-        let detail = "this host name is refused: list it with `weft console --allow-host`";
+        let detail = "this host name is not allowed: add it with `weft console --allow-host`";
         return Err(Problem::new(StatusCode::FORBIDDEN, "host", detail));
     };
     if let Some(origin) = request.headers().get(ORIGIN)
@@ -105,7 +108,7 @@ pub(super) async fn require_own_site(
             .iter()
             .any(|scheme| *origin == format!("{scheme}://{host}"))
     {
-        let detail = "requests from other pages are refused; a proxy has to pass the Host header on";
+        let detail = "cross-origin requests are rejected; a proxy must forward the Host header";
         return Err(Problem::new(StatusCode::FORBIDDEN, "origin", detail));
     }
     let headers = [
@@ -123,7 +126,8 @@ pub(super) async fn sign_in(
 ) -> Result<impl IntoResponse, Problem> {
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let given = Digest::of(body["code"].as_str().unwrap_or_default().as_bytes());
-    // Consoles on other ports have their own cookie. Behind a tunnel, only the browser knows the port.
+    // The cookie's name includes the port, so that consoles on different ports do not conflict. The port comes from the
+    // Host header because, behind a tunnel, only the browser knows it.
     let port = host_of(&headers)
         .and_then(|host| host.port_u16())
         .unwrap_or_default();
@@ -138,7 +142,7 @@ pub(super) async fn sign_in(
         .push_front([&cookie, &key].map(|text| Digest::of(text.as_bytes())));
     secrets.sessions.truncate(SESSIONS_MAX);
     drop(secrets);
-    // This browser is signed in even if no other one can be.
+    // Ignore errors, because this browser is signed in even if the next link can't be printed.
     access.print_link().ok();
     let has_tls = headers
         .get(ORIGIN)

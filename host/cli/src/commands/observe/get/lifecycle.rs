@@ -57,10 +57,10 @@ fn time(seconds: Option<i64>) -> String {
     or_dash(seconds.and_then(|seconds| moment(u64::try_from(seconds).ok()?)))
 }
 
-/// The row of a host that is gone. Prints what the table has no columns for.
+/// Returns the row of a host that is gone, and prints to stderr the details that the table has no columns for.
 pub(super) fn gone_host(gone: GoneHost) -> Host {
     print_stderr(&format!(
-        "{} is gone since {}; labels: {}; placed there: {}",
+        "{} has been gone since {}; labels: {}; actors placed there: {}",
         text(&gone.host),
         or_dash(moment(gone.since)),
         labels(Some(&gone.labels)),

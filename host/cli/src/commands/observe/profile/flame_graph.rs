@@ -4,7 +4,7 @@
 
 use super::Stacks;
 
-/// In pixels.
+/// The width of the image. All sizes are in pixels.
 const WIDTH: f64 = 1_200.0;
 const ROW_HEIGHT: usize = 17;
 const LETTER_WIDTH: f64 = 6.7;

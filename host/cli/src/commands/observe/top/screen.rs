@@ -1,4 +1,4 @@
-//! What `weft top` shows, and what keys do. It makes no requests.
+//! Draws the screen of `weft top` and handles key presses. This module makes no requests.
 
 use std::ops::ControlFlow;
 use std::time::Instant;
@@ -15,7 +15,7 @@ use weft_api::{Stats, StatsQuery, StatsRow, StatsSample};
 use super::table::{Sort, View, word};
 use crate::table::text;
 
-/// Figures of this age in seconds have missed two refreshes.
+/// The age in seconds at which figures count as stale, because they have missed two refreshes.
 const STALE_S: u64 = 6;
 const WINDOWS_S: [u64; 4] = [10, 60, 600, 3_600];
 const KEYS: &str = "tab view  enter open  esc back  s sort  / filter  w window  q quit";
@@ -30,11 +30,11 @@ pub(super) struct Screen {
     filter: String,
     is_typing: bool,
     table: TableState,
-    /// What was shown before each row that was opened.
+    /// The views to return to, with one entry for each row that was opened.
     back: Vec<(View, Option<String>)>,
 }
 
-/// The item that is `by` after `current`, in a circle.
+/// Returns the item that is `by` positions after `current`, wrapping around at the end.
 fn after<T: Copy + PartialEq>(all: &[T], current: T, by: usize) -> T {
     all[all
         .iter()
@@ -59,7 +59,7 @@ impl Screen {
         }
     }
 
-    /// Takes new figures. The selection stays with its row; after an error the old figures stay.
+    /// Applies new figures, keeping the same row selected. After an error, the old figures remain on the screen.
     pub(super) fn update(&mut self, answer: Result<Stats, String>) {
         let selected = self.selected().map(|row| self.view.name(row));
         match answer {
@@ -118,7 +118,8 @@ impl Screen {
         ControlFlow::Continue(())
     }
 
-    /// Goes into the selected row: from an app to its actors, from an actor to its hosts, from a call to its callee.
+    /// Drills down into the selected row: from an app to its actors, from an actor to its hosts, or from a call to its
+    /// callee.
     fn open(&mut self) {
         let Some(row) = self.selected() else { return };
         let next = match self.view {
@@ -222,7 +223,7 @@ impl Screen {
             .into_iter()
             .map(|row| (self.view.cells(row), row.errors > 0))
             .collect();
-        // Columns that don't fit are left out, as a cut number would be a wrong one.
+        // Columns that don't fit are omitted, because a truncated number would be misread.
         let mut left = usize::from(area.width) + 2;
         let widths = (0..header.len()).map_while(|column| {
             let cells = rows.iter().map(|(cells, _)| cells).chain([&header]);

@@ -73,7 +73,7 @@ impl View {
             .iter()
             .filter(|row| self.name(row).to_lowercase().contains(&filter))
             .collect();
-        // Equal rows keep their places from one refresh to the next.
+        // Sort by name first, so that equal rows keep their order from one refresh to the next.
         rows.sort_by_cached_key(|row| self.name(row));
         rows.sort_by(|a, b| {
             sort.number(b)

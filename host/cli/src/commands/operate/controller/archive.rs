@@ -1,8 +1,8 @@
-//! The file that `weft controller export` writes and `import` reads.
+//! The format of the file that `weft controller export` writes and `import` reads.
 //!
-//! Owns the format: a tar archive with `lattice.json`, which says what follows, then `records.jsonl`, a record on each line
-//! in the order of their keys, and then `components/SHA256.wasm` for each component. [`Archive::open`] checks all of it. It
-//! must not know hosts, nor what the records mean.
+//! The file is a tar archive. It begins with `lattice.json`, which describes the contents. Next is `records.jsonl`,
+//! with one record per line in key order, and then `components/SHA256.wasm` for each component. [`Archive::open`]
+//! verifies all of it. This module knows nothing about hosts or the meaning of records.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -17,18 +17,18 @@ use weft_host::admin::archive::{RECORDS_LEN_MAX, entries_of};
 use weft_runtime::component::{COMPONENT_LEN_MAX, ComponentBytes};
 use weft_runtime::digest::Digest;
 
-/// The version of the format. Fields may be added without a new one, other files not.
+/// The version of the format. Adding a field does not require a new version, but adding another kind of file does.
 const FORMAT: u32 = 1;
 /// The file that describes the archive. It is the first one, so that a newer format is noticed at once.
 const ABOUT: &str = "lattice.json";
-/// The longest description, in bytes. It has a few hundred.
+/// The maximum size of `lattice.json`, in bytes. It normally takes a few hundred.
 const ABOUT_LEN_MAX: u64 = 64 << 10;
 /// The file with the records.
 const RECORDS: &str = "records.jsonl";
-/// The most components. Hosts store some 10,000.
+/// The maximum number of components. Hosts store up to roughly 10,000.
 const COMPONENTS_MAX: usize = 100_000;
 
-/// What `lattice.json` says.
+/// The contents of `lattice.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct About {
     /// [`FORMAT`].
@@ -59,16 +59,16 @@ struct Version {
 /// Why a file can't be imported.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ArchiveError {
-    /// It can't be opened.
+    /// The file can't be opened.
     #[error("failed to open it")]
     Open(#[source] io::Error),
-    /// It is another file.
-    #[error("it is no archive of `weft controller export`: {0}")]
+    /// The file is not an exported archive.
+    #[error("it is not an archive from `weft controller export`: {0}")]
     Foreign(String),
-    /// It was written by a later version.
-    #[error("its format is {found}, and this version of weft knows up to {FORMAT}: use weft {weft} or later")]
+    /// The file was written by a later version of Weft.
+    #[error("its format is {found}, but this version of weft reads up to {FORMAT}: use weft {weft} or later")]
     Newer { found: u32, weft: String },
-    /// It is incomplete, or was changed.
+    /// The file is incomplete or was modified.
     #[error("it is damaged: {0}; use another copy, or export again")]
     Damaged(String),
 }
@@ -86,19 +86,19 @@ pub(super) struct Writer {
     modified: u64,
 }
 
-/// A file that is removed, unless it is renamed.
+/// A temporary file that is removed on drop, unless it was renamed.
 struct Unfinished(PathBuf);
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
-        // After it was renamed, there is none.
+        // Ignore the error, because the file no longer exists if it was renamed.
         let _ = fs::remove_file(&self.0);
     }
 }
 
 impl Writer {
-    /// Begins an archive with all records of a store, for as many components as will be added. A file at `path` stays until
-    /// the archive is finished.
+    /// Begins an archive with all records of a store. `components` is the number of components that will be added. An
+    /// existing file at `path` is kept until the archive is finished.
     ///
     /// # Errors
     /// If the file can't be written, or the records are too long to be imported again.
@@ -110,8 +110,8 @@ impl Writer {
         }
         if lines.len() as u64 > RECORDS_LEN_MAX {
             let text = format!(
-                "the records have {} bytes, and an archive may have {RECORDS_LEN_MAX}: stop the controller, and copy control.redb \
-                 from its data folder",
+                "the records take {} bytes, but an archive is limited to {RECORDS_LEN_MAX}: instead, stop the \
+                 controller and copy control.redb from its data folder",
                 lines.len()
             );
             return Err(io::Error::other(text));
@@ -128,9 +128,9 @@ impl Writer {
             components,
         };
         let unfinished = Unfinished(path.with_added_extension(format!("{}.part", std::process::id())));
-        // One that a killed process left may be open to others.
+        // Remove any file that a killed process left behind, because it may be readable by others.
         let _ = fs::remove_file(&unfinished.0);
-        // Records may have passwords.
+        // Only the owner may read the file, because records may contain passwords.
         let file = OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -164,7 +164,7 @@ impl Writer {
         self.tar.append_data(&mut header, name, bytes)
     }
 
-    /// Completes the archive, which then survives a power failure, and gives it its name. Returns its length in bytes.
+    /// Completes the archive, syncs it to disk, and renames it to its final name. Returns its length in bytes.
     ///
     /// # Errors
     /// If the file can't be written or renamed.
@@ -179,7 +179,8 @@ impl Writer {
     }
 }
 
-/// The digest of the records, and of what else decides which hosts accept them.
+/// Returns the digest of the records together with the store's id and index, which determine whether hosts accept the
+/// records.
 fn digest_of_records(store: &str, index: u64, lines: &[u8]) -> Digest {
     Digest::of(&[format!("{store}\n{index}\n").as_bytes(), lines].concat())
 }
@@ -189,7 +190,7 @@ fn file_of(digest: Digest) -> String {
     format!("components/{}.wasm", digest.to_hex())
 }
 
-/// The component that has this name in the archive.
+/// Parses the digest from the name of a component in the archive.
 fn digest_of(name: &str) -> Option<Digest> {
     let digits = name.strip_prefix("components/")?.strip_suffix(".wasm")?;
     format!("sha256:{digits}").parse().ok()
@@ -205,10 +206,10 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    /// Reads and checks an archive.
+    /// Reads and verifies an archive.
     ///
     /// # Errors
-    /// [`ArchiveError`]
+    /// The file can't be opened, is not an archive, has a newer format, or is damaged.
     pub(super) fn open(path: &Path) -> Result<Self, ArchiveError> {
         let file = File::open(path).map_err(ArchiveError::Open)?;
         let mut tar = tar::Archive::new(BufReader::new(file));
@@ -255,7 +256,7 @@ type Content = (About, Vec<StoredRecord>, BTreeMap<String, (u64, usize)>);
 fn read(tar: &mut tar::Archive<impl Read>) -> Result<Content, ArchiveError> {
     let foreign = |error: io::Error| ArchiveError::Foreign(error.to_string());
     let broken = |error: io::Error| damaged(error.to_string());
-    // Raw, as names of any length would otherwise be read into memory.
+    // Use raw entries, because tar would otherwise read names of unlimited length into memory.
     let mut files = tar.entries().map_err(foreign)?.raw(true);
     let first = files.next().transpose().map_err(foreign)?;
     let first = first.filter(|file| name_of(file) == ABOUT);
@@ -272,8 +273,8 @@ fn read(tar: &mut tar::Archive<impl Read>) -> Result<Content, ArchiveError> {
     let records = serde_json::Deserializer::from_slice(&lines).into_iter::<StoredRecord>();
     let records = records
         .collect::<Result<Vec<_>, serde_json::Error>>()
-        // Without the error's text, which may quote a record.
-        .map_err(|error| damaged(format!("line {} of {RECORDS} is no record", error.line())))?;
+        // Omit the error's text, because it may quote a record.
+        .map_err(|error| damaged(format!("line {} of {RECORDS} is not a record", error.line())))?;
     entries_of(&about.store, about.index, &records).map_err(damaged)?;
     if records.len() != about.records {
         let (found, expected) = (records.len(), about.records);
@@ -288,7 +289,7 @@ fn read(tar: &mut tar::Archive<impl Read>) -> Result<Content, ArchiveError> {
         let at = file.raw_file_position();
         let bytes = content(&mut file, COMPONENT_LEN_MAX)?;
         if Digest::of(&bytes) != digest {
-            return Err(damaged(format!("{name} has another sha256 than its name")));
+            return Err(damaged(format!("{name} does not match the sha256 in its name")));
         }
         let before = components.insert(digest.to_string(), (at, bytes.len()));
         if before.is_some() || components.len() > about.components {
@@ -323,11 +324,11 @@ fn name_of(file: &tar::Entry<'_, impl Read>) -> String {
     String::from_utf8_lossy(&file.path_bytes()).into_owned()
 }
 
-/// The content of a file, which may have `len_max` bytes.
+/// Reads a file from the archive, and fails if it is longer than `len_max` bytes.
 fn content(file: &mut tar::Entry<'_, impl Read>, len_max: u64) -> Result<Vec<u8>, ArchiveError> {
     let (name, len) = (name_of(file), file.size());
     if !file.header().entry_type().is_file() || len > len_max {
-        return Err(damaged(format!("{name} is no file of at most {len_max} bytes")));
+        return Err(damaged(format!("{name} is not a file of at most {len_max} bytes")));
     }
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)
@@ -348,7 +349,7 @@ mod tests {
 
     const COMPONENTS: [&[u8]; 2] = [b"one", b"another"];
 
-    /// An archive with three records and two components, and the length of all but its end mark.
+    /// Writes an archive with three records and two components. Also returns its length without the end marker.
     fn written(folder: &TempDir) -> (PathBuf, StoredRecords, usize) {
         let record = |key: &str, value: &str| StoredRecord {
             key: key.to_owned(),
@@ -375,7 +376,7 @@ mod tests {
         (path, all, usize::try_from(len).unwrap() - 1_024)
     }
 
-    /// All that is imported from an archive.
+    /// Returns everything that an import would take from an archive.
     fn imported(archive: &Archive) -> (Vec<StoredRecord>, Vec<Vec<u8>>) {
         let components = archive.components();
         let components = components.map(|digest| archive.component(digest).unwrap().unwrap().bytes);
@@ -441,7 +442,7 @@ mod tests {
             let mut changed = whole.clone();
             changed[at] ^= 1;
             fs::write(&path, &changed).unwrap();
-            // Some bytes, such as those of the times of files, mean nothing.
+            // Some bytes, such as the timestamps of files, do not affect the import.
             if let Ok(archive) = Archive::open(&path) {
                 assert_eq!(imported(&archive), expected, "byte {at}");
             }
@@ -469,7 +470,7 @@ mod tests {
             "{newer}"
         );
         for (from, to, expected) in [
-            ("another", "Another", "has another sha256 than its name"),
+            ("another", "Another", "does not match the sha256 in its name"),
             (
                 "[]",
                 "{}",
@@ -487,7 +488,7 @@ mod tests {
         }
 
         fs::write(&path, "no archive at all").unwrap();
-        assert!(refusal(&path).contains("no archive of `weft controller export`"));
+        assert!(refusal(&path).contains("not an archive from `weft controller export`"));
         assert!(refusal(&folder.path().join("none")).contains("failed to open it"));
         let mut other = tar::Builder::new(File::create(&path).unwrap());
         let mut header = tar::Header::new_ustar();

@@ -1,7 +1,7 @@
-//! `weft controller export` and `import`: everything that is deployed, to a file and back.
+//! `weft controller export` and `import`: write everything that is deployed to a file, and restore it.
 //!
-//! Owns the order of the steps, and what is said of things that an archive does not have: the data of providers, and root
-//! keys. [`super::archive`] has the file's format. The controller decides whether it takes the records.
+//! This module orders the steps, and tells the user what an archive does not contain: the data of providers and the
+//! root keys. [`super::archive`] defines the file format. The controller decides whether to accept the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -30,10 +30,10 @@ use crate::output::{Output, print, print_json, with_progress};
 const RECORDS: &str = "/v1/controller/records";
 /// The route that replaces them.
 const IMPORT: &str = "/v1/controller/import";
-/// How often all records are read again because one was changed meanwhile. Each time takes a few requests.
+/// The maximum number of attempts to read all records without a concurrent change. Each attempt takes a few requests.
 const READ_TRIES_MAX: usize = 16;
 
-/// What the records of a lattice refer to.
+/// The components and host-local stores that the records of a lattice refer to.
 #[derive(Default)]
 struct Needs {
     /// The users of each component, by the text of its digest.
@@ -55,11 +55,11 @@ struct HostStore {
 struct MissingComponent {
     component: String,
     used_by: Vec<String>,
-    /// Why the controller refuses it; `None` if the archive lacks it.
+    /// Why the controller rejected the component; `None` if the archive does not contain it.
     refused: Option<String>,
 }
 
-/// What has to be brought separately after an import.
+/// The items that must be restored separately after an import.
 #[derive(Debug, Default, Serialize)]
 struct Missing {
     components: Vec<MissingComponent>,
@@ -155,7 +155,7 @@ pub(super) fn export(file: &Path, host: &HostArgs, output: Output) -> Result<(),
         for digest in &found {
             let bytes = client.component(&format!("/v1/artifacts/{digest}"))?;
             if Digest::of(&bytes) != *digest {
-                let text = format!("the host sent other bytes than those of {digest}: try again");
+                let text = format!("the host sent content that does not match {digest}: try again");
                 return Err(Failure::text(Exit::Failed, text));
             }
             writer.add(*digest, &bytes).map_err(failed)?;
@@ -204,7 +204,7 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
         replace,
         dry_run: true,
     };
-    // An import that is refused sends no components.
+    // Do a dry run first, so that no components are uploaded for an import that would be rejected.
     let _: Imported = client.send(Method::POST, IMPORT, &request)?;
     let refused = push_all(&client, &archive, archive.components(), output)?;
     request.dry_run = false;
@@ -248,7 +248,7 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
     )];
     if replaced > 0 {
         lines.push(format!(
-            "the {replaced} records that it had are in control.redb.before in the controller's data folder"
+            "the {replaced} previous records are saved in control.redb.before in the controller's data folder"
         ));
     }
     lines.extend(notes);
@@ -256,10 +256,11 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
     print(&lines.join("\n"))
 }
 
-/// Refuses the name by which other programs mean stdin and stdout: an archive is written beside its place, and read twice.
+/// Rejects `-`, which means stdin or stdout to other programs. An archive can't be streamed, because it is written to a
+/// temporary file and renamed, and is read twice.
 fn check_name(file: &Path) -> Result<(), Failure> {
     match file == Path::new("-") {
-        true => Err(Failure::text(Exit::Usage, "`-` is no archive: name a file")),
+        true => Err(Failure::text(Exit::Usage, "stdin and stdout (`-`) are not supported: name a file")),
         false => Ok(()),
     }
 }
@@ -271,8 +272,8 @@ fn records(client: &AdminClient) -> Result<StoredRecords, Failure> {
             continue;
         };
         if all.records.is_empty() {
-            let text = "the host has no records, so there is nothing to export: `weft get conditions` shows whether it lacks those \
-                        of its lattice";
+            let text = "the host has no records, so there is nothing to export: `weft get conditions` shows whether \
+                        it is missing the records of its lattice";
             return Err(Failure::text(Exit::Failed, text));
         }
         return Ok(all);
@@ -305,8 +306,9 @@ fn stored(client: &AdminClient) -> Result<BTreeSet<String>, Failure> {
     Ok(digests.collect())
 }
 
-/// Pushes components of the archive, unless the controller has them. Returns those that it refuses, with its reasons: it
-/// may be of another version than the host for which they were built.
+/// Pushes components from the archive, unless the controller already has them. Returns the rejected components with the
+/// reasons. The controller may reject a component because it runs a different version than the host that the component
+/// was built for.
 fn push_all<'a>(
     client: &AdminClient,
     archive: &Archive,
@@ -328,7 +330,8 @@ fn push_all<'a>(
     Ok(refused)
 }
 
-/// Pushes again what hosts have deleted because no record named it yet. Returns the components that are missing then.
+/// Pushes again any components that hosts deleted because no record referred to them yet. Returns the components that
+/// are still missing.
 fn complete(
     client: &AdminClient,
     archive: &Archive,
@@ -352,7 +355,7 @@ fn complete(
 }
 
 impl Missing {
-    /// The text for people: for each kind what to do, and below that what is missing.
+    /// Formats the report. For each kind of item, it gives the remedy and then lists the missing items.
     fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if !self.components.is_empty() {
@@ -369,8 +372,8 @@ impl Missing {
         }));
         if !self.stores.is_empty() {
             lines.push(
-                "the archive has no data of providers; if `weft get conditions` says that a store is missing, `weft provider \
-                 restore NAME --from FILE --to HOST` brings it back from a backup:"
+                "the archive contains no provider data; if `weft get conditions` says that a store is missing, \
+                 `weft provider restore NAME --from FILE --to HOST` brings it back from a backup:"
                     .to_owned(),
             );
         }

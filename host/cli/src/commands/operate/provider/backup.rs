@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Backup {
-    /// Name of the provider, as NAMESPACE/APP/PROVIDER. APP/PROVIDER or PROVIDER is enough if it is unique.
+    /// Name of the provider: NAMESPACE/APP/PROVIDER, or just APP/PROVIDER or PROVIDER if that is unique.
     provider: String,
     /// File to write.
     #[arg(long, value_name = "FILE")]
@@ -39,7 +39,7 @@ pub(super) struct Backup {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct List {
-    /// Name of the provider, as NAMESPACE/APP/PROVIDER. APP/PROVIDER or PROVIDER is enough if it is unique.
+    /// Name of the provider: NAMESPACE/APP/PROVIDER, or just APP/PROVIDER or PROVIDER if that is unique.
     provider: String,
     #[command(flatten)]
     host: HostArgs,
@@ -48,12 +48,12 @@ pub(super) struct List {
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("source").required(true))]
 pub(super) struct Restore {
-    /// Name of the provider, as NAMESPACE/APP/PROVIDER. APP/PROVIDER or PROVIDER is enough if it is unique.
+    /// Name of the provider: NAMESPACE/APP/PROVIDER, or just APP/PROVIDER or PROVIDER if that is unique.
     provider: String,
     /// File that `weft provider backup` wrote, or the file or folder of a store that no process has open.
     #[arg(long, value_name = "FILE", group = "source")]
     from: Option<PathBuf>,
-    /// Name of a scheduled backup, as `weft provider backups` lists it.
+    /// Name of a scheduled backup, from `weft provider backups`.
     #[arg(long, value_name = "NAME", group = "source")]
     backup: Option<String>,
     /// Name of the host to restore to, which then serves the data. Defaults to the host that stores the data now.
@@ -114,7 +114,7 @@ impl<'c> Followed<'c> {
         }
     }
 
-    /// Takes the state in a response, and shows it from time to time.
+    /// Updates the transfer's state from a response, and periodically prints the progress.
     fn update(&mut self, response: &[u8]) -> Result<(), Failure> {
         self.status = serde_json::from_slice(response).map_err(|error| Failure::new(Exit::Failed, &error))?;
         let Transfer {
@@ -400,7 +400,7 @@ pub(super) fn restore(wanted: &Restore, output: Output) -> Result<(), Failure> {
         Output::Text => {
             let kept = kept
                 .as_ref()
-                .map(|kept| format!("\nthe data that it replaced is kept there in {kept}"));
+                .map(|kept| format!("\nthe replaced data is kept on that host in {kept}"));
             print(&format!(
                 "restored {provider} on {host}{}",
                 kept.unwrap_or_default()
@@ -409,7 +409,7 @@ pub(super) fn restore(wanted: &Restore, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// Makes `host` the home of a provider, unless it is that already.
+/// Makes `host` the home of a provider, unless it already is.
 fn serve_from(client: &AdminClient, provider: &str, host: &str, force: bool) -> Result<(), Failure> {
     let Providers { providers, .. } =
         client.get(&format!("/v1/providers?name={}", percent_encoded(provider)))?;

@@ -30,7 +30,7 @@ pub(super) fn module(resolve: &Resolve, functions: &[Export<'_>]) -> Vec<u8> {
         declared.function(index);
         code.function(&body);
         exports.export(name, ExportKind::Func, index);
-        // The log shows this name for the only trap that the function has.
+        // The function traps only if no answer matches, and the log then shows this name in the backtrace.
         names.append(index, &format!("the fake has no answer for this call of {name}"));
     };
     let (layout, mut data) = (Layout::new(resolve), Vec::new());
@@ -81,7 +81,7 @@ fn core_type(ty: &WasmType) -> ValType {
     }
 }
 
-/// Returns the first free address, and advances it by the size in the last parameter.
+/// Generates a bump allocator, which returns the first free address and advances it by the size in its last parameter.
 fn allocator() -> Function {
     let (mut function, mask) = (Function::new([]), ALIGNMENT as i32 - 1);
     let mut code = function.instructions();
@@ -125,7 +125,8 @@ fn body(layout: &Layout<'_>, export: &Export<'_>, signature: &WasmSignature, dat
     function
 }
 
-/// Leaves the block at the first cell that differs. The cells are behind the chain of `pointers`, which begins at a parameter.
+/// Emits code that leaves the current block at the first cell that differs from the arguments. The cells are reached
+/// through the chain of `pointers`, which begins at a parameter.
 fn compare(code: &mut InstructionSink<'_>, params: &[WasmType], pointers: &[Place], cells: &Cells) {
     for (place, cell) in cells {
         let path = [pointers, &[*place]].concat();
@@ -157,7 +158,8 @@ fn compare(code: &mut InstructionSink<'_>, params: &[WasmType], pointers: &[Plac
     }
 }
 
-/// Appends `len` bytes with `cells`, and what they point to. Returns their address.
+/// Appends `len` bytes that contain `cells`, followed by the data that the cells point to. Returns the address of the
+/// bytes.
 fn store(data: &mut Vec<u8>, cells: &Cells, len: usize) -> u64 {
     let start = data.len();
     data.resize(start + len.next_multiple_of(ALIGNMENT), 0);

@@ -1,4 +1,5 @@
-//! The numbers that a value consists of in the canonical ABI, and where each is.
+//! Breaks a value down into the numbers that represent it in the canonical ABI, and computes the location of each
+//! number.
 
 use std::borrow::Cow;
 
@@ -7,7 +8,7 @@ use wasm_wave::wasm::WasmValue as _;
 use wit_parser::abi::{FlatTypes, WasmType};
 use wit_parser::{Int, Resolve, SizeAlign, Type, TypeDefKind};
 
-/// Where a part of a value is: among the parameters of a function, or in memory.
+/// The location of a part of a value, both as an index into a function's flat parameters and as an offset in memory.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Place {
     pub(super) param: usize,
@@ -21,7 +22,7 @@ pub(super) enum Cell {
     Pointer { cells: Cells, len: usize },
 }
 
-/// Cases and lengths come before the cells that depend on them.
+/// The cells of a value. Discriminants and lengths come before the cells that depend on them.
 pub(super) type Cells = Vec<(Place, Cell)>;
 
 pub(super) struct Layout<'r> {
@@ -144,7 +145,7 @@ impl<'r> Layout<'r> {
         values: impl Iterator<Item = Cow<'v, Value>>,
         at: Place,
     ) -> Cells {
-        // With more parameters, all are in memory, so their count does not matter.
+        // With more than this many parameters, all are passed in memory, so their count does not matter.
         let mut params = [WasmType::I32; Resolve::MAX_FLAT_PARAMS];
         let (mut params, mut cells) = (FlatTypes::new(&mut params), Cells::new());
         for ((offset, ty), value) in self.sizes.field_offsets(types).into_iter().zip(values) {
