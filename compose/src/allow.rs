@@ -33,10 +33,10 @@ pub struct AllowPattern {
 enum Scheme {
     Http,
     Https,
-    /// Both of the above.
+    /// Both `http` and `https`.
     #[strum(to_string = "*")]
     Any,
-    /// `http`, spoken as HTTP/2.
+    /// HTTP/2 without TLS. Matches requests with the scheme `http`.
     H2c,
     Tcp,
     Udp,
@@ -63,19 +63,19 @@ enum Host {
     /// `*`: any name or address. Private addresses are denied unless another pattern names them.
     Any,
     Name(String),
-    /// `*.example.com`, stored as `.example.com`: any name below it, but not itself.
+    /// `*.example.com`, stored as `.example.com`. Matches any subdomain, but not `example.com` itself.
     Subdomains(String),
     /// One address or a range of them.
     Net(IpNet),
 }
 
-/// A text is not a pattern of destinations.
+/// A string is not a valid destination pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{text}` is not a valid destination: {expected}, for example https://api.example.com, https://*.example.com:8443 or http://10.0.0.0/8:8080"
 )]
 pub struct AllowError {
-    /// The text as it was given; the start of a long one.
+    /// The rejected input, truncated if it is long.
     pub text: String,
     expected: &'static str,
 }
@@ -97,7 +97,7 @@ impl AllowPattern {
         self.is_for_sockets() && self.matches_host(host)
     }
 
-    /// Whether it says that its hosts speak HTTP/2 without TLS.
+    /// Whether the pattern declares that its hosts speak HTTP/2 without TLS.
     pub fn is_h2c(&self) -> bool {
         self.scheme == Scheme::H2c
     }
@@ -112,7 +112,7 @@ impl AllowPattern {
         matches!(self.scheme, Scheme::Tcp | Scheme::Udp)
     }
 
-    /// Whether it is for HTTP and has no range of ports, as every version of hosts can read it.
+    /// Whether the pattern is for HTTP and a single port. Hosts of every version can read such a pattern.
     pub fn is_one_http_port(&self) -> bool {
         matches!(self.scheme, Scheme::Http | Scheme::Https | Scheme::Any)
             && self.ports.is_none_or(|(first, last)| first == last)
@@ -135,7 +135,8 @@ impl AllowPattern {
         }
     }
 
-    /// Whether the pattern names `address` itself or a range with it, so that a private one may be reached.
+    /// Whether the pattern lists `address` or a range that contains it. A private address is allowed only if it is
+    /// listed.
     pub fn names_address(&self, scheme: &str, address: IpAddr, port: u16) -> bool {
         self.matches_scheme_and_port(scheme, port)
             && matches!(&self.host, Host::Net(net) if contains(net, address))
@@ -211,7 +212,7 @@ const PRIVATE_V6: &[Ipv6Net] = &[
     Ipv6Net::new_assert(Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0), 8),
 ];
 
-/// Whether a text is a host name: DNS labels separated by dots, also with underscores, as names of containers have
+/// Whether `text` is a host name: DNS labels separated by dots. Underscores are allowed because container names contain
 /// them.
 pub(crate) fn is_host_name(text: &str) -> bool {
     let label = |l: &str| {

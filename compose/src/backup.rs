@@ -15,12 +15,12 @@ use crate::yaml::shape::{Object, Shape, optional, required};
 use crate::yaml::tree::Entry;
 
 const KEEP_DEFAULT: u32 = 24;
-/// Each backup lists all that are kept, so their number has a bound.
+/// The limit of `keep`. A limit is needed because each backup lists all retained backups.
 const KEEP_MAX: u64 = 10_000;
 /// The pause after the first failure, in seconds. It doubles with each failure, up to [`RETRY_MAX_S`].
 const RETRY_MIN_S: u64 = 15;
 const RETRY_MAX_S: u64 = 900;
-/// A backup is overdue if it is late by one period of its schedule, but by at least and at most these seconds.
+/// A backup is overdue if it is late by one period of its schedule. That period is clamped to this range of seconds.
 const GRACE_MIN_S: u64 = 60;
 const GRACE_MAX_S: u64 = 3_600;
 
@@ -101,7 +101,7 @@ impl BackupPolicy {
         }
     }
 
-    /// When the backup was due that is overdue `now`, if there is such a backup.
+    /// Returns the time at which the next backup was due, if that backup is overdue at `now`.
     pub fn overdue_since(&self, record: &BackupRecord, now: u64) -> Option<u64> {
         let due = match &record.last {
             Some(last) => self.tick_after(last.at)?,
@@ -137,7 +137,7 @@ pub(crate) static KEYS: Object = Object {
 };
 
 impl Reader {
-    /// Reads the key `backup` of a provider with this `backend`. The position is that of the key `to`.
+    /// Reads the key `backup` of a provider with this `backend`. The returned span points at the value of `to`.
     pub(crate) fn backup(&mut self, backend: &str, entry: &Entry) -> Option<Spanned<BackupPolicy>> {
         if !has_files(backend) {
             let text = "only the backends `redb`, `sqlite` and `fs` are backed up by Weft: remove this key, and use the \

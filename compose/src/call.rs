@@ -9,7 +9,7 @@ use crate::interface::is_function;
 use crate::text::excerpt;
 use crate::yaml::shape::Shape;
 
-/// The longest call, in bytes: a path with a query, as proxies accept it.
+/// The longest call, in bytes. Proxies commonly accept a path and query of this length.
 const LEN_MAX: usize = 2_048;
 const METHODS: [&str; 6] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"];
 

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use strum::VariantNames;
 
-/// What a provider serves.
+/// The kind of service that a provider offers to actors.
 #[derive(
     Debug,
     Clone,
@@ -35,7 +35,7 @@ pub enum Capability {
 }
 
 impl Capability {
-    /// The names of all capabilities, as a manifest writes them.
+    /// The names of all capabilities in manifest syntax.
     pub const NAMES: &'static [&'static str] = Capability::VARIANTS;
 }
 
@@ -61,7 +61,7 @@ pub struct BackendOption {
     pub about: &'static str,
     /// Its type and range.
     pub value: OptionValue,
-    /// Whether it only changes how a backend works or authenticates, and not which data it has.
+    /// Whether the option affects only tuning or authentication, so that changing it still selects the same data.
     pub is_operational: bool,
 }
 
@@ -75,7 +75,7 @@ pub enum OptionValue {
         /// The largest.
         max: u64,
     },
-    /// A text, which is parsed when the backend is opened.
+    /// A string, which is parsed when the backend is opened.
     Text,
 }
 
@@ -541,7 +541,7 @@ pub fn has_files(backend: &str) -> bool {
     is_single_host(backend) && backend != "memory"
 }
 
-/// Whether an option with this name leaves a backend's data the same.
+/// Whether the option with this name can change without selecting different data.
 pub(crate) fn is_operational(option: &str) -> bool {
     let mut options = BACKENDS.iter().flat_map(|backend| backend.options);
     options.any(|own| own.name == option && own.is_operational)
@@ -568,7 +568,7 @@ mod tests {
         assert_eq!(Capability::NAMES, ["key-value", "sql", "blob-store", "messaging"]);
     }
 
-    /// Records, and hosts that open backends, know these properties by name alone.
+    /// Records, and hosts that open backends, look up these properties by name alone.
     #[test]
     fn backends_and_options_of_one_name_have_the_same_properties() {
         for backend in BACKENDS {

@@ -1,8 +1,9 @@
 //! Plans changes of apps: which records a deploy, a link changed at run time, or a deletion writes.
 //!
-//! Owns the rules: what raises a revision, what happens to drift, which routes conflict. It must not know the store: a
-//! [`Change`] has the writes, and the revisions that must not have changed since they were read. Each change of an app
-//! writes the app's own record, so that of two concurrent changes only one succeeds.
+//! A plan compares the app's stored records with the desired records. This module decides when a revision number rises,
+//! what happens to links that were changed at run time (drift), and which routes conflict. It never accesses the store.
+//! Instead it returns a [`Change`], which lists the writes and the revisions that the keys must still have at commit.
+//! Every change also writes the app's own record, so only one of two concurrent changes can succeed.
 
 mod desired;
 mod placement;
@@ -35,7 +36,7 @@ pub use self::placement::{place, unplace};
 pub use self::secret::{delete_secret, put_secret, reseal_secret};
 pub use self::stored::retain;
 
-/// After this time, the difference of two manifests may be longer than necessary.
+/// The time limit for diffing two manifests. After it, the diff is still correct but may not be minimal.
 const DIFFERENCE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A record and the revision that the store gave it.
@@ -74,7 +75,7 @@ pub struct CurrentApp {
     pub rollout: Option<Stored<RolloutRecord>>,
 }
 
-/// What to write, in one transaction.
+/// The writes of one transaction, and their preconditions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Change {
     /// Keys and their new values.
@@ -85,9 +86,9 @@ pub struct Change {
     pub expects: Vec<(String, Option<u64>)>,
     /// A summary for people.
     pub summary: Diff,
-    /// What the user should know about the change, a sentence each.
+    /// Warnings for the user, one sentence each.
     pub warnings: Vec<String>,
-    /// The app and the revision whose rollout it begins, or finds in progress.
+    /// The app and revision of the rollout that this change starts, or that is already in progress.
     pub rollout: Option<(AppName, u64)>,
 }
 
@@ -234,8 +235,8 @@ impl CurrentApp {
     }
 }
 
-/// What a deploy of `manifest` changes in the manifest of what is deployed, line by line as `git diff` shows it, without
-/// secrets. `digests` has the components by actor.
+/// Returns a unified diff from the deployed manifest to `manifest`, with secrets hidden. `digests` maps each actor to
+/// the digest of its component.
 #[must_use]
 pub fn difference(current: &CurrentApp, manifest: &Manifest, digests: &BTreeMap<String, String>) -> String {
     let before = current.manifest_with_hosts();
@@ -275,13 +276,16 @@ fn insert_decoded<T: DeserializeOwned>(
 
 /// Plans a deploy: what to write so that the stored records match the manifest.
 ///
-/// `current` has the stored records of the same app. `digests` has `sha256:…` for each actor by its name in the app; an
-/// actor whose manifest names a digest needs none. `homes` has the host that stores the data of a new provider, by its
-/// name in the app. `foreign` has other apps' claims, `by` is who deploys, and `at` the time as in RFC 3339. A manifest that
-/// is deployed already gives an empty change, which keeps links that were changed at run time; any other resets them.
+/// `current` contains the app's stored records. `digests` maps each actor's short name to `sha256:…`, and may omit
+/// actors whose manifest already gives a digest. `homes` maps the short name of each new provider to the host that will
+/// store its data. `foreign` contains the route claims of other apps. `by` identifies the user who deploys, and `at` is
+/// the time in RFC 3339 format.
+///
+/// Deploying an unchanged manifest gives an empty change, which preserves links that were changed at run time. Any
+/// other deploy resets those links.
 ///
 /// # Errors
-/// Another app has one of the claims, or an actor has no component.
+/// Another app already claims one of the routes, or an actor has no component.
 pub fn plan(
     manifest: &Manifest,
     digests: &BTreeMap<String, String>,
@@ -398,7 +402,7 @@ fn plan_revision(
     Ok(change)
 }
 
-/// The last revision that ran other components than `actors` do.
+/// The most recent revision whose components differ from the components of `actors`.
 fn replaced(current: &CurrentApp, actors: &BTreeMap<String, ActorRecord>) -> Option<ReplacedRevision> {
     fn components<'r>(actors: impl Iterator<Item = &'r ActorRecord>) -> BTreeMap<String, String> {
         let named = actors.flat_map(|actor| {
@@ -463,8 +467,8 @@ pub fn put_link(
     )
 }
 
-/// Adds the current or the declared bucket of a link to a new target that names none: the link changes to another
-/// store, but the actor's view of it stays the same.
+/// If the new target specifies no bucket, gives it the link's current or declared bucket. The actor then sees the same
+/// bucket after the link is switched to another store.
 fn keep_bucket(target: LinkTarget, link: Option<&LinkRecord>) -> LinkTarget {
     let LinkTarget::Provider {
         name,
@@ -568,16 +572,16 @@ fn write_link(current: &CurrentApp, mut link: LinkRecord) -> Result<Change, Faul
 
 /// A record that a deploy writes if it differs from the stored one.
 trait Record: Serialize + Clone + PartialEq {
-    /// Copies the fields from `current` that are no change by themselves: the revision, and who made it.
+    /// Copies from `current` the fields that do not count as a change: the revision and the author.
     fn copy_metadata(&mut self, current: &Self);
 
-    /// Sets the revision to at least `least`, and to more than that of `before`.
+    /// Sets the revision to at least `least`, and higher than the revision of `before`.
     fn raise_revision(&mut self, least: u64, before: Option<&Self>);
 
     /// Its name in summaries.
     fn label(&self, key: &str) -> String;
 
-    /// What differs from `before`, for summaries.
+    /// Lists the differences from `before`, for summaries.
     fn changes(&self, before: &Self) -> Vec<String>;
 }
 
@@ -613,7 +617,8 @@ fn merge<T: Record>(
     }
 }
 
-/// Warnings for providers that change to another store, which does not have their data.
+/// Returns a warning for each provider that switches to another store without its data, or whose data is not on the
+/// host that the manifest specifies.
 fn unmigrated_data_warnings(manifest: &Manifest, current: &CurrentApp) -> Vec<String> {
     let left = manifest.providers.values().filter_map(|wanted| {
         let name = &wanted.name.value;

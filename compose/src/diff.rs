@@ -13,7 +13,7 @@ pub struct Line {
     pub sign: Sign,
     /// The kind and name of the record, for example `actor catalog`.
     pub what: String,
-    /// What changes in it.
+    /// The details of the change, such as the names of the changed fields.
     pub details: Vec<String>,
 }
 

@@ -26,7 +26,7 @@ pub fn decode<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, RecordE
     })
 }
 
-/// The bytes of a record: the same for equal records.
+/// Encodes a record. Equal records produce identical bytes.
 pub fn encode<T: Serialize>(record: &T) -> Vec<u8> {
     serde_json::to_vec(record).expect("a record's maps have texts as keys, and nothing else can fail")
 }

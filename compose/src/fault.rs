@@ -1,7 +1,7 @@
 //! Faults of a manifest and their positions.
 //!
-//! Owns the error texts: each says what is wrong, what was expected, and what was probably meant. It must not know how
-//! a manifest is parsed.
+//! A fault is one error in a manifest. Each message says what is wrong, what was expected, and what was probably meant.
+//! This module must not know how a manifest is parsed.
 
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
@@ -11,21 +11,21 @@ use crate::interface::InterfaceError;
 use crate::name::{ActorName, NameError};
 use crate::scope::AppPatternError;
 
-/// Faults that one report lists. If there are more, most have one cause.
+/// The maximum number of faults that a report lists. Larger numbers of faults usually share one cause.
 pub const FAULTS_MAX: usize = 100;
 
-/// Characters of a source line that a report shows.
+/// The maximum number of characters of a source line that a report shows.
 const SHOWN_MAX: usize = 160;
 
-/// A position in a text. Lines and columns count from 1, columns and lengths in characters; `Span::default()` is no
-/// position.
+/// A position in a source file. Lines and columns count from 1, and columns and lengths are measured in characters.
+/// `Span::default()` means that the position is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Span {
     /// The line.
     pub line: u32,
     /// The column of the first character.
     pub column: u32,
-    /// Characters on that line.
+    /// The length in characters, within that line.
     pub len: u32,
 }
 
@@ -64,9 +64,10 @@ impl<T: Eq> Eq for Spanned<T> {}
 pub struct Suggestion(Option<String>);
 
 impl Suggestion {
-    /// The candidate with the smallest edit distance to `word`, up to a third of its letters; for short words, up to 1.
+    /// Picks the candidate closest to `word`. The edit distance is limited to a third of the word's length, or to 1 for
+    /// short words.
     pub fn of<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Self {
-        // A comparison takes time by the product of the lengths, and longer words are no typing mistakes.
+        // The cost of a comparison grows with the product of the lengths, and words this long are not typos.
         const COMPARED_MAX: usize = 128;
         let word = word.to_lowercase();
         let edits_max = (word.chars().count() / 3).max(1);
@@ -324,7 +325,7 @@ pub enum FaultKind {
     RouteTaken { claim: String, app: String },
     #[error("the component of actor `{actor}` was not found")]
     NoComponent { actor: String },
-    /// A fault with a text of its own, such as one that only the host can find, as it knows the components.
+    /// A fault with a free-form message, for example from the host's checks of the components.
     #[error("{0}")]
     Found(String),
     #[error("{0}")]
@@ -361,7 +362,7 @@ pub struct Fault {
     pub file: Arc<str>,
     /// The position in the file.
     pub span: Span,
-    /// What is wrong.
+    /// The kind of fault, with its details.
     pub kind: FaultKind,
 }
 
@@ -465,7 +466,7 @@ impl Collector {
         }
     }
 
-    /// Adds a fault. `kind` is called only if the fault is listed, as finding a suggestion takes time.
+    /// Adds a fault. `kind` is called only if the fault will be listed, because finding a suggestion is expensive.
     pub fn push(&mut self, span: Span, kind: impl FnOnce() -> FaultKind) {
         if self.listed.len() < FAULTS_MAX {
             let (file, kind) = (self.file.clone(), kind());
@@ -483,7 +484,7 @@ impl Collector {
     /// Returns `value` if there are no faults.
     ///
     /// # Errors
-    /// The faults.
+    /// Returns the collected faults if there are any, or if `value` is `None`.
     pub fn finish<T>(mut self, value: Option<T>) -> Result<T, Faults> {
         match value {
             Some(value) if self.listed.is_empty() => Ok(value),

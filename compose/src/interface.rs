@@ -1,4 +1,4 @@
-//! Patterns of interfaces, as links name them: `wasi:keyvalue`, `shop:pricing/pricing`,
+//! Patterns that select interfaces in links: `wasi:keyvalue`, `shop:pricing/pricing`,
 //! `wasi:http/outgoing-handler@0.2.0`.
 //!
 //! Owns the grammar and what a pattern matches. It must not know which interfaces exist: [`crate::platform`] does.
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::excerpt;
 
-/// An interface, or all interfaces of a package; of any version, or of compatible ones.
+/// Matches one interface or all interfaces of a package. A version, if present, restricts it to compatible versions.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct InterfacePattern {
@@ -21,11 +21,11 @@ pub struct InterfacePattern {
     version: Option<Version>,
 }
 
-/// A text is not an interface.
+/// A string is not a valid interface pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not an interface: {expected}")]
 pub struct InterfaceError {
-    /// The text as it was given; the start of a long one.
+    /// The rejected input, truncated if it is long.
     pub text: String,
     expected: &'static str,
 }
@@ -92,8 +92,8 @@ impl InterfacePattern {
     }
 }
 
-/// Whether versions are compatible as Cargo defines it, but in both directions: a host may have an older version than
-/// the one that a guest was built against.
+/// Whether two versions are compatible by Cargo's rules, applied in both directions, because a host may serve an older
+/// version than a guest was built against.
 fn compatible(a: &Version, b: &Version) -> bool {
     if !a.pre.is_empty() || !b.pre.is_empty() {
         return a == b;
@@ -106,8 +106,8 @@ fn compatible(a: &Version, b: &Version) -> bool {
     series(a) == series(b)
 }
 
-/// Whether a text is a WIT identifier: words separated by hyphens, each of lower-case or of upper-case letters and
-/// digits.
+/// Whether `text` is a WIT identifier: words separated by hyphens. Each word consists of digits and either lower-case
+/// or upper-case letters.
 pub(crate) fn is_kebab(text: &str) -> bool {
     let word = |word: &str| {
         word.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
@@ -116,7 +116,7 @@ pub(crate) fn is_kebab(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphabetic()) && text.split('-').all(|w| !w.is_empty() && word(w))
 }
 
-/// Whether a text is `INTERFACE.FUNCTION`, for example `shop:catalog/catalog.get`.
+/// Whether `text` has the form `INTERFACE.FUNCTION`, for example `shop:catalog/catalog.get`.
 pub(crate) fn is_function(text: &str) -> bool {
     text.rsplit_once('.').is_some_and(|(interface, function)| {
         is_kebab(function)

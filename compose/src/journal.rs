@@ -1,6 +1,7 @@
 //! The records of what has happened: events, and the ticks and runs of schedules.
 //!
-//! They are no desired state. Their keys begin with `~`, by which the control store keeps them on the controllers.
+//! These records are not desired state. Their keys begin with `~`, which tells the control store to keep them only on
+//! the controllers.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,12 +10,12 @@ use crate::name::AppName;
 
 /// The prefix of the keys of events, which sort by time.
 pub const EVENTS: &str = "~event/";
-/// The prefix of the keys of [`TickRecord`]s, which the name of the schedule follows.
+/// The prefix of the keys of [`TickRecord`]s. The schedule's name follows it.
 pub const TICKS: &str = "~tick/";
-/// The same for [`RunRecord`]s.
+/// The prefix of the keys of [`RunRecord`]s. The schedule's name follows it.
 pub const RUNS: &str = "~run/";
 
-/// Something that was changed.
+/// An event that records one change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventRecord {
     /// [`crate::encoding::VERSION`].
@@ -22,17 +23,17 @@ pub struct EventRecord {
     pub v: u32,
     /// When, in seconds since 1970.
     pub at: u64,
-    /// Who changed it.
+    /// The author of the change.
     pub by: String,
-    /// What kind of thing was changed.
+    /// The kind of object that was changed.
     pub kind: String,
-    /// The app, if it is about one.
+    /// The affected app, if any.
     pub app: Option<AppName>,
-    /// What was changed, and why.
+    /// A description of the change and its reason.
     pub message: String,
 }
 
-/// Up to when the ticks of a schedule are claimed.
+/// Records the time up to which the ticks of a schedule have been claimed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TickRecord {
     /// [`crate::encoding::VERSION`].
@@ -40,7 +41,8 @@ pub struct TickRecord {
     pub v: u32,
     /// The time, in seconds since 1970.
     pub claimed: i64,
-    /// The expression and the time zone that this holds for. Other ones have missed no ticks.
+    /// The cron expression and time zone that `claimed` applies to. If either changes, earlier ticks do not count as
+    /// missed.
     pub times: String,
 }
 

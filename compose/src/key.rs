@@ -6,8 +6,8 @@
 //! `revision/NS/APP/NUMBER/PART`, `rollout/NS/APP`, `canary/NS/APP/PART`, `plan/NS/APP/NAME`, `cordon/HOST`, `gone/HOST`,
 //! `token/NAME`, `schedule/NS/APP/NAME`,
 //! `subscription/NS/APP/ACTOR/NS/APP/PROVIDER/SUBJECT`, `watch/NS/APP/ACTOR/NS/APP/PROVIDER/BUCKET/KEYS` and
-//! `route/HOST|PATH|METHOD|HEADERS`. As the claim of a route is a key, two apps can't have the same claim: a deploy
-//! finds the key of the other app.
+//! `route/HOST|PATH|METHOD|HEADERS`. Because a route's claim is its key, two apps cannot make the same claim: the
+//! second deploy finds that the key belongs to another app.
 
 pub use crate::key_parts::{KEY_LEN_MAX, of};
 use crate::link::LinkKey;
@@ -46,41 +46,41 @@ const TOKENS: &str = "token/";
 /// A parsed key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Key {
-    /// Of an [`crate::AppRecord`].
+    /// The key of an [`crate::AppRecord`].
     App(AppName),
-    /// Of an [`crate::ActorRecord`].
+    /// The key of an [`crate::ActorRecord`].
     Actor(ActorName),
-    /// Of a [`crate::ProviderRecord`].
+    /// The key of a [`crate::ProviderRecord`].
     Provider(ProviderName),
-    /// Of a [`crate::LinkRecord`].
+    /// The key of a [`crate::LinkRecord`].
     Link(ActorName, LinkKey),
-    /// Of a [`crate::PlacementRecord`].
+    /// The key of a [`crate::PlacementRecord`].
     Placement(ActorName, HostName),
-    /// Of a [`crate::SecretRecord`].
+    /// The key of a [`crate::SecretRecord`].
     Secret(SecretName),
-    /// Of a [`crate::MigrationRecord`].
+    /// The key of a [`crate::MigrationRecord`].
     Migration(ProviderName),
-    /// Of a [`crate::record::HomeRecord`].
+    /// The key of a [`crate::record::HomeRecord`].
     Home(ProviderName),
-    /// Of a [`crate::backup::BackupRecord`].
+    /// The key of a [`crate::backup::BackupRecord`].
     Backup(ProviderName),
-    /// Of a [`crate::QuotaRecord`]: its namespace.
+    /// The key of a [`crate::QuotaRecord`], with the namespace.
     Quota(String),
-    /// Of a [`crate::RevisionRecord`]: the app, the number of the revision, and that of the part.
+    /// The key of a [`crate::RevisionRecord`], with the app, the revision number and the part number.
     Revision(AppName, u64, u32),
-    /// Of a [`crate::rollout::RolloutRecord`].
+    /// The key of a [`crate::rollout::RolloutRecord`].
     Rollout(AppName),
-    /// Of a [`crate::RevisionRecord`] of the revision that is being rolled out: the app, and the number of the part.
+    /// The key of a [`crate::RevisionRecord`] for the revision being rolled out, with the app and the part number.
     Canary(AppName, u32),
-    /// Of a [`crate::placement::PlanRecord`].
+    /// The key of a [`crate::placement::PlanRecord`].
     Plan(ActorName),
-    /// Of a [`crate::placement::CordonRecord`].
+    /// The key of a [`crate::placement::CordonRecord`].
     Cordon(HostName),
-    /// Of a [`crate::placement::GoneRecord`].
+    /// The key of a [`crate::placement::GoneRecord`].
     Gone(HostName),
-    /// Of a [`crate::token::TokenRecord`]: its name.
+    /// The key of a [`crate::token::TokenRecord`], with the token's name.
     Token(String),
-    /// Of a [`crate::Trigger`]: its kind, and the app if the key names it.
+    /// The key of a [`crate::Trigger`], with its kind, and with its app if the key contains the app's name.
     Trigger(TriggerKind, Option<AppName>),
 }
 
@@ -213,7 +213,7 @@ pub fn parse(key: &str) -> Option<Key> {
             let (rest, part) = rest.rsplit_once('/')?;
             let (app, number) = rest.rsplit_once('/')?;
             let (app, number, part) = (app.parse().ok()?, number.parse().ok()?, part.parse().ok()?);
-            // Numbers have one spelling.
+            // Accept only the canonical, zero-padded form of the numbers.
             (revision(&app, number, part) == key).then_some(Key::Revision(app, number, part))?
         }
         _ => {

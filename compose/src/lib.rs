@@ -4,8 +4,8 @@
 //! store holds of it, and the step from one to the other. Everything in this crate is pure: it reads no file but
 //! the time zone database, opens no socket and knows no Wasm engine.
 //!
-//! Start with [`name`], as every key, subject, metric and log line has names, then [`manifest`] (what people write),
-//! [`record`] and [`key`] (what is stored) and [`deploy`] (which records a deploy writes).
+//! Start with [`name`], because names appear in every key, subject, metric and log line. Then read [`manifest`] (what
+//! people write), [`record`] and [`key`] (what is stored), and [`deploy`] (which records a deploy writes).
 
 pub mod allow;
 pub mod backup;

@@ -12,7 +12,7 @@ use crate::units::{duration_text, size_text};
 
 /// Bounds on one actor, and on each of its invocations.
 ///
-/// Stored as JSON with the unit in each name (`timeout_ms`, `memory_bytes`); what is missing has its default.
+/// Stored as JSON with the unit in each name (`timeout_ms`, `memory_bytes`). Missing fields get their defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Limits {
@@ -23,7 +23,7 @@ pub struct Limits {
     /// How long an invocation may wait in the queue before it is rejected.
     #[serde(rename = "queue_wait_ms", with = "as_ms")]
     pub queue_wait: Duration,
-    /// From a call's arrival to its result; for HTTP, to the response's head.
+    /// The time limit from a call's arrival to its result. For HTTP, it ends when the response headers are ready.
     #[serde(rename = "timeout_ms", with = "as_ms")]
     pub timeout: Duration,
     /// How long a streamed response may go on after its head.
@@ -38,8 +38,8 @@ pub struct Limits {
     pub request_body_bytes: u64,
     /// Bytes of log lines of one invocation. Further lines are dropped, and one line reports that.
     pub log_bytes: u64,
-    /// Invocations that one instance may serve, one after the other. With 1 each has an instance of its own, and sees
-    /// no state of another.
+    /// The number of invocations that one instance may serve in sequence. With 1, an invocation never sees state from
+    /// another invocation.
     #[serde(skip_serializing_if = "is_fresh")]
     pub reuse: u32,
     /// How long an idle instance waits for the next invocation.
@@ -60,16 +60,17 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            // An actor that waits 20 ms for a backend serves 50,000/s at this limit: if more calls run, something
-            // hangs.
+            // At this limit, an actor that waits 20 ms for a backend serves 50,000 calls a second. More concurrent
+            // calls indicate that something hangs.
             concurrency: 1_000,
-            // As many again may wait: a burst is accepted, and a stall is reported within a second.
+            // A queue as long as the concurrency limit absorbs a burst, and a stall is reported within a second.
             queue_len: 1_000,
             queue_wait: Duration::from_secs(1),
             timeout: Duration::from_secs(30),
             // Long enough for a large download over a slow line and for server-sent events that reconnect.
             stream_timeout: Duration::from_secs(3_600),
-            // Ten thousand times a plain request; a thumbnail of a large picture takes about one second.
+            // This is ten thousand times the cost of a simple request. A thumbnail of a large picture takes about a
+            // second.
             cpu_time: Duration::from_secs(10),
             // A Python component starts at about 40 MiB; the rest is room for its data.
             memory_bytes: 256 << 20,
@@ -119,9 +120,9 @@ impl Limits {
     }
 }
 
-/// No more than the largest pool of instances has.
+/// The maximum is the size of the largest instance pool.
 pub(crate) const CONCURRENCY: RangeInclusive<u64> = 1..=1_000_000;
-/// Slots of a host, which has no more than the largest pool of instances.
+/// The slots that an app may reserve on a host. The maximum is the size of the largest instance pool.
 pub(crate) const RESERVE: RangeInclusive<u64> = 0..=1_000_000;
 /// A waiting call takes some kilobytes: a million of them fill a host's memory.
 pub const QUEUE_LEN: RangeInclusive<u64> = 0..=1_000_000;
@@ -135,7 +136,7 @@ pub(crate) const STREAM_TIMEOUT: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_secs(7 * 24 * 3_600);
 /// CPU time is checked at epoch ticks every few milliseconds, so less than 1 ms has no meaning.
 pub(crate) const CPU_TIME: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(3_600);
-/// From one page of Wasm to four full memories of 32 bits.
+/// The range is from one Wasm page to four full 32-bit memories.
 pub const MEMORY_BYTES: RangeInclusive<u64> = (64 << 10)..=(16 << 30);
 /// Bodies are streamed, so they may be larger than the memory.
 pub(crate) const REQUEST_BODY_BYTES: RangeInclusive<u64> = 0..=(1 << 40);
@@ -152,7 +153,7 @@ pub(crate) const REUSE_IDLE: RangeInclusive<Duration> = Duration::from_millis(1)
 /// Longer than the pauses between requests of a page, and short enough to release memory soon.
 const REUSE_IDLE_DEFAULT: Duration = Duration::from_secs(10);
 
-// Records without reuse have no fields for it, as older builds write them.
+// Default values for reuse are omitted, so that the record is identical to what older builds write.
 fn is_fresh(reuse: &u32) -> bool {
     *reuse == 1
 }
@@ -179,8 +180,8 @@ pub(crate) mod as_ms {
 /// The longest name of a watched bucket, in bytes.
 pub const WATCH_BUCKET_LEN_MAX: usize = 100;
 
-/// The longest name of a bucket and prefix of its keys together, in bytes: with two full names they are a key of the
-/// control store.
+/// The maximum combined length of a watch's bucket name and key prefix, in bytes. Both must fit into a key of the
+/// control store, together with two full names.
 pub(crate) const WATCHED_LEN_MAX: usize = 120;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Keys of an actor's links, and the checks which targets fit which imports.
+//! Keys of an actor's links, and checks that a link's target suits its import.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,7 +12,7 @@ use crate::interface::{InterfaceError, InterfacePattern};
 use crate::name::{ActorName, ProviderName};
 use crate::platform::{Need, linkable, need, only_backend};
 
-/// The name of links that have no other. Each invocation begins with these links selected.
+/// The name of a link that was not given a name. Each invocation begins with these links selected.
 pub const DEFAULT_LINK: &str = "default";
 /// The longest name of a link, in bytes: it is a part of a key of the control store.
 pub(crate) const LINK_NAME_LEN_MAX: usize = 63;
@@ -157,8 +157,8 @@ pub(crate) fn check_target(
 /// Checks that two links of an actor don't conflict.
 ///
 /// # Errors
-/// They have the same name and capability, but different targets. All links of one name must have the same provider of
-/// a capability, whichever interface the actor calls.
+/// The links have the same name and capability, but different targets. Links that share a name must use the same
+/// provider for a capability, whichever interface the actor calls.
 pub fn check_link_conflict(
     (key, target): (&LinkKey, &LinkTarget),
     (other, others): (&LinkKey, &LinkTarget),
@@ -185,7 +185,7 @@ pub fn check_link_conflict(
 /// Checks that a provider can serve an interface.
 ///
 /// # Errors
-/// It has another capability, or another backend than the only one that supports the interface.
+/// The provider serves a different capability, or the interface requires a backend that the provider does not use.
 pub fn check_provider(
     interface: &InterfacePattern,
     provider: &str,
@@ -222,7 +222,7 @@ pub enum LinkTarget {
     Provider {
         /// The provider's name.
         name: ProviderName,
-        /// The bucket that the actor gets, whichever it opens; `None` for the one that it opens.
+        /// If set, the actor gets this bucket regardless of the name that it opens.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         bucket: Option<String>,
         /// Whether the provider's keys are shared with other apps, instead of being the app's own.
@@ -239,7 +239,7 @@ pub enum LinkTarget {
         /// A request is allowed if one of these patterns matches.
         allow: Vec<AllowPattern>,
     },
-    /// None: the manifest declares the link, but it was deleted at run time.
+    /// No target. The manifest declares the link, but it was deleted at run time.
     Removed,
 }
 

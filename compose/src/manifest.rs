@@ -34,8 +34,8 @@ use crate::trigger::{DeclaredTrigger, Trigger, TriggerKind};
 
 /// An app as its authors declared it. Comparisons ignore positions.
 ///
-/// A manifest from [`parse`] has passed all checks that need no component. To check one that was built in code, write
-/// it with [`Manifest::to_yaml`] and [`parse`] that.
+/// A manifest from [`parse`] has passed all checks that need no component. To check a manifest that was built in code,
+/// write it with [`Manifest::to_yaml`] and [`parse`] the result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
     /// The file as the user named it, for faults.
@@ -67,7 +67,7 @@ pub struct Actor {
     pub component: Spanned<ComponentRef>,
     /// The shell command that builds the component.
     pub build: Option<String>,
-    /// The files and folders that the build reads; empty for all beside the manifest.
+    /// The files and folders that the build reads. An empty list means everything in the manifest's folder.
     pub sources: Vec<String>,
     /// Its configuration.
     pub config: BTreeMap<String, String>,
@@ -79,9 +79,9 @@ pub struct Actor {
     pub files: Vec<Spanned<Mount>>,
     /// Its resource limits.
     pub limits: Limits,
-    /// Functions that may be retried, as `INTERFACE.FUNCTION`, sorted and without duplicates.
+    /// Functions that may be retried, in the form `INTERFACE.FUNCTION`, sorted and without duplicates.
     pub idempotent: Vec<Spanned<String>>,
-    /// What its imports resolve to.
+    /// The links that connect its imports to targets.
     pub links: BTreeMap<LinkKey, Link>,
     /// The sources of its secrets, by the keys that the actor reads.
     pub secrets: BTreeMap<String, SecretSource>,
@@ -89,7 +89,7 @@ pub struct Actor {
     pub allow_from: Vec<AppPattern>,
     /// How its hosts are chosen; `None` if it runs on every host.
     pub placement: Option<Placement>,
-    /// What a new revision must answer before it gets calls.
+    /// A call that a new revision must answer successfully before it receives traffic.
     pub probe: Option<ActorCall>,
 }
 
@@ -100,11 +100,11 @@ pub enum ComponentRef {
     Path(String),
     /// `sha256:` and 64 lower-case hexadecimal digits.
     Digest(String),
-    /// `oci://` and a name in a registry. Whoever deploys resolves it to a digest, which the record has.
+    /// `oci://` and a name in a registry. The deploying client resolves it to a digest, which the record stores.
     Oci(String),
 }
 
-/// What an import resolves to.
+/// A link from an import to its target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Link {
     /// The position of its interface.
@@ -141,13 +141,13 @@ pub struct Provider {
 pub struct HostSelector {
     /// Its name.
     pub host: Option<HostName>,
-    /// Without a name: the labels that it must have.
+    /// The labels that the host must have, if no name is given.
     pub labels: BTreeMap<String, String>,
 }
 
-/// Decodes a text file as editors save it: UTF-8, or UTF-16 of either byte order. `None` if it is neither.
+/// Decodes the contents of a file in UTF-8, or in UTF-16 of either byte order. Returns `None` for other encodings.
 pub fn decode_text(bytes: Vec<u8>) -> Option<String> {
-    // Without a byte order mark, the place of the first zero byte shows the order, as a manifest begins with ASCII.
+    // A manifest begins with ASCII, so without a byte order mark the position of the first zero byte shows the order.
     let unit: fn([u8; 2]) -> u16 = match bytes[..] {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => u16::from_be_bytes,
@@ -188,8 +188,8 @@ impl Manifest {
         }
     }
 
-    /// Whether each host has to try a new revision before any serves it. Actors with a placement call each other across
-    /// hosts, which must agree on the revision.
+    /// Whether a new revision must be probed on all of its hosts before any host serves it. This includes apps with a
+    /// placement, because their actors call each other across hosts, and those hosts must agree on the revision.
     pub fn needs_rollout(&self) -> bool {
         let is_tried = |actor: &Actor| actor.probe.is_some() || actor.placement.is_some();
         self.rollout.is_some() || self.actors.values().any(is_tried)
@@ -205,8 +205,9 @@ impl Manifest {
             })
     }
 
-    /// The same with its components by their digests, which `digests` has by actor, and without what a deploy decides
-    /// itself or does not keep: hosts for data, and the order of triggers.
+    /// Returns a normalized copy, comparable to a manifest that was reconstructed from records. Components and files
+    /// are replaced by their entries in `digests`, the host selectors of providers are cleared, and triggers are
+    /// sorted.
     #[must_use]
     pub fn resolved(&self, digests: &BTreeMap<String, String>) -> Self {
         let mut resolved = self.clone();
@@ -225,7 +226,8 @@ impl Manifest {
         resolved
     }
 
-    /// The same without what only has a meaning in the project's folder. Hosts store none of it.
+    /// Removes the keys that only have a meaning in the project's folder: `build`, `sources` and `migrations`. Hosts do
+    /// not store them.
     #[must_use]
     pub fn without_sources(mut self) -> Self {
         for actor in self.actors.values_mut() {
@@ -244,7 +246,8 @@ impl Manifest {
             .sort_by_cached_key(|declared| (kind(&declared.trigger), declared.trigger.keys()));
     }
 
-    /// The same for output: values of actors' configuration and environment, and secrets in options of backends, are replaced by `***`.
+    /// Prepares the manifest for display. The values of actors' `config` and `env`, and secrets in the options of
+    /// backends, are replaced by `***`.
     #[must_use]
     pub fn without_secrets(mut self) -> Self {
         for value in self
@@ -295,7 +298,7 @@ impl Actor {
         }
     }
 
-    /// The digest of its files, if the manifest names them by it.
+    /// The digest of the actor's files, if the manifest refers to them by digest.
     pub fn stored_files(&self) -> Option<&String> {
         match &self.files.first()?.value {
             Mount::Stored(digest) => Some(digest),

@@ -4,17 +4,17 @@
 //! writes are paused: the driver, which is the host that runs the migration, reports what it observes and executes the
 //! step.
 //!
-//! **Copying**: all data is copied while actors write; each host tracks the keys that are written through it, from
-//! before the copy began. **Holding**: each host pauses new writes and waits for running ones. **Draining**: as nobody
-//! writes, each host copies the keys that it tracked; where writes can't be tracked, the driver compares all data
-//! again. **Switched**: the provider's record names the new backend; writes continue when every host has applied that,
-//! or can't write to the old backend any more.
+//! A migration has four main steps. In **Copying**, all data is copied while actors keep writing. Each host starts to
+//! track the keys that it writes before the copy begins. In **Holding**, each host pauses new writes and waits for
+//! running writes. In **Draining**, nobody writes, and each host copies the keys that it tracked. If writes cannot be
+//! tracked, the driver compares all data again instead. In **Switched**, the provider's record names the new backend.
+//! Writes resume when every host has applied that record or can no longer write to the old backend.
 //!
-//! Why no acknowledged write is lost: a write before the copy is copied with all others, and a later one is tracked by
-//! the run (the process) of the host that acknowledged it. Tracked keys are in memory, so a pass counts only if it ends
-//! with the same runs that it began with; otherwise there is another pass. A host that took part and is unreachable may
-//! acknowledge writes that no other host knows of: without `force`, nothing is paused or switched until it is back, or
-//! has left.
+//! No acknowledged write is lost. A write before the copy is included in the copy, and a later write is tracked by the
+//! run (the process) of the host that acknowledged it. Tracked keys are held in memory, so a pass is valid only if it
+//! ends with the same runs that it began with. Otherwise another pass starts. A participating host that is unreachable
+//! may acknowledge writes that no other host knows about. Therefore, unless `force` is set, nothing is paused or
+//! switched until that host returns or leaves the lattice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,8 +47,8 @@ impl BackendConfig {
         }
     }
 
-    /// Whether both name their store in the same words, apart from options that only change how a backend works. Settings
-    /// that differ may still name one store, which only the stores themselves can tell.
+    /// Whether both configurations are identical apart from tuning and authentication options. Different settings may
+    /// still refer to the same store, but that cannot be determined from the settings alone.
     pub fn has_same_data(&self, other: &Self) -> bool {
         let data_options = |of: &Self| -> BTreeMap<String, String> {
             let mut config = of.config.clone();
@@ -104,15 +104,15 @@ pub struct MigrationRecord {
     /// Whether the migration continues without unreachable hosts.
     #[serde(default)]
     pub force: bool,
-    /// Whether schema migrations have created the tables of the new database, which then keeps its own history of them.
+    /// Whether schema migrations created the tables of the new database. If so, it keeps its own migration history.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_history: bool,
     /// Why it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Who started it.
+    /// The user who started the migration.
     pub by: String,
-    /// When, as in RFC 3339.
+    /// The start time, in RFC 3339 format.
     pub at: String,
 }
 
@@ -144,12 +144,12 @@ impl MigrationRecord {
     }
 }
 
-/// What the driver of a migration observes.
+/// The state that the driver of a migration observes, which is the input of [`next`].
 #[derive(Debug, Clone, Default)]
 pub struct Observed {
     /// The backend in the provider's record; `None` if the provider is not deployed.
     pub provider: Option<BackendConfig>,
-    /// Whether the runs of hosts are exactly those that this pass began with.
+    /// Whether the running host processes are exactly the processes that this pass began with.
     pub same_runs: bool,
     /// Hosts of the record that are unreachable.
     pub missing: Vec<HostName>,
@@ -167,10 +167,10 @@ pub struct Observed {
     pub paused_too_long: bool,
 }
 
-/// What the driver does next.
+/// The driver's next action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Waits until it observes something else. The text is the reason, for people.
+    /// Waits until the observed state changes. The string is the reason, which is shown to users.
     Wait(String),
     /// Checks whether data may be copied to the new backend.
     Check,
@@ -182,7 +182,7 @@ pub enum Action {
     Put(MigrationRecord),
     /// Writes this record, and the provider's record with its new backend, in one transaction.
     Switch(MigrationRecord),
-    /// Deletes the record, as the migration has ended.
+    /// Deletes the record because the migration has ended.
     End,
 }
 

@@ -1,4 +1,5 @@
-//! The entries of an actor's `files`. Whoever deploys packs what they name into one artifact, whose digest the record has.
+//! The entries of an actor's `files`. The deploying client packs the selected files into one artifact, and the actor's
+//! record stores the artifact's digest.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,16 +16,16 @@ pub enum Mount {
     },
     /// `!PATTERN`: files that the other entries leave out.
     Exclude(String),
-    /// `sha256:DIGEST`: an artifact that hosts have.
+    /// `sha256:DIGEST`: an artifact that is already stored on the hosts.
     Stored(String),
 }
 
-/// The name of an actor's files where artifacts are listed by actor.
+/// The key of an actor's files in maps that list artifacts by actor name.
 pub fn key_of_files(actor: &str) -> String {
     format!("{actor}#files")
 }
 
-/// Whether a relative path names something below its folder, in the only way to write that.
+/// Whether a relative path is normalized: it contains no NUL and no empty, `.` or `..` segment.
 pub fn is_normal(path: &str) -> bool {
     !path.contains('\0') && path.split('/').all(|name| !matches!(name, "" | "." | ".."))
 }

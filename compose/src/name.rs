@@ -14,7 +14,7 @@ use crate::text::excerpt;
 /// The namespace of apps that name none.
 pub const DEFAULT_NAMESPACE: &str = "default";
 
-/// The longest part of a name, in bytes: that of a DNS label (RFC 1123), so that a part can be used in a host name.
+/// The longest part of a name, in bytes. It is the limit of a DNS label (RFC 1123), so a part fits into a host name.
 pub const PART_LEN_MAX: usize = 63;
 
 /// Defines the type of full names of one kind: three DNS labels separated by slashes.
@@ -48,7 +48,7 @@ macro_rules! full_name {
                 })
             }
 
-            /// The scope of names, quotas and rights.
+            /// The namespace, which scopes names, quotas and permissions.
             pub fn namespace(&self) -> &str {
                 &self.text[..self.app_at - 1]
             }
@@ -79,7 +79,7 @@ macro_rules! full_name {
             }
         }
 
-        // The hash of the text alone, as `Borrow<str>` requires: maps of names are searched by texts.
+        // Hash only the string, which `Borrow<str>` requires so that maps of names can be searched with a `&str`.
         impl Hash for $Name {
             fn hash<H: Hasher>(&self, state: &mut H) {
                 self.text.hash(state);
@@ -167,7 +167,7 @@ impl AppName {
         Ok(Self(format!("{namespace}/{app}"), namespace.len() + 1))
     }
 
-    /// The scope of names, quotas and rights.
+    /// The namespace, which scopes names, quotas and permissions.
     pub fn namespace(&self) -> &str {
         &self.0[..self.1 - 1]
     }
@@ -220,7 +220,7 @@ impl fmt::Debug for AppName {
     }
 }
 
-/// The longest name of a host, in bytes: together with 16 digits for its run it is a token of a NATS subject.
+/// The longest name of a host, in bytes. The name and the 16 digits of the run id form one token of a NATS subject.
 pub const HOST_LEN_MAX: usize = 47;
 
 /// The name of a host, a DNS label of at most [`HOST_LEN_MAX`] bytes. It stays the same after a restart.
@@ -266,7 +266,7 @@ impl fmt::Display for HostName {
     }
 }
 
-/// Why a text is not a name.
+/// The reason why a string is not a valid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// There are not exactly three parts.
@@ -285,14 +285,14 @@ pub enum NameError {
         "`{part}` can't be part of a name: expected 1 to {PART_LEN_MAX} lower-case letters, digits or inner hyphens"
     )]
     Part {
-        /// The part as it was given; the start of a long one.
+        /// The rejected part, truncated if it is long.
         part: String,
     },
 }
 
-/// Converts a text, such as a file name, to a similar DNS label: `My_App v2` becomes `my-app-v2`.
+/// Converts a string, such as a file name, to a similar DNS label: `My_App v2` becomes `my-app-v2`.
 ///
-/// A text without one usable character becomes `actor`.
+/// A string without any usable character becomes `actor`.
 pub fn label_from(text: &str) -> String {
     let mut label = String::new();
     for c in text.chars() {

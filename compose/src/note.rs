@@ -1,17 +1,17 @@
-//! What the conversion of another platform's manifest tells its user.
+//! Notes for the user that arise when a manifest of another platform is converted.
 
 use std::fmt;
 
 use serde::Serialize;
 
-/// Something that has no exact counterpart.
+/// A note about a part of the original manifest that has no exact equivalent in Weft.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Note {
     /// Its line in the original.
     pub line: u32,
     /// Whether somebody has to act on it before the app is used.
     pub needs_action: bool,
-    /// What differs, and the nearest thing.
+    /// A description of the difference and of the closest equivalent.
     pub text: String,
 }
 

@@ -24,11 +24,11 @@ const HOSTS: RangeInclusive<u64> = 1..=HOSTS_MAX as u64;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Placement {
-    /// How many hosts run it; `None` for all that fit.
+    /// The number of hosts that run the actor. `None` means all matching hosts.
     pub hosts: Option<usize>,
-    /// The label over whose values they are spread evenly.
+    /// The label over whose values the hosts are spread evenly.
     pub spread: Option<String>,
-    /// Labels that each of them must have.
+    /// Labels that each host must have.
     pub host_labels: BTreeMap<String, String>,
     /// Labels of the hosts that are chosen first.
     pub prefer: BTreeMap<String, String>,
@@ -42,7 +42,7 @@ pub struct PlanRecord {
     pub v: u32,
     /// The hosts.
     pub hosts: BTreeSet<HostName>,
-    /// Why they are fewer than wanted, if so.
+    /// The reason why fewer hosts were chosen than requested, if that is the case.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmet: Option<String>,
     /// When this was planned, in seconds since 1970.
@@ -55,7 +55,7 @@ pub struct CordonRecord {
     /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
-    /// Whether the actors that it has get other hosts, too.
+    /// Whether the host's current actors are also moved to other hosts.
     pub drain: bool,
 }
 
@@ -65,13 +65,13 @@ pub struct GoneRecord {
     /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
-    /// When it was missed, in seconds since 1970.
+    /// When its absence was noticed, in seconds since 1970.
     pub since: u64,
     /// The version of Weft that it ran.
     pub version: String,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// The first of the actors that were placed on it.
+    /// The actors that were placed on the host. A long list is truncated.
     pub actors: Vec<ActorName>,
 }
 
@@ -104,7 +104,7 @@ pub(crate) static KEYS: Object = Object {
 };
 
 impl Placement {
-    /// `None` after a fault, and if there are no rules.
+    /// Reads a `placement`. Returns `None` after a fault, or if it contains no rules.
     pub(crate) fn read(reader: &mut Reader, entry: &Entry) -> Option<Self> {
         let fields = reader.object(entry.key_span, &entry.node, &KEYS)?;
         let hosts = fields.get("hosts").and_then(|hosts| reader.count(hosts, &HOSTS));

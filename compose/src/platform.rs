@@ -13,7 +13,7 @@ pub struct Interface {
     pub name: &'static str,
     /// The versions that are served.
     pub versions: Versions,
-    /// What it needs to be served.
+    /// How the interface is served.
     pub service: Service,
 }
 
@@ -23,21 +23,21 @@ pub const LAST_CANDIDATE: &str = "0.3.0-rc-2026-03-15";
 /// Which versions of an interface are served.
 #[derive(Debug, Clone, Copy)]
 pub enum Versions {
-    /// Exactly these. An empty text is the interface without a version.
+    /// Exactly these versions. An empty string stands for the unversioned interface.
     Exact(&'static [&'static str]),
-    /// Every release of these lines of WASI, such as `0.2`. Release candidates have other types under the same names, except
-    /// for [`LAST_CANDIDATE`].
+    /// Every release of these WASI series, such as `0.2`. Release candidates are excluded because they define different
+    /// types under the same names. [`LAST_CANDIDATE`] is the exception.
     Wasi(&'static [&'static str]),
 }
 
-/// What an interface needs to be served.
+/// How the platform serves an interface, and which link it requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Service {
-    /// Nothing: every actor has it.
+    /// Needs no link. The interface is available to every actor.
     BuiltIn,
-    /// Nothing: it has no input or terminals, and only the environment variables and files of the manifest.
+    /// Needs no link. The actor gets no input or terminals, and only the variables and files from the manifest.
     Empty,
-    /// Nothing: every use is denied.
+    /// Needs no link. Every use is denied.
     Denied,
     /// A link to a provider of this capability.
     Provider(Capability),
@@ -51,18 +51,18 @@ pub enum Service {
     Replaceable,
 }
 
-/// What an import needs to be served.
+/// The kind of link that an import requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
     /// A link to a provider of this capability.
     Provider(Capability),
     /// A link with the allowed destinations.
     Http,
-    /// Nothing: every actor has it.
+    /// No link. The interface is available to every actor.
     Nothing,
     /// A link to an actor.
     Actor,
-    /// It can't be served: its namespace is the platform's, which does not have it.
+    /// The import cannot be served, because it is in a namespace of the platform but the platform does not define it.
     Unknown,
 }
 
@@ -95,7 +95,7 @@ const POSTGRES: Service = Service::ProviderOn(Capability::Sql, "postgres");
 const SQLITE: Service = Service::ProviderOn(Capability::Sql, "sqlite");
 const SQL: Service = Service::Provider(Capability::Sql);
 
-/// All interfaces. Those of a package that are missing here need the same as its first one here.
+/// All interfaces. An unlisted interface of a listed package needs the same link as the package's first entry.
 pub const INTERFACES: &[Interface] = &[
     exact("fermyon:spin/llm", &["2.0.0"], Service::Replaceable),
     exact("fermyon:spin/key-value", &["2.0.0"], KEY_VALUE),
@@ -186,7 +186,7 @@ pub const INTERFACES: &[Interface] = &[
     exact("weft:sql/types", &["0.1.0"], SQL),
 ];
 
-/// Namespaces of packages that are the platform's: actors can't serve them to each other.
+/// Package namespaces that are reserved for the platform. Actors cannot serve them to each other.
 const NAMESPACES: &[&str] = &["wasi", "weft"];
 
 impl Versions {
@@ -206,7 +206,7 @@ impl Versions {
 }
 
 impl Service {
-    /// What has to be linked.
+    /// The kind of link that this service requires.
     pub const fn need(self) -> Need {
         match self {
             Self::BuiltIn | Self::Empty | Self::Denied => Need::Nothing,
@@ -270,7 +270,7 @@ fn of_package(package: &str) -> impl Iterator<Item = &'static Interface> {
         .filter(move |served| served.package() == package)
 }
 
-/// What an interface needs; for all interfaces of a package, what the first one needs that needs a link.
+/// The kind of link that an interface requires. For a whole package, the first interface that needs a link decides.
 pub fn need(interface: &InterfacePattern) -> Need {
     let package = interface.package();
     let Some(first) = of_package(&package).next() else {
@@ -294,8 +294,8 @@ pub fn only_backend(interface: &InterfacePattern) -> Option<&'static str> {
     })
 }
 
-/// Whether an interface or a package is one of Spin's. Their stores are opened by the names of links, and components often
-/// import all of them, so none has to be linked.
+/// Whether an interface or a package belongs to Spin. Links are optional for these interfaces, because Spin components
+/// often import all of them and open their stores by link name.
 pub fn is_of_spin(name: &str) -> bool {
     let package = name.split(['/', '@']).next().unwrap_or_default();
     (package == "fermyon:spin" || package.starts_with("spin:")) && of_package(package).next().is_some()

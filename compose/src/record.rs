@@ -1,8 +1,8 @@
-//! The records that the control store has of apps, as JSON.
+//! The JSON records that describe apps in the control store.
 //!
-//! Owns the records and their versions. Each has a field `v`: a reader refuses a version it does not know, and ignores
-//! fields it does not know, so that a field can be added without a new version if old hosts may miss it. Their keys are
-//! in [`crate::key`], and [`crate::deploy`] plans when they are written.
+//! Each record has a version field `v`. A reader rejects unknown versions and ignores unknown fields, so a field can be
+//! added without a new version if it is safe for old hosts to ignore it. The keys are defined in [`crate::key`], and
+//! [`crate::deploy`] plans the writes.
 //!
 //! A record's `revision` is for people and responses: it rises whenever the record changes. A record that is deleted
 //! and created again can have an earlier revision again, so code that must detect changes compares the store's own
@@ -45,14 +45,14 @@ pub struct AppRecord {
     pub reserve: Option<u32>,
     /// The sha256 of the manifest's canonical text, in hexadecimal digits.
     pub manifest: String,
-    /// Who deployed it.
+    /// The user who deployed the app.
     pub by: String,
-    /// When, as in RFC 3339.
+    /// The time of the deploy, in RFC 3339 format.
     pub at: String,
     /// The last revision that ran other components.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<ReplacedRevision>,
-    /// The revision that this one replaced, if rollouts that were undone have the numbers between them.
+    /// The revision that this revision replaced. Set only if rolled-back rollouts left a gap in the numbers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<u64>,
     /// How it was rolled out.
@@ -94,7 +94,7 @@ pub struct ActorRecord {
     pub files: Option<String>,
     /// Its resource limits.
     pub limits: Limits,
-    /// Functions that may be retried, as `INTERFACE.FUNCTION`.
+    /// Functions that may be retried, in the form `INTERFACE.FUNCTION`.
     #[serde(default)]
     pub idempotent: Vec<String>,
     /// The sources of its secrets, by the keys that the actor reads. Each is the text of a [`crate::SecretSource`].
@@ -106,7 +106,7 @@ pub struct ActorRecord {
     /// How its hosts are chosen; `None` if it runs on every host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
-    /// What a new revision must answer before it gets calls.
+    /// A call that a new revision must answer successfully before it receives traffic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<ActorCall>,
 }
@@ -145,12 +145,12 @@ pub struct ProviderRecord {
     /// The process of a provider with the backend `outside`, if hosts start it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<CommandRecord>,
-    /// The host with the data, if the backend stores it on one host. Records of earlier builds don't have it: the first
-    /// controller has their data.
+    /// The host that stores the data, if the backend is on a single host. Records from earlier builds lack this field,
+    /// and their data is on the first controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostName>,
-    /// Whether that host has made the files of the data. If it lacks them then, they are lost, and not replaced by empty
-    /// ones.
+    /// Whether `host` has created the data files. If it has and the files are missing, the data counts as lost, and the
+    /// host does not create empty files in their place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_files: bool,
     /// Its scheduled backups.
@@ -158,8 +158,8 @@ pub struct ProviderRecord {
     pub backup: Option<crate::backup::BackupPolicy>,
 }
 
-/// The host that stores the data of a provider, or did when the provider was deleted or used a shared backend. It has the
-/// data of a provider that is deployed again under the same name.
+/// Remembers the host that stores a provider's data, even after the provider is deleted or switches to a shared
+/// backend. A provider that is deployed again under the same name finds its data on that host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HomeRecord {
     /// [`VERSION`].
@@ -176,8 +176,7 @@ pub struct HomeRecord {
 pub struct CommandRecord {
     /// The program, a file in the host's folder of programs, and its arguments.
     pub args: Vec<String>,
-    /// Its environment variables, besides those that the host sets. Values may refer to secrets, as options of backends
-    /// do.
+    /// Its environment variables, in addition to the variables that the host sets. Values may refer to secrets.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
     /// The host that starts it. Builds that don't know `host_labels` can't decode a record without this field, and so
@@ -206,7 +205,7 @@ impl ProviderRecord {
     }
 }
 
-/// What an import of an actor resolves to.
+/// A link from an import of an actor to its target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkRecord {
     /// [`VERSION`].
@@ -214,8 +213,8 @@ pub struct LinkRecord {
     pub v: u32,
     /// The actor that imports the interface.
     pub actor: ActorName,
-    /// The linked imports, and the link's name. Both are one text, which builds without named links can't parse:
-    /// otherwise they would use the link as the default one.
+    /// The linked imports and the link's name. They are stored as one string so that builds without named links fail to
+    /// parse the record, instead of using it as the default link.
     pub interface: LinkKey,
     /// Rises when the target changes.
     pub revision: u64,
@@ -224,7 +223,7 @@ pub struct LinkRecord {
     /// The target in the manifest; if `target` differs, that is drift. `None` for a link that was created at run time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared: Option<LinkTarget>,
-    /// Who created it, or changed it last.
+    /// The user who created the link or changed it last.
     pub by: String,
 }
 
@@ -245,7 +244,7 @@ pub struct PlacementRecord {
     pub actor: ActorName,
     /// The host.
     pub host: HostName,
-    /// Who placed it.
+    /// The user who placed the actor.
     pub by: String,
 }
 
@@ -263,9 +262,9 @@ pub struct SecretRecord {
     pub key: String,
     /// The sealed value, in base64.
     pub sealed: String,
-    /// Who put it.
+    /// The user who stored the value.
     pub by: String,
-    /// When, as in RFC 3339.
+    /// The time at which the value was stored, in RFC 3339 format.
     pub at: String,
 }
 
@@ -286,6 +285,6 @@ pub struct QuotaRecord {
     /// Connections to servers that all its providers together may open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connections: Option<u64>,
-    /// Who put it.
+    /// The user who set the quota.
     pub by: String,
 }

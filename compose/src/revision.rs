@@ -1,7 +1,7 @@
 //! Replaced revisions of apps, so that they can be looked at and deployed again.
 //!
-//! Owns their records. A revision is its canonical manifest, which names components by their digests: compressed, and in
-//! parts, as a value of the control store has a limit.
+//! A revision is stored as its canonical manifest, which refers to components by digest. The manifest is compressed and
+//! split into parts, because the size of a value in the control store is limited.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
@@ -20,7 +20,7 @@ use crate::record::AppRecord;
 
 /// How many replaced revisions of an app are retained.
 pub const REVISIONS_MAX: usize = 10;
-/// The longest text of a part, in bytes. With the components it fits into a value.
+/// The maximum bytes of encoded manifest in one part. It leaves room in the value for the list of components.
 const TEXT_LEN_MAX: usize = 40 << 10;
 /// The most components that a part names.
 const COMPONENTS_MAX: usize = 200;
@@ -48,9 +48,9 @@ pub struct RevisionRecord {
     pub version: Option<String>,
     /// The sha256 of its manifest as it was deployed, as in the [`crate::AppRecord`].
     pub digest: String,
-    /// Who deployed it.
+    /// The user who deployed the revision.
     pub by: String,
-    /// When, as in RFC 3339.
+    /// The time of the deploy, in RFC 3339 format.
     pub at: String,
     /// Components of its actors. Each component is in one part.
     pub components: Vec<String>,
@@ -95,7 +95,7 @@ pub(crate) fn parts_of(app: &AppRecord, manifest: &Manifest) -> Vec<RevisionReco
     (0..parts).map(part).collect()
 }
 
-/// The manifest of a retained revision, of all its parts in their order. `None` if parts are missing or damaged.
+/// Reassembles the manifest of a retained revision from its parts, in order. `None` if a part is missing or damaged.
 #[must_use]
 pub fn manifest_of<'r>(parts: impl IntoIterator<Item = &'r RevisionRecord>) -> Option<String> {
     let (mut text, mut wanted) = (String::new(), None);

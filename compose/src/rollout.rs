@@ -1,7 +1,7 @@
 //! Rollouts: a new revision of an app runs beside the current one, and gets a growing share of the calls.
 //!
-//! Owns the strategy in a manifest, the record of a rollout, and the verdict on its calls. Which records a rollout writes is
-//! in [`crate::deploy::rollout`].
+//! This module defines the strategy in a manifest, the record of a rollout, and the thresholds that fail a rollout.
+//! [`crate::deploy::rollout`] plans the records that a rollout writes.
 
 use std::fmt;
 use std::ops::{Add, RangeInclusive};
@@ -23,10 +23,10 @@ use crate::yaml::write::{Keys, Yaml};
 
 /// The most steps: one for each percent.
 const STEPS_MAX: usize = 100;
-/// Hosts are asked for their counts twice a second.
+/// The allowed duration of a step. The minimum is 1 s because hosts are polled for their counts twice a second.
 const EACH: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);
 const P99: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_hours(1);
-/// Bad calls that end a step early. Fewer are judged at its end, when more calls have been counted.
+/// The number of bad calls needed to fail a step early. Smaller numbers are judged only at the end of the step.
 const EARLY_VERDICT_MIN: u64 = 10;
 /// The share of calls that may be slower than the 99th percentile.
 const ABOVE_P99: Percent = Percent(100);
@@ -54,7 +54,7 @@ impl FromStr for Percent {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // Without the sign, 1 may mean 1% or all.
+        // The percent sign is required, because a bare 1 could mean 1% or 100%.
         let number = text
             .trim()
             .strip_suffix('%')
@@ -79,7 +79,7 @@ impl fmt::Display for Percent {
     }
 }
 
-/// What keeps an HTTP client with one revision.
+/// The mechanism that keeps an HTTP client on one revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Affinity {
@@ -121,7 +121,7 @@ impl FromStr for Affinity {
 /// How a new revision takes over.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Strategy {
-    /// Its shares of the calls before it gets all, rising.
+    /// The increasing shares of calls that the new revision receives before it receives all calls.
     pub steps: Vec<Percent>,
     /// The duration of each step.
     #[serde(rename = "each_ms", with = "as_ms")]
@@ -130,7 +130,7 @@ pub struct Strategy {
     pub max_errors: Percent,
     /// The time within which 99% of its calls must be answered, in milliseconds.
     pub max_p99_ms: Option<u64>,
-    /// What keeps a client with one revision.
+    /// The mechanism that keeps a client on one revision.
     pub affinity: Affinity,
 }
 
@@ -240,7 +240,7 @@ impl Strategy {
         self.max_p99_ms.map(Duration::from_millis)
     }
 
-    /// Which bound the calls of a step exceed, if any.
+    /// Describes the threshold that the calls of a step exceed, if any.
     #[must_use]
     pub fn exceeded(&self, counts: Counts, step_is_over: bool) -> Option<String> {
         let Counts { calls, errors, slow } = counts;
@@ -294,9 +294,9 @@ pub enum Phase {
     Progressing,
     /// It has become the app's revision.
     Promoted,
-    /// It was undone because of its probes or calls.
+    /// It was rolled back because its probes or calls failed the checks.
     Failed,
-    /// It was undone by an operator, or by another deploy.
+    /// It was rolled back by an operator or by another deploy.
     Aborted,
 }
 
@@ -314,7 +314,7 @@ pub struct RolloutRecord {
     /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
-    /// The number of the new revision. No other one gets it, even if this one fails.
+    /// The number of the new revision. The number is never reused, even if the rollout fails.
     pub revision: u64,
     /// How it takes over.
     pub strategy: Strategy,
@@ -324,7 +324,7 @@ pub struct RolloutRecord {
     pub step: usize,
     /// Whether it stays where it is until an operator resumes it.
     pub paused: bool,
-    /// Why it was undone.
+    /// The reason for the rollback.
     pub reason: Option<String>,
     /// Identifies the manifest with its components.
     pub digest: String,
@@ -332,9 +332,9 @@ pub struct RolloutRecord {
     pub parts: u32,
     /// The providers that only the new revision has.
     pub providers: Vec<ProviderName>,
-    /// Who deployed it.
+    /// The user who deployed the new revision.
     pub by: String,
-    /// When, as in RFC 3339.
+    /// The time of the deploy, in RFC 3339 format.
     pub at: String,
 }
 
@@ -355,7 +355,7 @@ impl RolloutRecord {
         }
     }
 
-    /// The same at its next step; `None` after the last one.
+    /// Returns this rollout advanced to its next step, or `None` after the last step.
     #[must_use]
     pub fn advanced(&self) -> Option<Self> {
         let step = if self.phase == Phase::Probing {

@@ -127,7 +127,7 @@ fn shape(of: &Shape) -> Value {
     }
 }
 
-/// The schema of a named object. That of a provider has the options of each backend.
+/// The schema of a named object. For a provider, it includes the options of each backend.
 fn named(item: &Object) -> Value {
     let mut schema = object(item);
     if item.keys.iter().any(|key| matches!(key.shape, Shape::Backend)) {

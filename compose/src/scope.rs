@@ -19,7 +19,7 @@ pub struct AppPattern {
     app: Option<String>,
 }
 
-/// A text is not a pattern of apps.
+/// A string is not a valid app pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{0}` is not a valid app: expected NAMESPACE/APP, NAMESPACE/* for all apps of a namespace, or the name of an app of the same namespace"
@@ -27,7 +27,7 @@ pub struct AppPattern {
 pub struct AppPatternError(String);
 
 impl AppPattern {
-    /// Parses a pattern in a manifest of `namespace`. A single name is that of an app in the same namespace.
+    /// Parses a pattern in a manifest of `namespace`. A name without a slash refers to an app in that namespace.
     ///
     /// # Errors
     /// The text is not a pattern.

@@ -1,7 +1,7 @@
-//! References to secrets: the sources of values, and texts that contain references.
+//! References to secrets: the sources of values, and strings that contain references.
 //!
-//! Owns the grammar of both, how values are inserted into texts, and how passwords are removed from output. It must not
-//! know where values are stored.
+//! This module defines their syntax, inserts values into strings, and removes passwords from output. It must not know
+//! where values are stored.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,7 +12,7 @@ use crate::text::excerpt;
 /// The prefix of the environment variables that a manifest may refer to: its authors must not be able to read all of a
 /// host's environment.
 pub(crate) const ENV_PREFIX: &str = "WEFT_SECRET_";
-/// Bytes of a variable's name or a file's path.
+/// The maximum length of a variable's name or a file's path, in bytes.
 const SOURCE_LEN_MAX: usize = 255;
 
 /// Where the value of a secret comes from.
@@ -22,7 +22,7 @@ pub enum SecretSource {
     Sealed(String),
     /// A variable in each host's environment.
     Env(String),
-    /// A file below each host's folder of secrets, as a relative path.
+    /// A file, given by its path relative to each host's folder of secrets.
     File(String),
 }
 
@@ -67,7 +67,7 @@ fn is_below(path: &str) -> bool {
         && !path.contains(|c: char| c.is_control() || "\\{}".contains(c))
 }
 
-/// Why a text is not a valid reference to a secret.
+/// The reason why a string is not a valid reference to a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
     /// It does not begin with a known kind.
@@ -87,14 +87,14 @@ pub enum SourceError {
     /// The closing brace is missing.
     #[error("`${{` has no `}}`: write ${{secret:NAME}}, or $${{ for these two characters themselves")]
     Open,
-    /// It is a part of a text that is not a URL.
+    /// The reference is embedded in a string that is not a URL.
     #[error(
         "${{{0}}} is within other text: a reference must be the whole value, or a part of a URL (SCHEME://...), where it is escaped"
     )]
     BackendConfig(SecretSource),
 }
 
-/// A text with references to secrets: a URL such as `redis://:${secret:cache-password}@cache:6379`, or a single
+/// A string with references to secrets: a URL such as `redis://:${secret:cache-password}@cache:6379`, or a single
 /// reference.
 ///
 /// In a URL, values are percent-encoded, so that no character of a password has a meaning there. `$${` is an escaped
@@ -162,7 +162,7 @@ impl Template {
         for source in self.sources() {
             values.push(value(source)?);
         }
-        // Allocated at once: a string that grows leaves copies of the values in freed memory.
+        // Allocate once, because a string that grows leaves copies of the secrets in freed memory.
         let plain = self.0.iter().map(|part| match part {
             Part::Text(text) => text.len(),
             Part::Source(_) => 0,
@@ -235,7 +235,7 @@ pub fn shown(option: &str, text: &str) -> String {
     without_password(text)
 }
 
-/// Replaces the passwords of URLs in a text, and all that can't be distinguished from a password.
+/// Hides the passwords of URLs in `text`, and anything that cannot be distinguished from a password.
 fn without_password(text: &str) -> String {
     let text = match text.contains("://") {
         true => text.to_owned(),
@@ -248,7 +248,7 @@ fn without_password(text: &str) -> String {
     words.collect()
 }
 
-/// Replaces the value of `password` in a text of `KEY=VALUE` pairs. Spaces may be around `=`, and in quotes.
+/// Hides the value of `password` in a string of `KEY=VALUE` pairs. Spaces may occur around `=` and inside quotes.
 fn without_setting(text: &str) -> Option<String> {
     const KEY: &str = "password";
     let (before, rest) = text.split_at(text.find(KEY)? + KEY.len());
@@ -272,7 +272,7 @@ fn without_user(address: &str) -> String {
     };
     let (login, rest) = rest.split_at(at);
     match login.split_once(':') {
-        // A reference is shown, as it is not the password.
+        // A reference is shown because it does not reveal the password.
         _ if is_reference(login) && login.matches("${").count() == 1 => address.to_owned(),
         Some((_, password)) if password.is_empty() || is_reference(password) => address.to_owned(),
         Some((user, _)) => format!("{scheme}{user}:***{rest}"),

@@ -11,12 +11,12 @@ use crate::yaml::tree::{self, Entry, Node, Value};
 pub struct Setting {
     /// Its key, which is one of the known names.
     pub name: String,
-    /// Its values in the file's order: a single one, those of a list, or those of a map as `KEY=VALUE`.
+    /// Its values in file order: a single value, the items of a list, or the entries of a map as `KEY=VALUE`.
     pub values: Vec<String>,
 }
 
-/// Parses a YAML map from keys in `names` to texts, lists of texts or maps of texts. `check` gets each key with each of
-/// its values, and returns what is wrong with it.
+/// Parses a YAML map whose keys are in `names` and whose values are strings, lists of strings or maps of strings.
+/// `check` is called with each key and each of its values, and returns an error message for an invalid value.
 ///
 /// # Errors
 /// All faults, of which up to [`crate::fault::FAULTS_MAX`] are listed.

@@ -1,6 +1,7 @@
 //! Converts `spin.toml`, the manifest of Spin.
 //!
-//! The result is built as a tree with the keys of a manifest, and parsed as any other. Whatever is left out gets a [`Note`].
+//! The converter builds a JSON tree with the keys of a Weft manifest, and passes it to the normal manifest parser. Each
+//! omitted part produces a [`Note`].
 
 mod source;
 
@@ -18,28 +19,28 @@ use crate::text::excerpt;
 
 /// The longest manifest, in bytes: thousands of components.
 const TEXT_LEN_MAX: usize = 1 << 20;
-/// The longest text that variables expand to, which is that of a value of `config`.
+/// The maximum length of an expanded template, which equals the limit for a value of `config`.
 const EXPANDED_LEN_MAX: usize = crate::manifest::keys::CONFIG_VALUE_LEN_MAX;
 
 struct Converter {
     app: String,
     variables: BTreeMap<String, Variable>,
     manifest: Value,
-    /// By their paths: of two, Spin uses the last.
+    /// The routes by path. If two routes have the same path, Spin uses the last.
     routes: BTreeMap<String, Value>,
     /// The offsets at which lines end.
     line_ends: Vec<usize>,
     /// The line of what is being converted.
     line: u32,
-    /// By their texts, so that each is given once.
+    /// The notes, keyed by their message to remove duplicates.
     notes: BTreeMap<String, Note>,
     faults: Collector,
 }
 
-/// Converts `text`, which faults call `file`.
+/// Converts `text`. `file` identifies it in error messages.
 ///
 /// # Errors
-/// If it is no manifest of Spin, or has a value that no manifest can have.
+/// The input is not a Spin manifest, or contains a value that is invalid in a Weft manifest.
 pub fn convert(file: &str, text: &str) -> Result<(Manifest, Vec<Note>), Faults> {
     let mut converter = Converter {
         app: String::new(),
@@ -158,7 +159,7 @@ impl Converter {
             ));
             return Some(());
         }
-        // It may be a middleware that guards the route.
+        // An unknown key may be a middleware that protects the route, so the route is not served without it.
         if let Some(key) = trigger.others.keys().find(|key| *key != "id") {
             self.task(format!(
                 "the route {route} is left out, as `{key}` has no counterpart: do that in a component"
@@ -280,14 +281,14 @@ impl Converter {
         Some(format!("{name}.wasm"))
     }
 
-    /// A link to a provider, which is added.
+    /// Adds a provider to the manifest, and returns a link to it.
     fn provider(&mut self, name: &str, capability: &str, backend: &str) -> Value {
         self.note(format!("the provider {name} starts empty, on {backend}: the data in .spin and a runtime configuration are not read"));
         self.manifest["providers"][name] = json!({ "capability": capability, "backend": backend });
         json!({ "provider": name })
     }
 
-    /// A template with the defaults of its variables; `None` if one has none, or is secret.
+    /// Expands a template with the defaults of its variables. Returns `None` if a variable is secret or has no default.
     fn expanded(&self, template: &str) -> Option<String> {
         let mut parts = template.split("{{");
         parts.next().map(str::to_owned).and_then(|start| {
@@ -304,7 +305,8 @@ impl Converter {
         })
     }
 
-    /// The source of the secret that takes the place of a template. It is named after its variable, or else `name`.
+    /// Returns the source of a secret that replaces `template`. The secret is named after the variable if the template
+    /// is a single variable, and after `name` otherwise.
     fn secret(&mut self, name: &str, template: &str) -> String {
         let alone = template
             .strip_prefix("{{")

@@ -1,9 +1,9 @@
 //! Shortens and joins strings for messages.
 
-/// Bytes of a text that a fault quotes: enough to recognize it, and little to send and log.
+/// The maximum bytes of input that a fault quotes. This is enough to recognize the input, and cheap to send and log.
 const REPEATED_MAX: usize = 256;
 
-/// The part of a text that a fault quotes.
+/// Truncates `text` for quoting in a fault.
 pub fn excerpt(text: &str) -> String {
     let cut = &text[..text.floor_char_boundary(REPEATED_MAX)];
     let more = if cut.len() < text.len() { "..." } else { "" };
@@ -20,7 +20,8 @@ pub(crate) fn one_of<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     }
 }
 
-/// The first `len_max` characters of a text, without control characters, so that it can't forge a line of a log or table.
+/// Returns the first `len_max` characters of `text`. Control characters become spaces, so that the string cannot forge
+/// a line of a log or table.
 #[must_use]
 pub fn one_line(text: &str, len_max: usize) -> String {
     let visible = text.chars().map(|c| if c.is_control() { ' ' } else { c });

@@ -15,7 +15,7 @@ pub fn secret(name: &str, [high, low]: [u128; 2]) -> String {
     format!("weft_{name}_{high:032x}{low:032x}")
 }
 
-/// The name of the token that a [`secret`] claims to be of.
+/// Extracts the token's name from a [`secret`], without verifying the secret.
 #[must_use]
 pub fn name_of(secret: &str) -> Option<&str> {
     let (name, _) = secret.strip_prefix("weft_")?.split_once('_')?;
@@ -28,23 +28,23 @@ pub struct TokenRecord {
     /// [`crate::encoding::VERSION`].
     #[serde(deserialize_with = "known_version")]
     pub v: u32,
-    /// What it may do.
+    /// The token's permissions.
     pub role: Role,
     /// Whether it may see the payloads of calls and messages. An admin always may.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub payloads: bool,
-    /// Whether it may use what providers store. An admin always may.
+    /// Whether it may access the data in providers. An admin always may.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stores: bool,
     /// `sha256:` and the digest of its secret.
     pub digest: String,
-    /// Who created it.
+    /// The user who created the token.
     pub by: String,
-    /// When, as in RFC 3339.
+    /// The time of creation, in RFC 3339 format.
     pub at: String,
 }
 
-/// What a token may do.
+/// The permissions of a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {

@@ -58,7 +58,7 @@ pub(crate) trait TriggerRecord: Serialize + DeserializeOwned + PartialEq {
     /// The provider that its events come from.
     fn provider(&self) -> Option<&ProviderName>;
 
-    /// Its name in the summary of a deploy. It has short names, as a summary is about one app.
+    /// Its name in the summary of a deploy. The label uses short names because a summary covers one app.
     fn label(&self, key: &str) -> String;
 
     /// The manifest keys that differ from `before`.
@@ -70,7 +70,7 @@ pub(crate) trait TriggerRecord: Serialize + DeserializeOwned + PartialEq {
 
 macro_rules! triggers {
     ($($(#[$about:meta])* $kind:ident($record:ty),)+) => {
-        /// A trigger as stored in the control store: its JSON is that of the record.
+        /// A trigger in the control store. It is serialized as its inner record, without a tag.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
         #[serde(untagged)]
         pub enum Trigger {

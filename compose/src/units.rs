@@ -1,7 +1,7 @@
 //! Durations and sizes as people write them: `500ms`, `1m30s`, `64MiB`, `1.5GB`.
 //!
-//! Owns the units, for manifests and for flags. A duration without a unit is refused, as `30` could be seconds or
-//! milliseconds; a size without a unit is in bytes, as usual.
+//! Manifests and flags share these units. A duration without a unit is rejected, because `30` could mean seconds or
+//! milliseconds. A size without a unit is in bytes.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const SIZES: &[(&str, u64)] = &[("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 <<
 /// Digits after the point of a size: enough for single bytes of a GB.
 const DECIMALS_MAX: usize = 9;
 
-/// Why a text is not a size.
+/// The reason why a string is not a valid size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
     /// Its form is unknown.
@@ -29,7 +29,7 @@ pub enum SizeError {
 
 /// A duration such as `500ms`, `30s`, `1m30s` or `1.5h`.
 pub fn parse_duration(text: &str) -> Option<Duration> {
-    // Whole numbers first, as their range is larger.
+    // Try a whole number with one unit first, because that form supports a larger range.
     let whole = || scaled(text, TIMES).map(Duration::from_millis);
     let other = || Duration::try_from(text.trim().parse::<jiff::SignedDuration>().ok()?).ok();
     whole().or_else(other)
@@ -98,18 +98,18 @@ pub fn size_text(bytes: u64) -> String {
     text_of(bytes, SIZES)
 }
 
-/// The duration that a text such as `30` or `5min` probably means.
+/// Guesses the intended duration for input such as `30` or `5min`.
 pub(crate) fn suggest_duration(text: &str) -> Option<String> {
     meant(text, "s", &["ms", "h", "m", "s"])
 }
 
-/// The size that a text such as `64MiBs` probably means.
+/// Guesses the intended size for input such as `64MiBs`.
 pub(crate) fn suggest_size(text: &str) -> Option<String> {
     meant(text, "MiB", &["GiB", "MiB", "KiB", "GB", "MB", "KB", "B"])
 }
 
 fn meant(text: &str, usual: &str, units: &[&str]) -> Option<String> {
-    // The largest number has 20 digits, and longer ones are no typing mistakes.
+    // The largest `u64` has 20 digits, so a longer number is not a typo.
     const DIGITS_MAX: usize = 20;
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);

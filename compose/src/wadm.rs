@@ -1,7 +1,8 @@
 //! Converts manifests of wadm, which wasmCloud 1.x deploys with.
 //!
-//! Owns components and scalers; [`links`] makes triggers and links, [`providers`] backends, and [`source`] reads the YAML. The
-//! result is built as a tree with the keys of a manifest, and parsed as any other. Whatever is left out gets a [`Note`].
+//! This file converts components and scalers. [`links`] produces triggers and links, [`providers`] chooses backends,
+//! and [`source`] reads the YAML. The converter builds a JSON tree with the keys of a Weft manifest, and passes it to
+//! the normal manifest parser. Each omitted part produces a [`Note`].
 
 mod links;
 mod providers;
@@ -22,15 +23,15 @@ struct Converter<'a> {
     app: String,
     components: BTreeMap<&'a str, Item<'a>>,
     manifest: Value,
-    /// By their texts, so that each is given once.
+    /// The notes, keyed by their message to remove duplicates.
     notes: BTreeMap<String, Note>,
     faults: Collector,
 }
 
-/// Converts `text`, which faults call `file`.
+/// Converts `text`. `file` identifies it in error messages.
 ///
 /// # Errors
-/// If it is no manifest of wadm, or has a value that no manifest can have.
+/// The input is not a wadm manifest, or contains a value that is invalid in a Weft manifest.
 pub fn convert(file: &str, text: &str) -> Result<(Manifest, Vec<Note>), Faults> {
     let mut faults = Collector::new(file.into());
     let Some(root) = tree::read(text, 0, &mut faults) else {
@@ -221,7 +222,7 @@ impl<'a> Converter<'a> {
                 "link" => drop(self.link(component, one.get("properties"))),
                 "linkdef" => self.task(one, "`linkdef` is for actors of wasmCloud before 1.0, which are no components: build for WASI 0.2, and add routes and links"),
                 kind @ ("spreadscaler" | "daemonscaler") if is_own => self.scaler(&name_of(component), kind, one.get("properties")),
-                // Every host has the providers.
+                // Providers need no scaler, because they are available on every host.
                 "spreadscaler" | "daemonscaler" => {}
                 kind => drop(self.note(one, format!("the trait `{kind}` is left out"))),
             }

@@ -1,7 +1,7 @@
 //! Reads and writes the YAML of manifests, without knowing their keys.
 //!
-//! [`tree`] parses a text into nodes with positions. A [`reader::Reader`] takes [`value`]s from these nodes and collects
-//! faults. Each part of a manifest describes its keys with [`shape`], and prints them with [`mod@write`].
+//! [`tree`] parses the source into nodes with positions. A [`reader::Reader`] takes [`value`]s from these nodes and
+//! collects faults. Each part of a manifest describes its keys with [`shape`], and prints them with [`mod@write`].
 
 pub(crate) mod reader;
 pub(crate) mod shape;

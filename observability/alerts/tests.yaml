@@ -1,4 +1,4 @@
-# Each `job` is a case. An alert has to fire for those that are listed under it, and for no other.
+# Each `job` is a test case. An alert must fire for the jobs that are listed under it, and for no other job.
 rule_files: [rules.yaml]
 tests:
   - input_series:

@@ -7,7 +7,7 @@ export default [
     rules: {
       // tsc checks names.
       "no-undef": "off",
-      // Text of users and guests stays text: only templates make markup.
+      // Only templates may create markup, so that strings from users and guests are never interpreted as HTML.
       "no-restricted-properties": [
         "error",
         ...["innerHTML", "outerHTML", "insertAdjacentHTML"].map((property) => ({ property })),

@@ -3,8 +3,8 @@
 //!
 //! Run it on an idle machine: two threads that share one processor do not contend.
 //!
-//! It measures CPU time, as wall time would include other work on the machine. The tight loop is the worst case of two
-//! threads that record at once; the loop with work resembles requests, at some 2 us of work each.
+//! It measures CPU time, because wall time would include other work on the machine. The tight loop is the worst case,
+//! in which two threads record at once. The loop with work resembles requests of about 2 us each.
 #![expect(clippy::print_stdout, reason = "the output is the purpose")]
 
 use std::hint::black_box;

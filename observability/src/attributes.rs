@@ -25,7 +25,7 @@ pub(crate) const OTEL_METRIC_OVERFLOW: &str = "otel.metric.overflow";
 /// The value of [`HTTP_REQUEST_METHOD`] for unregistered methods.
 pub(crate) const HTTP_METHOD_OTHER: &str = "_OTHER";
 
-// Attributes of our own.
+// Attributes that Weft defines.
 
 /// `namespace/app/name`.
 pub(crate) const WEFT_ACTOR: &str = "weft.actor";
@@ -41,7 +41,7 @@ pub(crate) const WEFT_CALL_PATH: &str = "weft.call.path";
 pub(crate) const WEFT_CAPABILITY: &str = "weft.capability";
 /// The operation of a capability, such as `get`.
 pub(crate) const WEFT_OPERATION: &str = "weft.operation";
-/// Which of the numbers of a metric; the values depend on it.
+/// Distinguishes the values that one metric reports. The possible states depend on the metric.
 pub(crate) const WEFT_STATE: &str = "weft.state";
 /// `limit`, `live`, `kept` or `restored`.
 pub(crate) const WEFT_POOL_STATE: &str = "weft.pool.state";
@@ -51,13 +51,13 @@ pub(crate) const WEFT_APP: &str = "weft.app";
 pub(crate) const WEFT_CALL_KIND: &str = "weft.call.kind";
 /// `reserved` or `used`.
 pub(crate) const WEFT_PLACE_STATE: &str = "weft.place.state";
-/// What a connection to NATS is for: `control`, `calls` or `bulk`.
+/// The purpose of a connection to NATS: `control`, `calls` or `bulk`.
 pub(crate) const WEFT_LATTICE_CONNECTION: &str = "weft.lattice.connection";
 /// The provider, `namespace/app/name`.
 pub(crate) const WEFT_PROVIDER: &str = "weft.provider";
 /// The namespace, the first part of an actor's name.
 pub(crate) const WEFT_NAMESPACE: &str = "weft.namespace";
-/// What the quota limits: `messages` or `object-bytes`.
+/// The resource that the quota limits: `messages` or `object-bytes`.
 pub(crate) const WEFT_QUOTA: &str = "weft.quota";
 /// The label `region` of hosts.
 pub(crate) const WEFT_REGION: &str = "weft.region";
@@ -75,11 +75,11 @@ pub(crate) const WEFT_HOST: &str = "weft.host";
 pub(crate) const WEFT_CONTROLLER: &str = "weft.controller";
 /// Weft's version.
 pub(crate) const WEFT_VERSION: &str = "weft.version";
-/// What a build can do, as hosts announce it to each other.
+/// The feature level of a build, which hosts announce to each other.
 pub(crate) const WEFT_FEATURE_LEVEL: &str = "weft.feature_level";
 /// The kind of a condition or a change.
 pub(crate) const WEFT_KIND: &str = "weft.kind";
-/// What a condition is about.
+/// The object that a condition refers to.
 pub(crate) const WEFT_SUBJECT: &str = "weft.subject";
 /// `traces` or `logs`.
 pub(crate) const WEFT_SIGNAL: &str = "weft.signal";

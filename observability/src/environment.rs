@@ -50,7 +50,7 @@ impl Variable {
         self.value.eq_ignore_ascii_case(word)
     }
 
-    /// Whether it is `yes` or `no`.
+    /// Returns true if the value equals `yes`, false if it equals `no`, and an error otherwise.
     pub(crate) fn either(&self, yes: &str, no: &str) -> Result<bool, InitError> {
         match self.is(yes) || self.is(no) {
             true => Ok(self.is(yes)),

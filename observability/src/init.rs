@@ -22,7 +22,7 @@ use crate::trace::{TraceSettings, Tracer};
 
 /// How long [`Telemetry::shutdown`] waits for the receiver to accept what is left.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
-/// The most recent spans that can be configured: with more, a search would hold up requests for milliseconds.
+/// The maximum of `WEFT_TRACE_SPANS`. With more spans, a search would block requests for milliseconds.
 const SPANS_MAX: usize = 1 << 20;
 
 /// The format of the log lines on stderr.
@@ -34,7 +34,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// What the host says about itself when telemetry starts.
+/// The host's identity and log settings, which are needed to start telemetry.
 pub struct TelemetryConfig {
     /// The resource attribute `service.version`.
     pub service_version: &'static str,
@@ -43,7 +43,7 @@ pub struct TelemetryConfig {
     /// The resource attribute `service.namespace`.
     pub lattice: String,
     pub log_format: LogFormat,
-    /// What applies if `WEFT_LOG` is not set; empty for all from `info` on.
+    /// The filter to use if `WEFT_LOG` is not set. An empty string logs everything at `info` and above.
     pub log_filter: &'static str,
     /// Receives each event that is logged, after the same filter.
     pub extra_layer: Option<Box<dyn Layer<Registry> + Send + Sync>>,
@@ -145,11 +145,12 @@ impl Telemetry {
             }
         })?;
         let source = Arc::new(Source::new(&config, environment));
-        // OpenTelemetry asks to ignore what is not understood: such variables are often meant for all programs of a cluster.
-        // Not so an endpoint, whose headers would go to another one.
+        // OpenTelemetry asks that invalid `OTEL_` variables be ignored, because they are often set for all programs of
+        // a cluster. So each time that `start` rejects a variable, the loop hides that variable and starts again. An
+        // invalid endpoint is still an error, because ignoring it could send its headers to a different endpoint.
         let mut ignored = BTreeMap::new();
         let (metrics, (exporters, tracer, log_layer)) = loop {
-            // An attempt that fails leaves its readings in them.
+            // Each attempt needs new metrics, because a failed attempt leaves its observers registered.
             let metrics = HostMetrics::default();
             let understood = |name: &str| lookup(name).filter(|_| !ignored.contains_key(name));
             match start(&source, &metrics, Environment(&understood)) {

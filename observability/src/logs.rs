@@ -27,8 +27,8 @@ const SHORT_ID_LEN: usize = 12;
 /// The environment variable with the filter.
 pub(crate) const FILTER_VAR: &str = "WEFT_LOG";
 
-/// The base of the filter, which directives of [`FILTER_VAR`] extend. The exporter's transports are off, as they would
-/// log each export.
+/// The base filter, which the directives in [`FILTER_VAR`] extend. The exporter's transports are silenced, because they
+/// would log each export.
 const FILTER_BASE: &str = "info,hyper=off,hyper_util=off,h2=off,tower=off,tonic=off,rustls=warn";
 
 /// The base filter with the operator's directives on top.
@@ -42,8 +42,8 @@ pub(crate) fn filter(directives: Option<&str>) -> Result<EnvFilter, tracing_subs
     }
 }
 
-/// Copies directives of the crate `weft_host` for `weft_runtime`, unless that has directives of its own: an operator
-/// need not know which of the two logs what.
+/// Copies each directive for `weft_host` to `weft_runtime`, so that an operator need not know which crate logs a line.
+/// Explicit directives for `weft_runtime` come later in the filter and take precedence.
 fn for_runtime(directives: &str) -> String {
     let of_host = directives
         .split(',')

@@ -107,8 +107,8 @@ mod tests {
     use super::*;
     use crate::attributes::*;
 
-    /// Metrics in which every event was recorded once. The caller holds the actor, as its series end when it is
-    /// dropped.
+    /// Metrics in which every event was recorded once. The caller must hold the actor, because dropping it ends its
+    /// series.
     fn everything() -> (HostMetrics, Arc<ActorMetrics>) {
         let metrics = HostMetrics::default();
         let actor = metrics.actor("default/hello/hello");
@@ -300,7 +300,7 @@ mod tests {
         }
     }
 
-    /// The round trip to NATS was shown in nanoseconds, under a name that says seconds.
+    /// A metric whose name says seconds must not show the nanoseconds in which it is recorded.
     #[test]
     fn numbers_are_shown_in_the_unit_of_their_name() {
         let text = prometheus_text(&everything().0.snapshot(), &[]);

@@ -1,6 +1,7 @@
 //! Exports spans, log lines and metrics over OTLP.
 //!
-//! Owns a task for each signal. Recording never waits for them: what finds its queue full is dropped and counted.
+//! One task exports each signal. Recording never waits for these tasks. If a queue is full, the item is dropped and
+//! counted.
 
 mod client;
 mod logs;
@@ -34,7 +35,7 @@ pub(crate) struct Exporters {
     metrics: HostMetrics,
     tasks: JoinSet<()>,
     stop: CancellationToken,
-    /// Settings that are probably not meant, for the log.
+    /// Warnings about settings that are probably mistakes, to be logged at startup.
     pub(crate) hints: Vec<String>,
 }
 

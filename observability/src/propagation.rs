@@ -33,10 +33,10 @@ pub struct TraceContext {
 }
 
 impl TraceContext {
-    /// The context of a request, or `None` if it has none or one that the recommendation says to ignore.
+    /// Extracts the context of a request. Returns `None` if it is missing, or if the W3C standard says to ignore it.
     ///
-    /// An invalid `tracestate` is dropped without the rest of the context. Two `traceparent` headers count as none, as
-    /// it is unknown which one is right.
+    /// An invalid `tracestate` is dropped, and the rest of the context is kept. Two `traceparent` headers are both
+    /// ignored, because it is unknown which is right.
     pub fn extract(headers: &HeaderMap) -> Option<Self> {
         let mut parents = headers.get_all(&TRACEPARENT).iter();
         let parent = parents.next()?;

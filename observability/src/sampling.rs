@@ -17,9 +17,9 @@ pub(crate) const SAMPLER_ARG_VAR: &str = "OTEL_TRACES_SAMPLER_ARG";
 pub(crate) struct SamplerError {
     /// The name of the environment variable.
     pub variable: &'static str,
-    /// What it held.
+    /// The invalid value.
     pub value: String,
-    /// What it may hold.
+    /// A description of the valid values.
     pub expected: &'static str,
 }
 
@@ -36,7 +36,8 @@ pub(crate) struct Sampler {
 enum Root {
     Always,
     Never,
-    /// Records traces whose id, as 63 bits, is below the bound. All hosts with the same ratio decide alike for a trace.
+    /// Records traces whose id, reduced to 63 bits, is below the bound. Hosts with the same ratio make the same
+    /// decision.
     Below(u64),
 }
 
@@ -87,7 +88,7 @@ impl Root {
         };
         match value.trim().parse::<f64>() {
             Ok(1.0) => Ok(Self::Always),
-            // The same arithmetic as the SDK's sampler, so that fleets with other services decide alike.
+            // This matches the arithmetic of the SDK's sampler, so that other services sample the same traces.
             Ok(ratio) if (0.0..1.0).contains(&ratio) => Ok(Self::Below((ratio * (1u64 << 63) as f64) as u64)),
             _ => Err(SamplerError {
                 variable: SAMPLER_ARG_VAR,

@@ -16,7 +16,7 @@ pub const RETAINED_S: u64 = 3_600;
 /// merged, so they get coarser but lose no call.
 const COUNTS_MAX: usize = 32_768;
 
-/// What is counted.
+/// Identifies the calls that a series counts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Series {
     /// The invocations of an actor.
@@ -39,7 +39,7 @@ pub struct Counts {
     pub buckets: [u64; BUCKETS_MAX],
 }
 
-/// What a series has counted since it began.
+/// The cumulative counts of a series since it began.
 #[derive(Debug, Clone)]
 pub struct Total {
     pub(crate) since: SystemTime,
@@ -83,7 +83,7 @@ impl Counts {
     }
 }
 
-/// What was counted from `start` until `end`. It has only the series that were used.
+/// The counts from `start` until `end`. Series without activity are omitted.
 #[derive(Debug, Clone)]
 pub struct Sample {
     pub start: u64,
@@ -110,7 +110,7 @@ impl History {
 
     /// Ends a sample at `now`.
     pub fn push(&mut self, now: u64, totals: Vec<(Series, Total)>) {
-        // If the clock was set back, some are in the future.
+        // Drop expired samples, and samples that lie in the future because the clock was set back.
         self.samples
             .retain(|sample| sample.end <= now && sample.end + RETAINED_S > now);
         self.samples.push_back(self.since_last(now, &totals));
@@ -155,14 +155,14 @@ impl History {
         })
     }
 
-    /// Merges the two neighbours that are shortest for their age. Returns whether there was anything to do.
+    /// Merges the two neighbouring samples that are shortest relative to their age. Returns whether anything changed.
     fn merge(&mut self) -> bool {
         let cost = |second: &usize| {
             let (start, end) = (self.samples[second - 1].start, self.samples[*second].end);
             end.saturating_sub(start) * RETAINED_S / (self.end - end + STEP_S)
         };
         let Some(second) = (1..self.samples.len()).min_by_key(cost) else {
-            // Even one sample is too large, as thousands of names came and went.
+            // Even a single sample is too large, because thousands of names came and went.
             return self.samples.pop_front().is_some();
         };
         let (older, newer) = (&self.samples[second - 1], &self.samples[second]);

@@ -71,7 +71,7 @@ pub struct CollectedSpan {
 pub struct CollectedLine {
     pub body: String,
     pub trace_id: Option<u128>,
-    /// Its attributes and those of its resource, as text.
+    /// The attributes of the line and of its resource, formatted as strings.
     pub attributes: BTreeMap<String, String>,
 }
 
@@ -85,7 +85,7 @@ struct Received {
 struct Collected {
     spans: VecDeque<CollectedSpan>,
     lines: VecDeque<CollectedLine>,
-    /// The latest of each name is enough, as the numbers are cumulative.
+    /// Only the latest export of each metric is kept, because the numbers are cumulative.
     metrics: BTreeMap<String, Metric>,
     resource: BTreeMap<String, String>,
 }
@@ -150,7 +150,7 @@ impl TestCollector {
         self.received.lock().metrics.keys().cloned().collect()
     }
 
-    /// The latest values of one metric, as they were sent.
+    /// The latest values of one metric, in their OTLP form.
     pub fn metric(&self, name: &str) -> Option<Metric> {
         self.received.lock().metrics.get(name).cloned()
     }
@@ -164,7 +164,7 @@ impl TestCollector {
         .is_some()
     }
 
-    /// The resource attributes of the last export, as text.
+    /// The resource attributes of the last export, formatted as strings.
     pub fn resource(&self) -> BTreeMap<String, String> {
         self.received.lock().resource.clone()
     }

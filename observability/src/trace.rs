@@ -1,8 +1,8 @@
 //! Traces: a span for each invocation, call and operation, whether its request is sampled or not.
 //!
-//! All spans go to a ring in memory. Those of a sampled request are exported at once, with their attributes. Those of a
-//! request that failed or was slow are retained for longer, and exported afterwards (`retention.rs`). Must not know
-//! other hosts: the caller of [`Tracer::run`] notifies them.
+//! Every span goes to a ring buffer in memory. The spans of a sampled request are exported immediately, with their
+//! attributes. The spans of a failed or slow request are retained for longer and exported afterwards (`retention.rs`).
+//! This module must not know other hosts. The caller of [`Tracer::run`] notifies them.
 
 mod guest;
 mod id;
@@ -29,7 +29,7 @@ use crate::sampling::Sampler;
 /// How much of traces stays in memory.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TraceSettings {
-    /// The number of recent spans. A quarter as many are retained of failed and slow requests.
+    /// The capacity for recent spans. The capacity for spans of failed and slow requests is a quarter of this.
     pub(crate) spans: usize,
     /// The time from which a request is slow.
     pub(crate) slow: Duration,
@@ -38,7 +38,7 @@ pub(crate) struct TraceSettings {
 impl Default for TraceSettings {
     fn default() -> Self {
         Self {
-            // 5 MB: a second of a host's full load on two cores.
+            // This takes 5 MB, and holds about one second of spans at full load on two cores.
             spans: 32_768,
             slow: Duration::from_secs(1),
         }
@@ -71,7 +71,7 @@ impl Tracer {
         }))))
     }
 
-    /// Gives all spans their attributes, also those of requests that are neither sampled nor retained.
+    /// Records attributes for all spans, even if their request is neither sampled nor retained.
     pub fn describe_all(self) {
         if let Some(recorder) = self.0 {
             recorder.describes_all.store(true, Relaxed);
@@ -88,7 +88,7 @@ impl Tracer {
         let Some(recorder) = self.0 else {
             return Vec::new();
         };
-        // Spans move in this direction, so none is missed; one that is seen twice is removed below.
+        // Spans move from `recent` to `retained`, so searching in this order misses none. Duplicates are removed below.
         let mut found = recorder.recent.find(limit, &wanted);
         found.extend(recorder.retained.find(limit, &wanted));
         found.sort_unstable_by_key(|span| std::cmp::Reverse((span.start, span.at.span_id)));

@@ -1,5 +1,5 @@
-# A lattice with all its monitoring, to try on one machine. Only the console asks who you are, so all ports are on
-# loopback. docs/deployment.md lists them.
+# A lattice with all its monitoring, to try on one machine. All ports are bound to loopback, because only the console
+# requires authentication. docs/deployment.md lists the ports.
 name: weft
 
 x-weft: &weft
@@ -20,7 +20,7 @@ x-host: &host
     WEFT_BOOTSTRAP_EXPECT: "3"
     WEFT_ROOT_KEY_FILE: /etc/weft/root.key
     OTEL_EXPORTER_OTLP_ENDPOINT: http://collector:4317
-    # Prometheus scrapes them.
+    # Prometheus scrapes the metrics instead.
     OTEL_METRICS_EXPORTER: none
 
 services:
@@ -89,7 +89,7 @@ services:
     restart: unless-stopped
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
-      # Viewers can't follow links to traces.
+      # The Viewer role cannot follow links to traces.
       GF_AUTH_ANONYMOUS_ORG_ROLE: Editor
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/dashboards/lattice.json

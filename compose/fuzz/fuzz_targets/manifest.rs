@@ -1,4 +1,4 @@
-//! Any text as a manifest.
+//! Parses arbitrary input as a manifest.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Any text as a name, a pattern, a unit, a key or a record.
+//! Parses arbitrary input as a name, a pattern, a unit, a key or a record.
 
 #![no_main]
 

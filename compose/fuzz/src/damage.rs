@@ -1,11 +1,11 @@
-//! Random changes of valid inputs, with which proptest replaces a fuzzer.
+//! Random mutations of valid inputs, which let proptest stand in for a fuzzer.
 //!
 //! Random bytes fail the first check. A valid input with a few changes reaches the code behind it.
 
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-/// Copies of a piece that one change inserts.
+/// The maximum number of copies of a piece that one mutation inserts.
 const COPIES_MAX: usize = 64;
 
 /// One change of an input.

@@ -1,7 +1,7 @@
 //! Properties that must hold for any text that `weft-compose` parses.
 //!
-//! Owns the properties, not the inputs: the fuzz targets get them from the fuzzer, and `tests/it/fuzz.rs`, which
-//! includes this file as a module, from proptest.
+//! This file defines only the properties. The fuzz targets get their inputs from the fuzzer. `tests/it/fuzz.rs`
+//! includes this file as a module and gets its inputs from proptest.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
@@ -27,8 +27,8 @@ const REPORT_LEN_MAX: usize = 256 << 10;
 /// The longest text of one error, in bytes.
 const ERROR_LEN_MAX: usize = 1 << 10;
 
-/// Parses a text as a manifest. It is refused with a report of bounded length, or accepted, and then written as a text
-/// that parses to the same manifest. Its keys can be parsed, and it can be deployed as a new app.
+/// Parses `text` as a manifest. A rejected manifest must produce a report of bounded length. An accepted manifest must
+/// survive a round trip through YAML, have keys that can be parsed, and be deployable as a new app.
 pub fn manifest(text: &str) {
     let manifest = match parse("app.yaml", text) {
         Ok(manifest) => manifest,
@@ -82,8 +82,8 @@ fn deploys(manifest: &Manifest) {
     assert!(again.is_empty(), "{:?}", again.summary);
 }
 
-/// Parses a text as names, patterns, units, keys and records. Each is refused, or accepted, and then written as a text
-/// that parses to the same value.
+/// Parses `text` as each kind of name, pattern, unit, key and record. Every accepted value must survive a round trip
+/// through its string form.
 pub fn texts(text: &str) {
     reads_back::<ActorName>(text);
     reads_back::<ProviderName>(text);

@@ -75,7 +75,7 @@ pub(super) fn actors(
     records
 }
 
-/// `homes` has the hosts that store the data of new providers. The data of others stays where it is.
+/// Builds the provider records. `homes` assigns a host to each new provider. Existing providers keep their host.
 pub(super) fn providers(
     manifest: &Manifest,
     current: &Records<ProviderRecord>,

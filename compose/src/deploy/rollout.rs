@@ -1,8 +1,9 @@
-//! Which records a rollout writes.
+//! Plans the records that a rollout writes.
 //!
-//! The records of the app stay those of the current revision until the new one is promoted, by an ordinary deploy of its
-//! manifest. So undoing a rollout restores nothing, and builds that know no rollouts serve the current revision. Only
-//! providers that are new are added at the start, as the new revision needs them.
+//! During a rollout, the app's records still describe the current revision. The new revision is stored separately as a
+//! manifest, and promotion is an ordinary deploy of that manifest. A rollback therefore has nothing to restore, and
+//! hosts that predate rollouts keep serving the current revision. The exception is new providers, which are added at
+//! the start because the new revision needs them.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +32,8 @@ pub struct Canary {
 }
 
 impl Canary {
-    /// Reads it from its records, in their order. `None` if one is missing, or if this build can't read the manifest.
+    /// Reads the canary from its records, which must be in order. Returns `None` if a part is missing or if this build
+    /// cannot parse the manifest.
     #[must_use]
     pub fn read(parts: &[&RevisionRecord]) -> Option<Self> {
         let first = parts.first()?;
@@ -62,15 +64,15 @@ impl Canary {
     }
 }
 
-/// Whether a planned deploy changes what a rollout can try: actors, or their links.
+/// Whether a planned deploy changes actors or links, which are the only parts that a rollout can test.
 #[must_use]
 pub fn changes_actors(deploy: &Change) -> bool {
     let mut keys = deploy.puts.iter().map(|(key, _)| key).chain(&deploy.deletes);
     keys.any(|key| key.starts_with(key::ACTORS) || key.starts_with(key::LINKS))
 }
 
-/// Turns the planned `deploy` of a manifest into the start of its rollout, which replaces one in progress. The change is
-/// empty if that one has the same manifest. The first revision of an app is deployed as planned.
+/// Turns the planned `deploy` of a manifest into the start of a rollout, which replaces any rollout in progress. The
+/// change is empty if the rollout in progress has the same manifest. The first revision of an app is deployed directly.
 #[must_use]
 pub fn begin(
     current: &CurrentApp,
@@ -165,10 +167,10 @@ pub fn update(current: &CurrentApp, record: &RolloutRecord, what: String) -> Cha
     change
 }
 
-/// Plans the deploy that makes the revision of the rollout in progress the current one. `why` is for the summary.
+/// Plans the deploy that promotes the revision being rolled out. `why` appears in the summary.
 ///
 /// # Errors
-/// As [`super::plan`].
+/// Fails for the same reasons as [`super::plan`].
 pub fn promote(
     (current, foreign): (&CurrentApp, &Claims),
     manifest: &Manifest,
@@ -188,13 +190,14 @@ pub fn promote(
         foreign,
         author,
     )?;
-    // It was reported at the start.
+    // The changes were already reported when the rollout started.
     change.summary.0.clear();
     end(current, Phase::Promoted, why, &mut change);
     Ok(change)
 }
 
-/// Undoes the rollout in progress. The providers that it added are deleted, unless they are `in_use`; their data stays.
+/// Rolls back the rollout in progress. Deletes the providers that it added unless they are `in_use`, but not their
+/// data.
 #[must_use]
 pub fn undo(
     current: &CurrentApp,
@@ -276,7 +279,7 @@ impl CurrentApp {
         deployed.max(tried).unwrap_or_default() + 1
     }
 
-    /// Whether only the revision that is being rolled out has a provider.
+    /// Whether `provider` exists only in the revision that is being rolled out.
     pub(super) fn is_of_rollout(&self, provider: &ProviderName) -> bool {
         self.active_rollout()
             .is_some_and(|active| active.providers.contains(provider))

@@ -10,7 +10,7 @@ use crate::record::SecretRecord;
 /// Writes a secret, whose version must be the next one.
 ///
 /// # Errors
-/// It is not, as another value was put since this one was sealed.
+/// The version is not the next one, because another value was stored after this value was sealed.
 pub fn put_secret(
     current: Option<&Stored<SecretRecord>>,
     record: &SecretRecord,

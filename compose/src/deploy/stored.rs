@@ -1,4 +1,4 @@
-//! The manifest of what is deployed, made from its records.
+//! Reconstructs the manifest of a deployed app from its records.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ use crate::secret::SecretSource;
 use crate::trigger::{DeclaredTrigger, Trigger};
 
 impl CurrentApp {
-    /// The manifest that gives these records: with components by their digests, links as they were declared, and each
-    /// kind of trigger in the order of its keys. `None` if the app is not deployed.
+    /// Reconstructs the manifest from these records. Components appear as digests, links have their declared targets,
+    /// and triggers are sorted by kind and key. Returns `None` if the app is not deployed.
     #[must_use]
     pub fn manifest(&self) -> Option<Manifest> {
         let app = &self.app.as_ref()?.record;
@@ -87,7 +87,7 @@ impl CurrentApp {
         Some(manifest)
     }
 
-    /// The same with the hosts that have the data of providers.
+    /// Like [`Self::manifest`], but also fills in the host that stores each provider's data.
     #[must_use]
     pub fn manifest_with_hosts(&self) -> Option<Manifest> {
         let mut manifest = self.manifest()?;
@@ -97,7 +97,7 @@ impl CurrentApp {
         Some(manifest)
     }
 
-    /// The host that has the data of a provider, if one has.
+    /// The host that stores the provider's data, if the data is on a single host.
     pub(super) fn home_of(&self, provider: &Provider) -> Option<HostSelector> {
         let stored = self.providers.get(&key::provider(&provider.name.value))?;
         let host = Some(stored.record.host.clone()?);
@@ -106,7 +106,7 @@ impl CurrentApp {
     }
 }
 
-/// The records by which the current revision of an app is retained, by their keys. None if the app is not deployed.
+/// Returns the keys and records that archive the app's current revision. The list is empty if the app is not deployed.
 #[must_use]
 pub fn retain(current: &CurrentApp) -> Vec<(String, RevisionRecord)> {
     let (Some(app), Some(manifest)) = (&current.app, current.manifest()) else {

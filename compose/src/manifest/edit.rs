@@ -3,8 +3,9 @@
 use crate::fault::{Collector, Span};
 use crate::yaml::tree::{self, Entry, Node, Value};
 
-/// `text` with another entry in the map that the keys in `path` lead to; missing maps are added. `entry` is a line of YAML
-/// in flow style, or a key and such lines below it. `None` if the map is written in a way that this can't extend.
+/// Returns `text` with `entry` added to the map at `path`, and creates missing maps. `entry` is one line of flow-style
+/// YAML, or a key followed by such lines. Returns `None` if the map is written in a style that this function cannot
+/// extend.
 pub fn insert(text: &str, path: &[&str], entry: &str) -> Option<String> {
     let text = text.trim_start_matches('\u{feff}');
     let root = tree::read(text, 0, &mut Collector::new("".into()))?;
@@ -14,7 +15,7 @@ pub fn insert(text: &str, path: &[&str], entry: &str) -> Option<String> {
         let Some(next) = entries.iter().find(|entry| entry.key == *key) else {
             break;
         };
-        // An alias: others share the map.
+        // The value is an alias, so editing it would also change the other users of the map.
         if next.node.span.line < next.key_span.line {
             return None;
         }

@@ -6,20 +6,20 @@ use crate::trigger::{route, schedule, subscription, watch};
 use crate::yaml::shape::{Key, Object, Shape, optional, required};
 use crate::{call, limits as range, placement, rollout};
 
-/// Bytes of an app's version, which is a label of metrics.
+/// The maximum length of an app's version, in bytes. The version is used as a metric label.
 pub(crate) const VERSION_LEN_MAX: usize = 63;
-/// Bytes of a description: a paragraph.
+/// The maximum length of a description, in bytes. It allows about one paragraph.
 pub(crate) const DESCRIPTION_LEN_MAX: usize = 1_024;
-/// Bytes of a component's path: the limit of Linux.
+/// The maximum length of a component's path, in bytes, which is Linux's limit.
 pub(crate) const COMPONENT_LEN_MAX: usize = 4_095;
-/// Bytes of the name of a bucket.
+/// The maximum length of a bucket's name, in bytes.
 pub(crate) const BUCKET_LEN_MAX: usize = 255;
-/// Bytes of a key of an actor's configuration.
+/// The maximum length of a key in an actor's configuration, in bytes.
 pub(crate) const CONFIG_KEY_LEN_MAX: usize = 255;
-/// Arguments of a provider's process, and bytes of each.
+/// The maximum number of arguments of a provider's process.
 pub(crate) const ARGUMENTS_MAX: usize = 64;
 pub(crate) const ARGUMENT_LEN_MAX: usize = 4 << 10;
-/// Bytes of a value of an actor's configuration: the control store writes whole records to its log.
+/// The maximum length of a configuration value, in bytes. The control store writes whole records to its log.
 pub(crate) const CONFIG_VALUE_LEN_MAX: usize = 64 << 10;
 
 pub(crate) static MANIFEST: Object = Object {
@@ -175,7 +175,7 @@ const ALLOW_FROM: Key = optional(
     Shape::List(&Shape::Apps),
 );
 
-/// Their defaults are those of [`crate::Limits`], which the schema adds.
+/// The keys of `limits`. The schema adds their defaults from [`crate::Limits`].
 pub(crate) static LIMITS: Object = Object {
     place: "limits",
     keys: &[

@@ -1,7 +1,7 @@
-//! A manifest in layers: one for all environments, and below it what differs in each.
+//! A manifest in layers: a base for all environments, and overlays with the differences of one environment.
 //!
-//! Owns how layers are merged: maps key by key, anything else is replaced, and null removes it. Faults name the file and
-//! the line where each part comes from, as the lines of all layers are counted on while they are read.
+//! Maps are merged key by key, other values are replaced, and null removes a key. While the layers are parsed, their
+//! lines are numbered consecutively, as if they were one file. Each fault is then mapped back to its file and line.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::fault::{Fault, FaultKind, Faults};
 use crate::yaml::tree::{Entry, Node, Value};
 
-/// A text whose parts override those of earlier ones.
+/// One file of a layered manifest. Its values override the values of earlier layers.
 #[derive(Debug, Clone, Copy)]
 pub struct Layer<'a> {
     /// The file as the user named it.
@@ -23,7 +23,7 @@ pub struct Layer<'a> {
 pub(super) fn starts(layers: &[Layer<'_>]) -> Vec<u32> {
     let lines = layers.iter().scan(0_u32, |before, layer| {
         let start = *before;
-        // One more, so that a fault behind the last line is not in the next layer.
+        // Leave a gap of one line, so that a fault after the last line is not attributed to the next layer.
         let lines = u32::try_from(layer.text.lines().count()).unwrap_or(u32::MAX);
         *before = before.saturating_add(lines).saturating_add(1);
         Some(start)

@@ -27,7 +27,7 @@ use crate::yaml::reader::Reader;
 use crate::yaml::tree::{self, Entry, Node};
 use crate::yaml::value::Fields;
 
-/// Parses a manifest. Faults call it `file_name`.
+/// Parses a manifest. `file_name` identifies it in error messages.
 ///
 /// # Errors
 /// All faults, of which up to [`crate::fault::FAULTS_MAX`] are listed.
@@ -38,8 +38,8 @@ pub fn parse(file_name: &str, text: &str) -> Result<Manifest, Faults> {
     }])
 }
 
-/// Parses a manifest whose parts are in several texts: each overrides those before it. Maps are merged key by key, anything
-/// else is replaced, and null removes a key. The manifest has the name of the first file.
+/// Parses a manifest from several layers, each of which overrides the earlier layers. Maps are merged key by key, other
+/// values are replaced, and null removes a key. The manifest takes its file name from the first layer.
 ///
 /// # Errors
 /// All faults, as for [`parse`], each with its own file.
@@ -58,7 +58,7 @@ pub fn parse_layers(texts: &[Layer<'_>]) -> Result<Manifest, Faults> {
     for (layer, before) in texts.iter().zip(&starts) {
         roots.push(tree::read(layer.text, *before, &mut reader.faults));
     }
-    // If one can't be read, what is missing in the others may be there.
+    // Stop if a layer cannot be parsed, because it may contain keys that would otherwise be reported as missing.
     let roots: Option<Vec<_>> = roots.into_iter().collect();
     let root = roots.and_then(|roots| {
         roots
@@ -604,7 +604,7 @@ impl Reader {
         env
     }
 
-    /// Checks the references to secrets in a text, and returns it as it is written.
+    /// Checks the secret references in a string, and returns the string unexpanded.
     fn template(&mut self, what: &str, node: &Node) -> Option<String> {
         let text = self.text(what, node)?;
         match text.parse::<Template>() {
@@ -633,7 +633,7 @@ impl Reader {
     }
 }
 
-/// Whether a manifest may set an environment variable: none that the host sets, and none that loads other code.
+/// Whether a manifest may set this environment variable. Variables that the host sets or that load code are forbidden.
 fn is_variable(name: &str) -> bool {
     let refused = ["WEFT_", "LD_", "DYLD_"];
     name.starts_with(|c: char| c.is_ascii_uppercase() || c == '_')

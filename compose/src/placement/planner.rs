@@ -1,8 +1,8 @@
-//! Chooses the hosts of actors: a pure function of the rules, the hosts that are there, and the last choice.
+//! Chooses the hosts of actors. The result is a pure function of the rules, the live hosts and the previous choice.
 //!
-//! An actor stays on a host as long as that fits. It moves only to even out its spread, never for a preference or for
-//! load. A new host is, in this order, of the label value with the fewest of the actor's hosts, the most preferred, and the
-//! one with the fewest actors.
+//! An actor stays on a host as long as the host matches its rules. It moves only to even out its spread, never because
+//! of a preference or load. To add a host, the planner first picks the value of the spread label that has the fewest of
+//! the actor's hosts, then the host with the most preferred labels, and then the host with the fewest actors.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -13,7 +13,7 @@ use crate::name::{ActorName, HostName};
 /// The most hosts that an explanation names, and the most labels of each.
 const EXPLAINED_MAX: usize = 3;
 
-/// A host that is there.
+/// A host that is currently a member of the lattice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
     /// Its labels.
@@ -54,7 +54,7 @@ pub struct Choice {
     pub actor: ActorName,
     /// Its hosts.
     pub hosts: BTreeSet<HostName>,
-    /// Why they are fewer than wanted, if so.
+    /// The reason why fewer hosts were chosen than requested, if that is the case.
     pub unmet: Option<String>,
 }
 
@@ -64,8 +64,8 @@ pub fn is_mass_failure(vanished: usize, left: usize) -> bool {
     vanished * 3 > vanished + left
 }
 
-/// The choices that differ from the current ones. With `only_add`, hosts that are not there keep their actors, and
-/// nothing is moved between the others.
+/// Returns the choices that differ from the current choices. With `only_add`, absent hosts keep their actors, and no
+/// actor is moved between the remaining hosts.
 #[must_use]
 pub fn plan(hosts: &BTreeMap<HostName, Host>, wanted: &[Wanted<'_>], only_add: bool) -> Vec<Choice> {
     let numbers: HashMap<&HostName, usize> = hosts.keys().zip(0..).collect();
@@ -86,7 +86,7 @@ pub fn plan(hosts: &BTreeMap<HostName, Host>, wanted: &[Wanted<'_>], only_add: b
         before.iter().for_each(|host| load[*host] -= 1);
         let mut chosen = pool.choose(before, &load, only_add);
         let unmet = (chosen.len() < rules.hosts.unwrap_or(1)).then(|| pool.explain(&chosen));
-        // A suspect host may be dead, and is no reason to leave a drained one.
+        // A suspect host may be dead, so an actor that has only suspect hosts also stays on its drained hosts.
         if chosen
             .iter()
             .all(|host| hosts[*host].1.state == HostState::Suspect)
@@ -116,11 +116,11 @@ pub fn plan(hosts: &BTreeMap<HostName, Host>, wanted: &[Wanted<'_>], only_add: b
     choices
 }
 
-/// The hosts as one set of rules sees them, each by its position. Actors with equal rules share it.
+/// The hosts, evaluated against one set of rules and identified by index. Actors with equal rules share a pool.
 struct Pool<'a> {
     hosts: &'a [(&'a HostName, &'a Host)],
     rules: &'a Placement,
-    /// For each host; `None` if it lacks a required label.
+    /// How well each host matches the rules. `None` if the host lacks a required label.
     fits: Vec<Option<Fit>>,
     /// The hosts that fit and get actors, by the value of the label to spread over.
     domains: Vec<Vec<usize>>,
@@ -171,7 +171,7 @@ impl<'a> Pool<'a> {
         self.fits[host].unwrap_or_default()
     }
 
-    /// The hosts of an actor that has those in `before`. `load` has the number of other actors on each host.
+    /// Chooses the hosts of an actor that currently runs on `before`. `load` counts the other actors on each host.
     fn choose(&self, before: &[usize], load: &[usize], only_add: bool) -> BTreeSet<usize> {
         let stays =
             |host: &usize| self.fits[*host].is_some() && self.hosts[*host].1.state != HostState::Drained;
@@ -188,7 +188,7 @@ impl<'a> Pool<'a> {
         chosen
             .iter()
             .for_each(|host| in_domain[self.fit(*host).domain] += 1);
-        // Each turn gets closer to the count, or adds a host to a domain that has two fewer than the fullest.
+        // Each iteration gets closer to the count, or adds a host to a domain with at least two fewer than the fullest.
         loop {
             let rank = |host: &usize| {
                 let fit = self.fit(*host);
@@ -245,7 +245,7 @@ impl<'a> Pool<'a> {
     }
 }
 
-/// Those of `labels` that a host does not have.
+/// Returns the entries of `labels` that the host lacks.
 fn missing<'a>(
     host: &Host,
     labels: &'a BTreeMap<String, String>,

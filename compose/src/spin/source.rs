@@ -72,7 +72,7 @@ pub(super) enum Files {
 
 #[derive(Deserialize)]
 pub(super) struct Build {
-    /// One, or a list.
+    /// A single command or a list of commands.
     pub(super) command: Value,
     pub(super) workdir: Option<String>,
 }

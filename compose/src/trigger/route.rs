@@ -1,9 +1,10 @@
 //! Routes: actors are called for HTTP requests.
 //!
-//! Of several routes that match a request, the one with the more specific host wins, then the more specific path, then the one
-//! that names the method, then the one with more headers; the runtime's `routes.rs` implements this. A route is stored
-//! once for each of its claims. As a claim is a key of the control store, two routes can't have the same one, not even
-//! in different apps.
+//! If several routes match a request, the most specific host wins. Ties are broken by the most specific path, then by
+//! an explicit method, and then by the number of headers. The runtime's `routes.rs` implements this order.
+//!
+//! A claim is one combination of host, path, method and headers. A route is stored once for each of its claims, with
+//! the claim as the key, so two routes cannot make the same claim, even in different apps.
 
 mod pattern;
 
@@ -25,7 +26,7 @@ use crate::yaml::shape::{Object, Shape, optional, required};
 use crate::yaml::tree::{Entry, Node};
 use crate::yaml::write::{Keys, Yaml, texts};
 
-/// Ends the path of a claim of an exact route. No path has a space.
+/// The suffix that marks the path in a claim as exact. It is unambiguous because paths cannot contain spaces.
 pub const EXACT: &str = " exactly";
 
 /// A route of an app, stored once for each of its claims.
@@ -63,13 +64,13 @@ pub struct RouteRecord {
 
 /// The requests that a route claims, for one of its methods. Two routes of a lattice never have the same claim.
 ///
-/// A route without methods claims those that no other route claims. So two routes of one path, without methods and with
-/// `GET`, don't conflict, and the second one gets the GET requests.
+/// A route without methods receives the methods that no other route claims. For example, it does not conflict with a
+/// `GET` route for the same path, and the `GET` route receives the GET requests.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Claim {
     /// A host name or `*.suffix`; `None` for any host.
     pub host: Option<String>,
-    /// The path of the route without the names of its parameters, followed by [`EXACT`] if the route is.
+    /// The route's path without parameter names, followed by [`EXACT`] if the route is exact.
     pub path: String,
     /// `None` for any method.
     pub method: Option<String>,
@@ -311,7 +312,7 @@ impl TriggerRecord for RouteRecord {
         self.claims().map(|claim| claim.key()).collect()
     }
 
-    /// All routes, as another app may have the same claim.
+    /// A deploy reads the routes of all apps, because another app may have made the same claim.
     fn keys_of(_: &AppName) -> String {
         Self::PREFIX.to_owned()
     }

@@ -27,7 +27,7 @@ pub(crate) const EVERY_LEN_MAX: usize = 512;
 /// The longest name of a time zone, in bytes.
 const ZONE_LEN_MAX: usize = 64;
 const UTC: &str = "UTC";
-/// A tick that is later than this was missed. Longer than an election or the restart of a host.
+/// A tick that is later than this counts as missed. The limit is longer than an election or the restart of a host.
 const LATE_MAX: SignedDuration = SignedDuration::from_secs(60);
 
 /// A schedule of an actor.
@@ -44,13 +44,13 @@ pub struct ScheduleRecord {
     pub every: String,
     /// The time zone of the expression, by its IANA name.
     pub timezone: String,
-    /// What is called.
+    /// The request or function call to make.
     pub call: ActorCall,
-    /// What becomes of missed ticks.
+    /// The policy for missed ticks.
     pub missed: Missed,
 }
 
-/// What becomes of ticks that were missed while no controller led.
+/// The policy for ticks that were missed while the controllers had no leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
@@ -133,7 +133,7 @@ impl Timetable {
         Some(next.ok()?.timestamp())
     }
 
-    /// The tick after `last` that is due `now`. Of several, it is the latest one.
+    /// The latest tick after `last` that is due at `now`.
     #[must_use]
     pub fn due(&self, last: Timestamp, now: Timestamp) -> Option<Tick> {
         let first = self.after(last).filter(|first| *first <= now)?;

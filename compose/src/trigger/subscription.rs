@@ -1,7 +1,7 @@
 //! Subscriptions: actors are called for messages.
 //!
-//! Owns the grammar of subjects in a manifest: that of `weft-capabilities`, which checks them again, but short enough
-//! for a key of the control store. Actor, provider and subject identify a subscription.
+//! Subjects follow the same grammar as in `weft-capabilities`, which checks them again, but they must also be short
+//! enough for a key of the control store. Actor, provider and subject identify a subscription.
 
 use std::fmt;
 
@@ -191,8 +191,8 @@ impl TriggerRecord for SubscriptionRecord {
     }
 }
 
-/// Whether a text is a subject to subscribe to: tokens of printable ASCII separated by dots. `*` matches one token, and
-/// `>` at the end one or more. Subjects that begin with `_INBOX` or `$` are reserved by NATS.
+/// Whether `text` is a valid subject for a subscription: tokens of printable ASCII separated by dots. `*` matches one
+/// token, and a final `>` matches one or more. NATS reserves subjects that begin with `_INBOX` or `$`.
 fn is_subject(text: &str) -> bool {
     let mut tokens = text.split('.').peekable();
     let reserved = text.starts_with("_INBOX") || text.starts_with('$');
@@ -212,7 +212,7 @@ fn is_subject(text: &str) -> bool {
     fits
 }
 
-/// Whether a text is a group: letters, digits, `-` and `_`.
+/// Whether `text` is a valid group name: letters, digits, `-` and `_`.
 fn is_group(text: &str) -> bool {
     let fits = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
     (1..=GROUP_LEN_MAX).contains(&text.len()) && text.bytes().all(fits)

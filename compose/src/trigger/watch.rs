@@ -1,7 +1,7 @@
 //! Watches: actors are called when keys change.
 //!
-//! Owns which buckets and keys a manifest can watch: fewer than key-value stores accept, as bucket and prefix are in a
-//! key of the control store together with two full names. Actor, provider, bucket and prefix identify a watch.
+//! A watch accepts fewer bucket names and prefixes than key-value stores do, because both must fit into a key of the
+//! control store together with two full names. Actor, provider, bucket and prefix identify a watch.
 
 use std::fmt;
 
@@ -194,13 +194,13 @@ impl TriggerRecord for WatchRecord {
     }
 }
 
-/// Whether a text is the name of a bucket to watch: printable ASCII without spaces and `/`.
+/// Whether `text` is a valid bucket name for a watch: printable ASCII without spaces or `/`.
 fn is_bucket(text: &str) -> bool {
     (1..=WATCH_BUCKET_LEN_MAX).contains(&text.len())
         && text.bytes().all(|b| b.is_ascii_graphic() && b != b'/')
 }
 
-/// Whether a text is a prefix of keys in `bucket`: printable ASCII without spaces. An empty one matches all keys.
+/// Whether `text` is a valid key prefix for `bucket`: printable ASCII without spaces. An empty prefix matches all keys.
 fn is_prefix(bucket: &str, text: &str) -> bool {
     bucket.len() + text.len() <= WATCHED_LEN_MAX && text.bytes().all(|b| b.is_ascii_graphic())
 }

@@ -1,4 +1,4 @@
-//! Converts links of wadm: one from a provider becomes triggers, one from a component a link.
+//! Converts wadm links. A link from a provider becomes triggers, and a link from a component becomes a Weft link.
 
 use std::collections::BTreeSet;
 
@@ -156,7 +156,7 @@ impl<'a> Converter<'a> {
             Ok(Need::Provider(capability)) => {
                 let mut target = json!({ "provider": self.provider(capability, link) });
                 match capability {
-                    // Subjects stay as other programs know them.
+                    // Sharing leaves the subjects unchanged, so that other programs can still use them.
                     Capability::Messaging => target["shared"] = true.into(),
                     // wasmCloud's providers have one space of keys for a link, whatever name is opened.
                     Capability::KeyValue => target["bucket"] = "default".into(),

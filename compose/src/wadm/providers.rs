@@ -10,7 +10,7 @@ use crate::capability::OUTSIDE;
 use crate::name::label_from;
 use crate::secret::encode_for_url;
 
-/// Whether a setting that was left out has to be replaced, and by what.
+/// For a setting that was omitted, returns whether the user must act, and advice on the closest equivalent.
 pub(super) fn nearest(key: &str) -> (bool, &'static str) {
     match key {
         "client_jwt" | "client_seed" => (true, "put both into a credentials file, and name it in `creds`"),

@@ -53,7 +53,7 @@ impl<'a> Item<'a> {
         items.iter().map(|node| Self::new(node))
     }
 
-    /// The entries of a map of texts.
+    /// The entries of a map whose values are strings.
     pub(super) fn texts(self) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.entries()
             .iter()
@@ -68,8 +68,8 @@ impl<'a> Item<'a> {
     }
 }
 
-/// What a provider is told for one link, by keys in lower case. Values are written as options of a backend. Those that have
-/// a counterpart are taken out.
+/// The settings that a provider receives for one link, with lower-case keys. Values use the syntax of backend options.
+/// The converter removes each setting that it can convert, and reports the rest.
 #[derive(Default)]
 pub(super) struct Settings(BTreeMap<String, String>);
 

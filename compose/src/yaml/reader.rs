@@ -8,7 +8,7 @@ use crate::capability::Capability;
 use crate::fault::{Collector, FaultKind, Span, Spanned, Suggestion};
 use crate::name::{ActorName, ProviderName};
 
-/// Labels of hosts, and bytes of a label's key and value: the limits of `weft host`.
+/// The maximum number of labels of a host. `weft host` applies the same limit.
 pub const HOST_LABELS_MAX: usize = 32;
 
 pub const HOST_LABEL_LEN_MAX: usize = 63;

@@ -49,7 +49,7 @@ pub(crate) enum Shape {
     Host,
     Path,
     Method,
-    /// A text with a grammar that the parser checks. Editors get `pattern`, the closest regular expression.
+    /// A string with a grammar that the parser checks. Editors get `pattern`, the closest regular expression.
     Pattern {
         pattern: &'static str,
         len_max: usize,

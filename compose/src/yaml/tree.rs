@@ -1,8 +1,8 @@
 //! Parses YAML into a tree of bounded size, whose values have their positions.
 //!
-//! Owns the bounds on what is parsed. It must not know what a manifest is. An alias shares the value of its anchor, but
-//! counts as a copy of it, so that code that walks the tree has a bound too: a text of a few lines can expand to
-//! billions of values.
+//! This module must not know what a manifest is. An alias shares the value of its anchor, but counts toward the size
+//! limit as a full copy. That also bounds the work of code that walks the tree, because a few lines of aliases can
+//! expand to billions of values.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -14,19 +14,20 @@ use super::API_VERSION;
 use crate::fault::{Collector, FaultKind, Span};
 use crate::text::excerpt;
 
-/// Bytes of a manifest: forty times the largest known one.
+/// The maximum size of a manifest in bytes, which is forty times the largest known manifest.
 pub(crate) const TEXT_LEN_MAX: usize = 4 << 20;
 
-/// Nesting levels of lists and maps. A manifest has six.
+/// The maximum nesting depth of lists and maps. A manifest needs six levels.
 pub(crate) const DEPTH_MAX: usize = 32;
 
-/// Values, which take some 100 MB of memory. An alias counts as a copy of its anchor's value, a long text as several.
+/// The maximum number of values, which take about 100 MB of memory. An alias counts as a copy of its anchor's value,
+/// and a long string counts as several values.
 pub(crate) const NODES_MAX: usize = 1_000_000;
 
-/// Bytes of text that count as one more value, as the model copies the text of each alias.
+/// This many bytes of a string count as one extra value, because the model copies the string for each alias.
 const NODE_LEN: usize = 100;
 
-/// Bytes of a key, as faults quote it: names have up to 63, keys of a configuration 255.
+/// The maximum length of a key in bytes, which is limited because faults quote keys. Valid keys have at most 255.
 const KEY_LEN_MAX: usize = 1_024;
 
 /// A value and its position.
@@ -42,7 +43,7 @@ pub(crate) struct Node {
 
 #[derive(Debug)]
 pub(crate) enum Value {
-    /// A text as it was written; `plain` if it has no quotes, so that it may be a number or null.
+    /// A scalar in its source form. `plain` means that it has no quotes, so it may be a number or null.
     Scalar {
         text: String,
         plain: bool,
@@ -75,7 +76,7 @@ impl Node {
 }
 
 impl Node {
-    /// This map with other entries.
+    /// Returns a copy of this map with its entries replaced by `entries`.
     pub(crate) fn with_entries(&self, entries: Vec<Entry>) -> Self {
         let children = || entries.iter().map(|entry| &entry.node);
         Self {
@@ -86,14 +87,14 @@ impl Node {
         }
     }
 
-    /// Whether it has more values than a text may have.
+    /// Whether the node contains more than [`NODES_MAX`] values.
     pub(crate) fn is_too_large(&self) -> bool {
         self.weight > NODES_MAX
     }
 }
 
 impl Entry {
-    /// The same key with the same value, which both share.
+    /// Returns a shallow copy, which shares its value with this entry.
     pub(crate) fn copy(&self) -> Self {
         Self {
             key: self.key.clone(),
@@ -124,8 +125,8 @@ struct Builder<'a> {
     root: Option<Rc<Node>>,
 }
 
-/// Parses one document, whose lines are counted on from `before`. `None` if its end was not reached; the reason is in
-/// `faults`.
+/// Parses one document, and offsets its line numbers by `before`. Returns `None` if parsing stopped early or the
+/// document is empty, after adding the reason to `faults`.
 pub(crate) fn read(text: &str, before: u32, faults: &mut Collector) -> Option<Rc<Node>> {
     let start = Span {
         line: before + 1,
@@ -320,7 +321,7 @@ impl Builder<'_> {
         )
     }
 
-    /// Reports tags. Those of YAML itself (`!!str`) are ignored, as the key determines the type.
+    /// Reports unsupported tags. YAML's core tags (`!!str`) are ignored, because the key determines the type.
     fn check_tag(&mut self, tag: Option<Cow<'_, Tag>>, span: Span) {
         if let Some(tag) = tag.filter(|tag| !tag.is_yaml_core_schema()) {
             self.faults
@@ -348,7 +349,7 @@ fn start(span: Span) -> Span {
 }
 
 fn place(span: saphyr_parser::Span, before: u32) -> Span {
-    // Texts are shorter than 4 GiB.
+    // The input is shorter than 4 GiB, so every position fits.
     let number = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     let one_line = span.start.line() == span.end.line();
     Span {

@@ -100,7 +100,7 @@ impl Reader {
         }
     }
 
-    /// A text. Numbers and booleans are texts too, as they are written.
+    /// Reads a string. Numbers and booleans are also accepted, and keep their source form.
     pub(crate) fn text<'n>(&mut self, what: &str, node: &'n Node) -> Option<&'n str> {
         match &node.value {
             Value::Scalar { text, .. } if !node.is_null() => Some(text),
@@ -111,13 +111,13 @@ impl Reader {
         }
     }
 
-    /// A text with a grammar of its own.
+    /// Reads a string and parses it with `FromStr`.
     pub(crate) fn parsed<T: FromStr<Err = String>>(&mut self, what: &str, node: &Node) -> Option<T> {
         let parsed = self.text(what, node)?.parse();
         self.checked(what, node, parsed)
     }
 
-    /// The same for a key that may be missing.
+    /// Like [`Self::parsed`], but reads the optional key `key` of `fields`.
     pub(crate) fn parsed_field<T: FromStr<Err = String>>(
         &mut self,
         fields: &Fields<'_>,
@@ -135,7 +135,7 @@ impl Reader {
         result.map_err(report).ok()
     }
 
-    /// A text on one line.
+    /// Reads a single-line string.
     pub(crate) fn line(&mut self, entry: &Entry, len_max: usize) -> Option<String> {
         let text = self.lines(entry, len_max)?;
         let one_line = !text.contains('\n');
@@ -147,7 +147,7 @@ impl Reader {
         one_line.then_some(text)
     }
 
-    /// A text on one or several lines, without white space around it.
+    /// Reads a string that may span several lines, and trims the white space around it.
     pub(crate) fn lines(&mut self, entry: &Entry, len_max: usize) -> Option<String> {
         let text = self.text(&entry.key, &entry.node)?.trim();
         let visible = !text.contains(|c: char| c.is_control() && c != '\n');
@@ -159,7 +159,7 @@ impl Reader {
         (self.fits(&entry.key, text, len_max, entry.node.span) && visible).then(|| text.to_owned())
     }
 
-    /// Whether a text is short enough to be stored. If not, that is reported.
+    /// Returns whether `text` is at most `max` bytes long, and reports a fault if it is longer.
     pub(crate) fn fits(&mut self, what: &str, text: &str, max: usize, span: Span) -> bool {
         let len = text.len();
         if len > max {
@@ -204,7 +204,7 @@ impl Reader {
         match name {
             Ok(name) => Some(name),
             Err(error) => {
-                // There is no suggestion for a full name, as any part may be wrong, nor for a text without letters and
+                // Make no suggestion for a full name, because any part may be wrong, or for input without letters and
                 // digits.
                 let meant = !text.contains('/') && text.contains(|c: char| c.is_ascii_alphanumeric());
                 let near = if meant {
@@ -262,7 +262,7 @@ impl Reader {
 
     pub(crate) fn duration(&mut self, entry: &Entry, range: &RangeInclusive<Duration>) -> Option<Duration> {
         let text = self.text(&entry.key, &entry.node)?;
-        // Records have whole milliseconds: a fraction would differ from the record at each deploy.
+        // Truncate to milliseconds, which is the precision of records. Otherwise every deploy would see a difference.
         let cut = |duration: Duration| Some(Duration::from_millis(u64::try_from(duration.as_millis()).ok()?));
         let duration = parse_duration(text).and_then(cut);
         if duration.is_none() {

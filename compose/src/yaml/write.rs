@@ -6,9 +6,9 @@ use std::fmt::Write as _;
 use crate::name::{AppName, HostName, ProviderName};
 
 pub(crate) enum Yaml {
-    /// A text, written with quotes if it needs them.
+    /// A string, written with quotes if it needs them.
     Text(String),
-    /// A number, a boolean, or a text that needs no quotes.
+    /// A number, a boolean, or a string that needs no quotes.
     Raw(String),
     List(Vec<Yaml>),
     Map(Vec<(String, Yaml)>),

@@ -22,7 +22,7 @@ fn folder() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bad"))
 }
 
-/// The faults that a user gets for a manifest: those of the parser or, if it finds none, of a deploy.
+/// The faults that a user gets for a manifest. They come from the parser or, if parsing succeeds, from the deploy.
 fn faults_of(kind: &str, text: &str) -> Faults {
     let manifest = match parse("app.yaml", text) {
         Ok(manifest) => manifest,

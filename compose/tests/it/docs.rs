@@ -10,7 +10,7 @@ use weft_compose::parse;
 use weft_compose::schema::json_schema;
 use weft_compose::units::{parse_duration, parse_size};
 
-/// The YAML blocks of a text, each with its first line's number and without the indentation of its fence.
+/// The YAML blocks of a document, each with its first line's number and without the indentation of its fence.
 fn blocks(text: &str) -> Vec<(usize, String)> {
     let mut blocks = Vec::new();
     let mut open: Option<(usize, usize, String)> = None;
@@ -30,7 +30,7 @@ fn blocks(text: &str) -> Vec<(usize, String)> {
     blocks
 }
 
-/// The names that are values of `key`, as in `{ provider: store }`, without those of other apps.
+/// The names that are values of `key`, as in `{ provider: store }`. Names in other apps are skipped.
 fn named<'a>(block: &'a str, key: &str) -> BTreeSet<&'a str> {
     let after = block.split(key).skip(1);
     let names = after.map(|rest| rest.split([',', ' ', '}', '\n']).next().unwrap_or_default());

@@ -1,4 +1,4 @@
-//! The checks of the fuzz targets with inputs of proptest: valid manifests and texts with random changes.
+//! Runs the checks of the fuzz targets on proptest inputs, which are valid manifests and strings with random mutations.
 
 #[expect(unreachable_pub, reason = "a crate of its own when it is fuzzed")]
 #[path = "../../fuzz/src/lib.rs"]
@@ -106,8 +106,8 @@ proptest! {
     }
 }
 
-/// A report quoted each wrong text in full. A hundred aliases of one long text made a report of hundreds of megabytes,
-/// which was sent and logged.
+/// If a report quoted each invalid value in full, a hundred aliases of one long string would produce hundreds of
+/// megabytes to send and log.
 #[test]
 fn fault_report_truncates_long_texts() {
     let long = "x".repeat(1 << 20);
@@ -128,8 +128,8 @@ fn fault_report_truncates_long_texts() {
     checks::texts(&long);
 }
 
-/// An alias of a long text counted as one value, but each was copied into the configuration: four megabytes of text
-/// expanded to some twenty gigabytes.
+/// Each alias is copied into the configuration. If an alias of a long string counted as one value, four megabytes of
+/// input could expand to about twenty gigabytes.
 #[test]
 fn aliases_count_with_the_length_of_their_text_towards_the_size_limit() {
     let mut text = format!(

@@ -1,4 +1,4 @@
-//! Tests of the whole crate: texts are the input, and models, records and reports the output.
+//! Tests of the whole crate. They pass in YAML, and check the resulting models, records and reports.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! What is deployed as a manifest, and earlier revisions.
+//! Reconstruction of a deployed app's manifest, and retention of earlier revisions.
 
 use std::collections::BTreeMap;
 
@@ -70,7 +70,7 @@ providers: { goods: { capability: key-value, backend: redis, config: { url: 'red
 fn a_revision_that_is_longer_than_a_value_is_retained_in_parts() {
     let mut manifest = parse("app.yaml", SHOP).unwrap();
     let actor = manifest.actors.values_mut().next().unwrap();
-    // Digits that no compression makes much shorter.
+    // Generate pseudo-random digits, which compress poorly.
     let mut state = 1_u64;
     let digits = std::iter::repeat_with(|| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

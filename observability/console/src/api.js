@@ -1,12 +1,12 @@
 // Requests to the admin API, through `weft console`.
 
-/** Longer than a host waits for others, or for a provider. */
+/** The request timeout. It is longer than the time that a host waits for other hosts or for a provider. */
 const TIMEOUT_MS = 12_000;
-/** How long a page waits for what it can do without. The request goes on, for a later refresh. */
+/** How long a page waits for optional data. The request continues, so that a later refresh can use its answer. */
 const OPTIONAL_MS = 5000;
-/** Answers that are cached: several pages' worth. */
+/** The maximum number of cached answers, which is enough for several pages. */
 const CACHED_MAX = 64;
-/** An answer is asked for again after this many times what it took, so that a large lattice is not kept busy. */
+/** A request is repeated only after this multiple of its duration, so that a large lattice is not kept busy. */
 const REST = 2;
 /** The length of a sample. */
 const STEP_S = 10;
@@ -54,7 +54,7 @@ export function post(path, body) {
 
 /** Reads the API for one refresh of a page, and notes what could not be read. */
 export class Reader {
-  /** What is missing from the page. @type {Set<string>} */
+  /** Descriptions of the data that could not be loaded. @type {Set<string>} */
   gaps = new Set();
   /** Hosts that did not answer. @type {Set<string>} */
   silent = new Set();
@@ -94,7 +94,7 @@ export class Reader {
   }
 
   /**
-   * The same for what a page can do without.
+   * Like `get`, but for optional data. After a failure or a timeout, the result is undefined.
    * @template {keyof Routes} Path
    * @param {Path} path
    * @param {Query} [query]
@@ -104,7 +104,7 @@ export class Reader {
     /** @type {Promise<never>} */
     const late = new Promise((_, reject) => setTimeout(reject, OPTIONAL_MS, new Error("no answer yet")));
     return Promise.race([this.get(path, query, ageMaxS), late]).catch((error) => {
-      // Rights for one namespace don't include hosts.
+      // A token that is limited to one namespace may not read hosts, so a 403 is expected.
       if (error.status !== 403) this.gaps.add(`${path.slice("/v1/".length)}: ${error.message}`);
       return undefined;
     });
@@ -118,7 +118,7 @@ export class Reader {
   /** The samples of the last hour. @param {string} [name] */
   async history(name) {
     const stats = await this.optional("/v1/stats", { window_s: 3600, history: true, limit: 0, name }, 4);
-    // The last one is not over.
+    // The last sample is still in progress, so its end is clamped.
     return (
       stats?.history?.map((sample) => ({
         ...sample,

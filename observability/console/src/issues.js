@@ -1,4 +1,4 @@
-// Finds what is wrong, and puts causes before what follows from them. docs/console.md lists the rules.
+// Finds problems, and sorts causes before their effects. docs/console.md lists the rules.
 
 import { appOf, capital, count, duration, percent, seconds, short, span } from "./format.js";
 
@@ -18,21 +18,24 @@ const ORDER = [
   "messages",
   "advice",
 ];
-/** From this kind on, no call has to be affected. */
+/** Problems of this kind and of later kinds do not necessarily affect any call. */
 const FIRST_MINOR = ORDER.indexOf("rollout");
-/** Calls fail if at least this share and number do. */
+/** Something counts as failing if both its share and its number of errors reach these thresholds. */
 const FAILING = { share: 0.01, errors: 3 };
-/** A store is slow if this many operations have this 95th percentile. */
+/** A store counts as slow if it served at least this many operations with at least this 95th percentile. */
 const SLOW = { calls: 5, p95Ms: 250 };
-/** Failures that begin within this many seconds after a deploy are put down to it. */
+/** Failures that begin within this many seconds after a deploy are attributed to the deploy. */
 const AFTER_DEPLOY_S = 900;
-/** They may seem to begin this much before it: clocks differ, and a late sample is spread over two. */
+/**
+ * Failures may appear to begin this many seconds before the deploy, because clocks differ and a late sample is spread
+ * over two intervals.
+ */
 const BEFORE_DEPLOY_S = 15;
-/** What is over, such as a rollout that was undone, is shown for this many seconds. */
+/** Past problems, such as a rollout that was rolled back, are shown for this many seconds. */
 const RECENT_S = 3600;
-/** Failing actors whose history and last failure are looked up. */
+/** The maximum number of failing actors whose history and last failure are looked up. */
 const EXAMINED_MAX = 5;
-/** Seconds without errors after which failures have begun anew. */
+/** After this many seconds without errors, the next error starts a new period of failures. */
 const QUIET_S = 60;
 
 /** @param {Issue} issue */
@@ -40,7 +43,7 @@ export const isMinor = (issue) => ORDER.indexOf(issue.kind) >= FIRST_MINOR;
 
 /** @param {import("./api.js").Reader} reader @returns {Promise<Issue[]>} */
 export async function findIssues(reader) {
-  // The short window shows a fault before it weighs enough in the long one.
+  // The short window reveals a new problem before it is significant in the long window.
   const [minute, moment, { conditions }, { apps }, { providers }, hosts, diagnostics, rollouts, schedules, dead] =
     await Promise.all([
       reader.stats(),
@@ -55,7 +58,7 @@ export async function findIssues(reader) {
       reader.optional("/v1/messages/dead", { limit: 20 }, 30),
     ]);
   for (const error of dead?.errors ?? []) reader.gaps.add(error);
-  // Without a leader, no host is recorded as gone.
+  // Without a leader, no host is recorded as gone, so unreachable hosts are also taken from the conditions.
   const homes = conditions.flatMap(({ reason }) => /^the host that has its data, ([^,]+),/.exec(reason)?.[1] ?? []);
   /** @type {Find} */
   const find = (list, holds) => {
@@ -130,7 +133,7 @@ function ofFindings(findings) {
 
 /** @param {Api["Condition"][]} conditions @returns {Generator<Issue>} */
 function* ofConditions(conditions) {
-  // Links fail with their provider.
+  // A link fails when its provider fails, so its condition is grouped under the provider.
   const subjectOf = (/** @type {Api["Condition"]} */ one) =>
     /^the (provider \S+) does not answer/.exec(one.reason)?.[1] ?? one.subject;
   for (const [subject, all] of Map.groupBy(conditions, subjectOf)) {
@@ -145,7 +148,7 @@ function* ofConditions(conditions) {
       reason:
         [...new Set([reason, ...own.map((one) => one.reason)])].slice(0, 3).join("; ") +
         (links.length ? `. Affected: ${some(affected)}.` : ""),
-      // Other reasons end with their remedy.
+      // Other reasons already end with a remedy.
       remedy: reason.includes("does not answer")
         ? "Check its server and address, or link its actors to another one with `weft link put`."
         : undefined,
@@ -215,7 +218,7 @@ function ofSaturation(find) {
 /** @param {import("./api.js").Reader} reader @param {Find} find @param {Api["App"][]} apps @param {Api["Rollout"][]} rollouts */
 function ofFailures(reader, find, apps, rollouts) {
   const sum = (/** @type {Api["StatsRow"][]} */ rows) => rows.reduce((sum, row) => sum + row.errors, 0);
-  // A caller fails with its callee, and a route with its actor. Only the last one that fails is listed.
+  // A caller fails when its callee fails, and a route fails when its actor fails. List only the end of that chain.
   const actors = find("actors", (row, stats) => {
     if (!fails(row.errors - row.shed, row.calls)) return false;
     const callees = stats.calls.filter(
@@ -271,7 +274,12 @@ function ofFailures(reader, find, apps, rollouts) {
   );
 }
 
-/** An actor, and those that its failed calls lead to: in a circle, none is the last. @param {string | null | undefined} actor @param {Api["Stats"]} stats */
+/**
+ * Returns `actor` and all actors that its failed calls reach. This detects cycles, in which no actor is the end of the
+ * chain.
+ * @param {string | null | undefined} actor
+ * @param {Api["Stats"]} stats
+ */
 function reachedFrom(actor, stats) {
   const reached = new Set([actor]);
   for (const name of reached)

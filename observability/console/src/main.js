@@ -12,7 +12,7 @@ import { overview } from "./views/overview.js";
 import { trace, traces } from "./views/traces.js";
 
 const REFRESH_MS = 2000;
-/** A refresh that takes longer is said to hang. */
+/** If a refresh takes longer than this, the page shows a warning. */
 const LATE_MS = 5000;
 const MENU = { overview, hosts, apps, traces, schedules, messages, events };
 const VIEWS = new Map(Object.entries({ ...MENU, app, actor, trace }));
@@ -58,7 +58,7 @@ async function signIn() {
   if (!code) return;
   history.replaceState(null, "", `/${location.search || localStorage.getItem("wanted") || ""}`);
   localStorage.removeItem("wanted");
-  // With a used link, the page asks for another one, unless this browser is signed in.
+  // If the link was already used, the page asks for a new link, unless this browser is already signed in.
   const session = await post("/session", { code }).catch(() => undefined);
   if (session) localStorage.setItem("key", session.key);
 }

@@ -1,11 +1,11 @@
-// Who calls whom in an app: routes, actors and providers, with their figures on the arrows.
+// The call graph of an app: routes, actors and providers, with their statistics on the arrows.
 
 import { appOf, duration, percent, rate, short } from "./format.js";
 import { address, matches } from "./ui.js";
 import { Graph, layout } from "./vendor/dagre.esm.js";
 import { html, svg } from "./vendor/lit-html.js";
 
-/** More arrows can't be followed by eye. */
+/** The maximum number of arrows. A larger graph is unreadable. */
 const ARROWS_MAX = 40;
 const [NODE_HEIGHT, CHARACTER_WIDTH, NAME_LEN_MAX] = [44, 8, 28];
 
@@ -80,7 +80,7 @@ function node({ kind, name, label, detail, isFailing, width, height, x, y }) {
 
 /** @param {{ row?: Api["StatsRow"], points: { x: number, y: number }[], x: number, y: number }} edge */
 function arrow({ row, points, x, y }) {
-  // The line is level below its label.
+  // Draw the line horizontally where it passes below its label.
   const corners = points.flatMap((at) =>
     at.x === x && at.y === y ? [-50, 50].map((by) => ({ x: x + by * Math.sign(x - points[0].x), y })) : at,
   );

@@ -1,4 +1,4 @@
-// Events above the calls and errors of the last hour, so that a rise stands beside the change that made it.
+// A graph of the last hour's calls and errors. Events are marked on it, so that a spike appears next to its cause.
 
 import { clock, count, rate, short } from "./format.js";
 import { html, svg } from "./vendor/lit-html.js";
@@ -10,7 +10,7 @@ const [ERRORS, CALLS] = [
   { base: 90, height: 48 },
   { base: 146, height: 32 },
 ];
-/** The room of an event's label, in pixels. */
+/** The width reserved for an event's label, in pixels. */
 const LABEL_WIDTH = 130;
 
 /** @param {Sample[]} history @param {Api["Event"][]} events */
@@ -42,7 +42,7 @@ export function timeline(history, events) {
       <line x1="${at}%" x2="${at}%" y1="18" y2=${CALLS.base} /><circle cx="${at}%" cy="20" r="4" />
       <text x="${at}%" y="11" text-anchor=${left < at ? "end" : "start"}>${fits ? label(event).slice(0, 20) : ""}</text></g>`;
   });
-  // An actor that answers with an error has not failed itself.
+  // An actor that returns a 5xx response does not count as failed, so failed requests are considered too.
   const errors = bars("errors", ERRORS, (sample) => Math.max(sample.errors, sample.failed_requests));
   return html`<div class="card">
     <svg class="timeline" role="img" aria-label="Calls and errors, with ${count(shown.length, "event")}">

@@ -1,10 +1,10 @@
-// Parts that all pages use. The address has the whole state of a page.
+// Elements that all pages use. The URL contains the entire state of a page.
 
 import { post, search } from "./api.js";
 import { count, duration, percent, rate, short } from "./format.js";
 import { html } from "./vendor/lit-html.js";
 
-/** Rows of a table before it asks for a filter. */
+/** The number of rows that a table shows before it offers a "Show all" button. */
 const ROWS_MAX = 100;
 
 export const params = () => Object.fromEntries(new URLSearchParams(location.search));
@@ -37,7 +37,7 @@ export const section = (title, content) =>
 /** @param {unknown} text @param {"good" | "bad" | "warn" | ""} tone */
 export const badge = (text, tone = "") => html`<span class="badge ${tone}">${text}</span>`;
 
-/** Whether the page's filter is in one of `texts`. @param {...unknown} texts */
+/** Whether any of the arguments contains the page's filter string. @param {...unknown} texts */
 export const matches = (...texts) =>
   texts
     .join(" ")
@@ -81,7 +81,13 @@ export const heading = (title, ...controls) =>
     ${controls}
   </div>`;
 
-/** A button that changes something after a question. @param {string} label @param {string} question @param {keyof Routes} path @param {object} body */
+/**
+ * A button that asks for confirmation and then posts a change.
+ * @param {string} label
+ * @param {string} question
+ * @param {keyof Routes} path
+ * @param {object} body
+ */
 export function action(label, question, path, body) {
   const notify = (/** @type {string} */ detail) => dispatchEvent(new CustomEvent("refresh", { detail }));
   const run = () => {
@@ -160,7 +166,10 @@ export function figuresOf(rows, name) {
   );
 }
 
-/** Those with errors first, and otherwise by name, so that rows stay in place. @param {Api["StatsRow"][]} rows */
+/**
+ * Sorts rows with errors first, and then by name, so that rows keep their positions between refreshes.
+ * @param {Api["StatsRow"][]} rows
+ */
 export function ordered(rows) {
   const key = (/** @type {Api["StatsRow"]} */ row) => `${row.errors ? 0 : 1} ${row.name} ${row.target}`;
   return rows.toSorted((a, b) => (key(a) < key(b) ? -1 : 1));

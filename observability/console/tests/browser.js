@@ -1,4 +1,4 @@
-// Consoles, and pages of them that may neither have errors nor use other sites.
+// Starts consoles and opens their pages. A page must not report errors or contact other sites.
 
 import assert from "node:assert/strict";
 import { chromium } from "playwright-core";

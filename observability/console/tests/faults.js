@@ -1,4 +1,4 @@
-// Faults of three hosts under load: the first screen has to name the cause, above all that follows from it.
+// Injects failures into three hosts under load. The first screen must show the cause above all of its effects.
 
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
@@ -7,7 +7,11 @@ import { app, deploy, FOLDER, load, proxy, send, shop, threeHosts } from "./latt
 
 const [scenario, store] = process.argv.slice(2);
 
-/** Prints the time from the fault to its name. @param {RegExp} cause @param {() => unknown} fault */
+/**
+ * Injects a failure, and prints how long the console takes to show its cause.
+ * @param {RegExp} cause
+ * @param {() => unknown} fault
+ */
 async function expectNamed(cause, fault) {
   const page = await signIn();
   const first = page
@@ -72,7 +76,7 @@ const SCENARIOS = {
     await card.getByText(/Placed there: .*shop\/pricing/).waitFor();
   },
 
-  // As a machine without power, it closes no connection.
+  // Like a machine that loses power, the host closes no connections.
   async silent() {
     const hosts = await threeHosts();
     load(3, await shop(hosts[1].http));

@@ -110,7 +110,7 @@ export async function send(url, body) {
 /** Keeps its rate however long answers take. @param {number} perSecond @param {() => Promise<unknown>} request */
 export const load = (perSecond, request) => setInterval(request, 1000 / perSecond);
 
-/** A way to the server at `address` that can be slowed or cut. @param {string} address */
+/** A proxy for the server at `address` that can be slowed down or cut off. @param {string} address */
 export async function proxy(address) {
   const [url, cut] = [new URL(address), new AbortController()];
   const port = Number(url.port);

@@ -1,4 +1,4 @@
-// What the pages show, and how they are used.
+// Tests the content of the pages and their controls.
 
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";

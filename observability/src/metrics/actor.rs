@@ -21,8 +21,9 @@ use super::snapshot::{Attributes, Family, Point, PointValue, Value};
 use crate::attributes::*;
 use crate::stats::{Counts, Series, Total};
 
-/// The number of actors that have histograms of their own: those that were called first, for as long as they are
-/// deployed. The others share one series, but each has its own counters. Together at most some 4 MB of text.
+/// The maximum number of actors with separate histograms, which together render to about 4 MB of text. The first actors
+/// to be called get them, and keep them while deployed. All other actors share one set of histograms, but still have
+/// separate counters.
 pub(super) const MEASURED_ACTORS_MAX: usize = 256;
 
 /// The measurements of one finished invocation.
@@ -75,11 +76,11 @@ struct Measures {
     cpu_time: Histogram,
     start_duration: Histogram,
     memory_peak: Histogram,
-    /// Allocated at first use, as most actors use few operations or none.
+    /// Allocated at first use, because most actors use few operations or none.
     operation_duration: [OnceLock<Box<OperationSeries>>; Operation::ALL.len()],
 }
 
-/// The number of actors that have histograms of their own, and the histograms that all others share.
+/// The histograms that actors beyond the limit share, and the number of actors that have separate histograms.
 #[derive(Default)]
 pub(super) struct SharedMeasures {
     owners: AtomicUsize,
@@ -151,7 +152,7 @@ impl ActorMetrics {
         series.record_time(duration.into());
     }
 
-    /// Records the same by the host name and path of its route.
+    /// Records the duration of an HTTP request under the host name and path of its route.
     pub fn record_route(&self, route: [&str; 2], status: u16, duration: Timing) {
         self.measures()
             .routes
@@ -167,12 +168,12 @@ impl ActorMetrics {
             .record(has_failed, duration);
     }
 
-    /// The count of the host's callees and routes, if those of this actor get series.
+    /// The host-wide count of callees and routes that have series. `None` if this actor uses the shared histograms.
     fn names(&self) -> Option<&AtomicUsize> {
         self.own.get()?.as_ref().map(|_| &self.shared.names)
     }
 
-    /// All that was recorded of its invocations, routes and calls.
+    /// The totals of this actor's invocations, routes and calls.
     pub(super) fn totals(&self) -> Vec<(Series, Total)> {
         let (Some(actor), Some(own)) = (&self.name, self.own.get()) else {
             return Vec::new();
@@ -319,8 +320,8 @@ impl ActorMetrics {
         values: [Value; N],
         counters: &[Counter; N],
     ) -> Vec<Point> {
-        // Zeros distinguish a new actor from a missing one. For actors without histograms of their own, and for the
-        // overflow object, counters that are all zero are omitted.
+        // Zeros distinguish a new actor from a missing actor. To limit the output, all-zero counters are omitted for
+        // actors without separate histograms and for the overflow object.
         let is_one_of_many = self.name.is_none() || self.own().is_none();
         let is_omitted = is_one_of_many && counters.iter().all(|counter| counter.value() == 0);
         let shown = values.into_iter().zip(counters).filter(|_| !is_omitted);
@@ -329,7 +330,7 @@ impl ActorMetrics {
             .collect()
     }
 
-    /// All outcomes from the first call on: `increase()` does not see the first value of a series.
+    /// Emits all outcomes from the first call on, because `increase()` ignores the first value of a series.
     fn outcome_points<const N: usize>(
         &self,
         outcomes: [&'static str; N],
@@ -370,7 +371,7 @@ impl ActorMetrics {
         points
     }
 
-    /// Omits zeros, as most pairs never occur.
+    /// Omits zeros, because most pairs of path and outcome never occur.
     fn call_points(&self) -> Vec<Point> {
         let mut points = vec![];
         for (path, by_outcome) in CallPath::ALL.into_iter().zip(&self.calls) {
@@ -444,7 +445,7 @@ impl Drop for ActorMetrics {
 }
 
 impl SharedMeasures {
-    /// Whether another actor gets histograms of its own.
+    /// Tries to reserve separate histograms for one more actor. Returns false at the limit.
     fn try_own(&self) -> bool {
         let more = |owners: usize| (owners < MEASURED_ACTORS_MAX).then_some(owners + 1);
         self.owners
@@ -700,7 +701,7 @@ pub(super) mod tests {
             Outcome::ALL.len()
         );
 
-        // When an actor is dropped, the next one that is called for the first time gets its histograms.
+        // Dropping an actor frees its histograms for the next actor that is called for the first time.
         actors.remove(0);
         let next = metrics.actor(&name(MEASURED_ACTORS_MAX + 1));
         next.record(&invocation(Outcome::Ok));

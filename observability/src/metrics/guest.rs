@@ -1,7 +1,7 @@
 //! Metrics that guests record themselves, summed over the instances of an actor.
 //!
-//! Their names get the prefix `guest.`, and their series the actor's name, so that none can pass for another's. [`export`]
-//! has their forms for Prometheus and OTLP.
+//! Metric names get the prefix `guest.`, and each series is labelled with the actor's name, so that a guest cannot
+//! impersonate the host or another actor. [`export`] converts them for Prometheus and OTLP.
 
 pub(crate) mod export;
 
@@ -15,13 +15,13 @@ use parking_lot::Mutex;
 use super::Value;
 use super::text::prometheus_word;
 
-/// Series of one actor.
+/// The maximum number of series of one actor.
 const ACTOR_SERIES_MAX: usize = 200;
-/// Series of all actors: as histograms, about as much text as the host's own metrics at their limit.
+/// The maximum number of series of all actors. As histograms, they produce about as much text as the host's metrics.
 const SERIES_MAX: usize = 4_000;
-/// Bytes of the name, unit and attributes of a series.
+/// The maximum combined length of the name, unit and attributes of a series, in bytes.
 const KEY_LEN_MAX: usize = 512;
-/// Twice as many as OpenTelemetry's default.
+/// The maximum number of bounds of a histogram, which is about twice OpenTelemetry's default.
 const BOUNDS_MAX: usize = 32;
 
 static SERIES: AtomicUsize = AtomicUsize::new(0);
@@ -102,7 +102,7 @@ pub enum Measurement {
 }
 
 impl Measurement {
-    /// What was added to `before`.
+    /// Returns the increase from `before` to this measurement.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
         self.combined(before, |now, before| now - before, u64::saturating_sub)
@@ -161,10 +161,10 @@ impl Measurement {
 pub struct GuestMetrics(Mutex<BTreeMap<SeriesKey, Measurement>>);
 
 impl GuestMetrics {
-    /// Adds to a series. One of another kind or with other buckets, as a new revision may have, starts anew.
+    /// Adds to a series. The series restarts if its kind or its buckets have changed, for example in a new revision.
     ///
     /// # Errors
-    /// If the measurement is invalid, or its series one too many.
+    /// The measurement is invalid, or its series would exceed a limit on the number of series.
     pub fn record(&self, key: &SeriesKey, added: Measurement) -> Result<(), &'static str> {
         if !added.is_valid() {
             return Err(

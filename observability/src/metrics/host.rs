@@ -25,7 +25,7 @@ use super::snapshot::{Attributes, Family, Point, PointValue, Value};
 use crate::attributes::*;
 use crate::stats::{Series, Total};
 
-/// The number of actors that have series of their own. Others share the overflow series.
+/// The maximum number of actors with separate series. Further actors share the overflow series.
 pub(crate) const ACTORS_MAX: usize = 4096;
 
 /// The number of apps that have series of their slots: the first ones by name.
@@ -195,8 +195,8 @@ impl HostMetrics {
 
     /// The metrics of one actor, `namespace/app/name`. Call it when the actor is deployed, not per invocation.
     ///
-    /// The same name returns the same object for as long as somebody holds it; then its series end. Beyond
-    /// [`ACTORS_MAX`] names at once, all others share one object.
+    /// Calls with the same name return the same object while anyone holds it. Its series end when it is dropped. Once
+    /// [`ACTORS_MAX`] names are in use, further actors share one object.
     pub fn actor(&self, name: &str) -> Arc<ActorMetrics> {
         let mut actors = self.0.actors.lock();
         if let Some(actor) = actors.get(name).and_then(Weak::upgrade) {
@@ -586,7 +586,7 @@ impl HostMetrics {
         families
     }
 
-    /// What guests have recorded themselves.
+    /// The series that guests have recorded themselves.
     pub(crate) fn of_guests(&self) -> Vec<GuestSeries> {
         let actors: Vec<_> = self.0.actors.lock().values().filter_map(Weak::upgrade).collect();
         actors.iter().filter_map(|actor| actor.guest_series()).collect()

@@ -38,7 +38,7 @@ impl Counter {
 pub(crate) struct Histogram {
     bounds: Bounds,
     shards: OnceLock<Box<[Shard]>>,
-    /// The last one of each bucket.
+    /// The most recent exemplar of each bucket.
     exemplars: OnceLock<Box<Mutex<[Option<Exemplar>; BUCKETS_MAX]>>>,
 }
 
@@ -112,7 +112,7 @@ impl Histogram {
     pub(crate) fn record_time(&self, timing: Timing) {
         let value = super::nanos(timing.duration);
         self.record(value);
-        // Any recent one will do, so nobody waits for the lock.
+        // Any recent exemplar is good enough, so skip the update if the lock is busy.
         if let Some(span) = timing.span
             && let Some(mut exemplars) = self.exemplars.get_or_init(Box::default).try_lock()
         {

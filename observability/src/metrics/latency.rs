@@ -1,4 +1,4 @@
-//! Durations by success and failure: of one thing, and of a bounded number of named things.
+//! Histograms of durations, split by success and failure, and bounded sets of such histograms by name.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -8,9 +8,9 @@ use super::buckets::CALL_NANOS;
 use super::instrument::{Histogram, HistogramValue, Timing};
 use crate::stats::{Counts, Total};
 
-/// The callees of an actor that have series, and likewise its routes.
+/// The maximum number of callees of one actor that have series. The same limit applies to its routes.
 const NAMES_PER_ACTOR_MAX: usize = 64;
-/// Callees and routes of all actors that have series: some 6 MB of text.
+/// The maximum number of callees and routes with series on a host, which render to about 6 MB of text.
 pub(super) const NAMES_MAX: usize = 1_024;
 
 /// The durations of calls that succeeded, and of those that failed.
@@ -80,8 +80,8 @@ impl Default for Latencies {
 }
 
 impl Latencies {
-    /// That of the name that has these two parts, or the overflow. `used` counts the names of the whole host; without it,
-    /// there is only the overflow.
+    /// Returns the latency for the name that joins `start` and `end`, or the overflow latency if a limit is reached.
+    /// `used` counts the names on the whole host. If it is `None`, the result is always the overflow latency.
     pub(super) fn of(&self, [start, end]: [&str; 2], used: Option<&AtomicUsize>) -> &Latency {
         let Some(used) = used else { return &self.overflow };
         for entry in &self.named {

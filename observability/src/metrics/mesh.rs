@@ -1,4 +1,4 @@
-//! Metrics of the lattice, as this host sees it.
+//! This host's metrics about the lattice.
 //!
 //! Converts the numbers that the mesh counts itself. They are read at each collection.
 
@@ -65,13 +65,13 @@ pub struct MeshReport {
     pub artifact_bytes: u64,
     /// Deployed components of which only the controller has a copy. On the controller only.
     pub single_copies: u64,
-    /// On a controller: whether it leads, the number of voters, and of the last election.
+    /// Set on a controller: whether it is the leader, the number of voters, and the Raft term.
     pub controller: Option<(bool, u64, u64)>,
     /// Calls of NATS clients to actors: `ok` and `failed`.
     pub fronts: [(&'static str, u64); 2],
     /// Admin requests over NATS by clients that are restricted to a namespace: `ok` and `failed`.
     pub tools: [(&'static str, u64); 2],
-    /// Responses to those clients of which this host stores the rest until it is requested.
+    /// Long responses to admin requests over NATS whose remainder this host holds until the client requests it.
     pub answers_kept: u64,
 }
 

@@ -33,7 +33,7 @@ impl Outcome {
         Self::Denied,
     ];
 
-    /// Whether it counts as an error. A caller that leaves is none.
+    /// Whether the outcome counts as an error. Cancellation by the caller does not count.
     pub const fn is_failure(self) -> bool {
         !matches!(self, Self::Ok | Self::Cancelled)
     }
@@ -91,7 +91,7 @@ impl ShedReason {
 /// Why an instance was not restored after an invocation that succeeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DiscardReason {
-    /// No instance of its component can be.
+    /// Instances of its component can never be restored.
     Component,
     /// Its memory grew beyond the reserve.
     Grown,
@@ -101,9 +101,9 @@ pub enum DiscardReason {
     Handles,
     /// It left tasks, streams or futures.
     Tasks,
-    /// It was restored as often as an instance is.
+    /// It reached the maximum number of restores.
     Age,
-    /// Enough instances wait, or memory is scarce.
+    /// Enough restored instances are already waiting, or memory is scarce.
     Full,
     /// The kernel or the engine refused.
     Failed,

@@ -8,7 +8,7 @@ use super::snapshot::{Description, Family, Point, PointValue};
 
 /// The most series of a metric: the first that are reported.
 const SERIES_MAX: usize = 2_048;
-/// The same for a histogram, whose series have twenty lines each.
+/// The maximum number of series of a histogram. It is lower because each series renders to twenty lines.
 const HISTOGRAMS_MAX: usize = 512;
 
 /// The numbers of one collection.

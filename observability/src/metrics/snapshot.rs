@@ -57,7 +57,7 @@ impl Unit {
 
     pub(super) fn show(self, recorded: u64) -> f64 {
         match self {
-            // This divides, as a product with 1e-9 is not the number nearest to 0.00005.
+            // Divide, because multiplying by 1e-9 would not give the `f64` nearest to a bound such as 0.00005.
             Self::SecondsOfNanos => recorded as f64 / 1e9,
             _ => recorded as f64,
         }

@@ -1,4 +1,4 @@
-//! Metrics as text for Prometheus. Owns the mapping of OpenTelemetry's names and units to those of Prometheus.
+//! Renders metrics as text for Prometheus, and maps OpenTelemetry's names and units to Prometheus conventions.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write};

@@ -1,4 +1,4 @@
-//! Sends one signal to its receiver, over gRPC or HTTP, as the standard `OTEL_EXPORTER_OTLP_` variables say.
+//! Sends one signal to its receiver over gRPC or HTTP. The standard `OTEL_EXPORTER_OTLP_` variables configure it.
 
 use std::error::Error;
 use std::io::Write as _;
@@ -33,9 +33,9 @@ use crate::{InitError, truncated};
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest response that is read: it has a number and a sentence.
+/// The maximum size of a response. A normal response contains only a count and a short message.
 const RESPONSE_LEN_MAX: usize = 64 << 10;
-/// The longest reason in the log, as the receiver writes it.
+/// The maximum length of a logged error. It is limited because the receiver controls the message.
 const REASON_LEN_MAX: usize = 300;
 const COMMON_ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 
@@ -101,7 +101,7 @@ impl Client {
         let [ca_file, certificate, key] = files
             .each_ref()
             .map(|file| file.as_ref().map(|file| Path::new(&file.value)));
-        // One file may have both.
+        // One file may contain both the certificate and the key.
         let identity = certificate
             .or(key)
             .zip(key.or(certificate))
@@ -135,7 +135,7 @@ impl Client {
         }))
     }
 
-    /// What to change if the port is the usual one of the other protocol.
+    /// Returns a warning if the endpoint uses the standard port of the other OTLP protocol.
     pub(super) fn hint(&self) -> Option<String> {
         let (port, protocol) = match (&self.transport, self.uri.port_u16()?) {
             (Transport::Grpc(_), port @ 4318) => (port, "http/protobuf"),

@@ -19,7 +19,7 @@ use crate::environment::Environment;
 const BATCH_BYTES_MAX: usize = 2 << 20;
 /// The pauses in seconds before a batch is sent again: together, time for a receiver to restart.
 const RETRY_PAUSES_S: [u64; 4] = [1, 2, 4, 8];
-/// The pause after a batch was given up, so that a receiver that refuses all costs no processor time.
+/// The pause after a batch was dropped, so that a receiver that rejects everything cannot cause a busy loop.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// The longest queue that can be configured: gigabytes.
 const LEN_MAX: usize = 1 << 24;
@@ -31,7 +31,7 @@ pub(crate) trait Item: Sized + Send + Sync + 'static {
     /// The name of its batch processor in environment variables.
     const PROCESSOR: &str;
 
-    /// About its size in a request.
+    /// Its approximate size in a request.
     fn bytes(&self) -> usize;
 
     fn export(batch: &[Self], source: &Source) -> Export;
@@ -46,7 +46,7 @@ pub(crate) struct QueueSettings {
 
 impl Default for QueueSettings {
     fn default() -> Self {
-        // Service maps wait some seconds for both spans of a call, which come from different hosts.
+        // The delay is short because service maps wait only a few seconds to pair a call's spans from two hosts.
         Self {
             len: 2_048,
             batch_len: 512,
@@ -71,7 +71,7 @@ impl QueueSettings {
 pub(crate) struct Queue<T> {
     settings: QueueSettings,
     items: Mutex<VecDeque<T>>,
-    /// Notified of the first item, and of the one that fills a batch.
+    /// Notified when the first item arrives, and when a batch becomes full.
     grown: Notify,
     exported: AtomicU64,
     dropped: AtomicU64,

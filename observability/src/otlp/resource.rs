@@ -1,4 +1,4 @@
-//! Who sends telemetry: the host, and for spans and log lines one of its actors.
+//! The OTLP resource that identifies the sender: the host, or an actor on the host.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::attributes::{SERVICE_INSTANCE_ID, SERVICE_NAME, SERVICE_NAMESPACE, SE
 use crate::environment::{Environment, Variable};
 use crate::trace::service_name;
 
-/// The instrumentation scope, and the service of what belongs to no actor.
+/// The instrumentation scope, and the service name for telemetry that belongs to no actor.
 const WEFT: &str = "weft";
 
 pub(crate) struct Source {
@@ -22,7 +22,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// The host's own attributes override those of `OTEL_RESOURCE_ATTRIBUTES`.
+    /// Builds the host's resource. The host's version, id and lattice override `OTEL_RESOURCE_ATTRIBUTES`.
     pub(crate) fn new(config: &TelemetryConfig, environment: Environment<'_>) -> Self {
         let given = environment.get("OTEL_RESOURCE_ATTRIBUTES");
         let pairs = given.iter().flat_map(Variable::pairs).flatten();

@@ -16,7 +16,7 @@ impl Item for SpanRecord {
     const PROCESSOR: &str = "BSP";
 
     fn bytes(&self) -> usize {
-        // Its texts are bounded.
+        // A fixed estimate is enough, because the strings in a span have bounded lengths.
         2_048
     }
 

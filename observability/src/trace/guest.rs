@@ -7,9 +7,10 @@ use super::Kind;
 use crate::metrics::Value;
 use crate::truncated;
 
-/// Bytes of one span's attributes, events and links: the ring has tens of thousands of spans.
+/// The size limit for one span's attributes, events and links. It is small because the ring holds tens of thousands of
+/// spans.
 const DETAILS_BYTES_MAX: usize = 2 << 10;
-/// What each of them takes beside its texts.
+/// The bytes that each attribute, event or link is charged in addition to its strings.
 const ITEM_BYTES: usize = 48;
 pub(super) const NAME_LEN_MAX: usize = 128;
 const VALUE_LEN_MAX: usize = 512;
@@ -44,7 +45,7 @@ pub(crate) struct GuestDetails {
 }
 
 impl GuestDetails {
-    /// As much as fits. Copied, as the guest's lists may have any capacity.
+    /// Copies as many details as fit. The lists are not moved, because the guest's vectors may have any capacity.
     pub(super) fn of(span: &GuestSpan) -> Self {
         let mut room = Room(DETAILS_BYTES_MAX);
         Self {
@@ -76,7 +77,7 @@ impl Room {
             .is_some()
     }
 
-    /// Without those that only the host may set.
+    /// Copies the attributes that fit, and skips `weft.*` attributes, which only the host may set.
     fn attributes(&mut self, all: &[(String, Value)]) -> Vec<(String, Value)> {
         all.iter()
             .filter(|(key, _)| !key.starts_with("weft."))

@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::fmt;
 
-/// Identifies an invocation. The first half is the same for all invocations of a request, the second is the id of its
-/// span. That of the request itself is also the id of its trace, unless the request came with one.
+/// Identifies an invocation. All invocations of a request share the first half, and the second half is the id of the
+/// invocation's span. The root invocation's id is also the trace id, unless the request arrived with a trace context.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InvocationId(pub u128);
 

@@ -1,5 +1,5 @@
-//! What is stored of a span: a record of fixed size, whose names are shared. Only spans that are sampled, failed or were
-//! slow allocate, for their details.
+//! The stored form of a span: a fixed-size record with shared names. Only sampled, failed or slow spans allocate memory
+//! for their details.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use crate::metrics::{Operation, Outcome, Value, method_name};
 pub enum Kind {
     /// An invocation for a caller that waits.
     Server,
-    /// A call or an operation, as its caller sees it.
+    /// The caller's side of a call or an operation.
     Client,
     /// A message that is published.
     Producer,
     /// An invocation for a message or a changed key.
     Consumer,
-    /// An invocation that the host makes by itself.
+    /// An invocation that the host itself initiates.
     Internal,
 }
 
@@ -36,17 +36,17 @@ impl Kind {
     }
 }
 
-/// What a span does.
+/// The name of a span, which identifies the work that the span covers.
 #[derive(Debug, Clone)]
 pub enum Name {
     /// An HTTP request with this method.
     Request(&'static str),
-    /// A function, as `interface/function`.
+    /// A function, in the form `interface/function`.
     Function(Arc<str>),
     Operation(Operation),
     /// An event of a trigger.
     Event(Arc<str>),
-    /// Whatever a guest calls a span of its own.
+    /// A name that a guest chose for its own span.
     Guest(Arc<str>),
 }
 
@@ -86,7 +86,7 @@ pub struct SpanRecord {
     pub outcome: Outcome,
     /// The status of the HTTP response; 0 if there is none.
     pub status: u16,
-    /// Whether a request or an event entered the lattice with it.
+    /// Whether this span is where a request or an event entered the lattice.
     pub is_entry: bool,
     pub is_sampled: bool,
     /// Whether it makes all hosts retain the spans of its request; `None` while it is neither slow nor an error.
@@ -118,7 +118,7 @@ impl SpanRecord {
         Some(self.details.as_ref()?.cause.as_str()).filter(|cause| !cause.is_empty())
     }
 
-    /// Its start by the wall clock, given one moment by both clocks.
+    /// Converts the start time to wall-clock time, given simultaneous readings of both clocks.
     pub fn started_at(&self, (monotonic, wall): (Instant, SystemTime)) -> SystemTime {
         wall.checked_sub(monotonic.saturating_duration_since(self.start))
             .unwrap_or(wall)

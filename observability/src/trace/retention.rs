@@ -1,7 +1,8 @@
 //! Retains the spans of requests that failed or were slow, and exports those that were not sampled.
 //!
-//! The host where a request entered decides. Each host then moves what it has of that request out of the ring of recent
-//! spans, several times, as calls that were cancelled end later than their caller.
+//! The host where a request entered decides whether to retain it. Each host then moves that request's spans from the
+//! ring of recent spans to the ring of retained spans. It repeats this several times, because cancelled calls end later
+//! than their caller.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -12,7 +13,7 @@ use tokio::sync::Notify;
 
 use super::{InvocationId, Tracer};
 
-/// Requests of an actor that are retained per second. In an outage they all look alike.
+/// The maximum number of requests retained per actor and second. In an outage, further failures would look alike.
 const PER_SECOND_MAX: u32 = 10;
 /// Actors share this many such budgets, by the hash of their name.
 const BUDGETS: usize = 32;
@@ -20,7 +21,7 @@ const BUDGETS: usize = 32;
 const SEARCH_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the spans of a request are searched for.
 const SEARCHES: u8 = 10;
-/// Requests that are searched for at once: those of a hundred hosts with several failing actors each.
+/// The maximum number of requests searched for at once. It suffices for 100 hosts with several failing actors each.
 const WANTED_MAX: usize = 16_384;
 
 #[derive(Default)]
@@ -33,7 +34,7 @@ pub(super) struct Retention {
 struct State {
     /// When the current second of each budget began, and what was used of it.
     budgets: [Option<(Instant, u32)>; BUDGETS],
-    /// Requests, and how often they are still searched for.
+    /// The requests to retain, each with its number of remaining searches.
     wanted: BTreeMap<InvocationId, u8>,
     /// Requests of this host that the others have not been notified of.
     unannounced: Vec<InvocationId>,
@@ -87,7 +88,7 @@ impl Tracer {
         }
     }
 
-    /// Retains the recent spans that are wanted. Returns whether any request was.
+    /// Moves the spans of wanted requests to the retained ring. Returns whether any request was wanted.
     pub(crate) fn search(self) -> bool {
         let Some(recorder) = self.0 else { return false };
         let mut roots = Vec::new();

@@ -17,7 +17,7 @@ use crate::{TraceContext, truncated};
 /// The longest cause and the longest text of an attribute, in bytes: guests and clients write them.
 const TEXT_LEN_MAX: usize = 512;
 
-/// What a request, a call or a message says about its sender.
+/// The trace context that arrived with a request, a call or a message.
 #[derive(Debug, Clone, Default)]
 pub struct Parent {
     /// Its W3C context.
@@ -32,7 +32,7 @@ impl From<Option<TraceContext>> for Parent {
     }
 }
 
-/// A running span. It is recorded when it is dropped; as cancelled, unless it was told how it ended.
+/// A running span, which is recorded when it is dropped. Its outcome is `Cancelled` unless [`Self::end`] set another.
 pub struct Span {
     at: Position,
     /// The context that the request came with, or that it got by being sampled.
@@ -77,7 +77,7 @@ impl Span {
             recording: None,
         };
         if let Some(recorder) = recorder.filter(|recorder| is_sampled || recorder.recent.is_used()) {
-            // The parent of an exported span has to be one that is exported too.
+            // An exported span must have a parent that is also exported.
             let parent_id = sender_id.filter(|_| !is_sampled).or(remote_id);
             let mut record = span.record(parent_id.unwrap_or_default(), kind, actor, name);
             // Nobody waits for a message's handler, so its failure is no failure of its publisher.
@@ -105,7 +105,7 @@ impl Span {
         span
     }
 
-    /// Puts it below a span of a guest.
+    /// Makes the guest's span `id` the parent of this span.
     pub fn set_parent(&self, id: u64) {
         if let Some((_, record)) = &self.recording {
             record.lock().parent_id = id;
@@ -189,7 +189,8 @@ impl Span {
         self.trace.as_ref().map(|trace| trace.trace_id)
     }
 
-    /// The W3C context for other systems. They don't get a span that is not sampled, so it passes on what it received.
+    /// The W3C context to send to other systems. An unsampled span is not exported, so it forwards the context that it
+    /// received.
     #[inline]
     pub fn context(&self) -> Option<TraceContext> {
         let mut context = TraceContext::clone(self.trace.as_ref()?);
@@ -216,7 +217,7 @@ impl Span {
         }
     }
 
-    /// Says why it failed. The first cause stays.
+    /// Records why the span failed. Only the first cause is kept.
     pub fn set_cause(&self, cause: &dyn fmt::Display) {
         let Some((_, record)) = &self.recording else {
             return;
@@ -227,7 +228,7 @@ impl Span {
         }
     }
 
-    /// Says how it ended. The first failure stays.
+    /// Records the outcome and the duration. A failure is never overwritten by a later outcome.
     pub fn end(&self, outcome: Outcome, now: Instant) -> Timing {
         self.update(now, |record| {
             if !record.outcome.is_failure() {
@@ -236,7 +237,8 @@ impl Span {
         })
     }
 
-    /// Says that the head of its HTTP response is there. What follows, such as a stream, does not make it slow.
+    /// Records that the HTTP response headers are ready. Time after this, such as streaming, does not make the span
+    /// slow.
     pub fn respond(&self, status: u16, now: Instant) -> Timing {
         self.update(now, |record| record.status = status)
     }
@@ -248,7 +250,7 @@ impl Span {
         };
         let mut record = record.lock();
         let is_slow = record.status == 0 && timing.duration >= recorder.slow;
-        // Zero means that it has not ended.
+        // Record at least 1 ns, because a duration of zero means that the span has not ended.
         record.duration = timing.duration.max(Duration::from_nanos(1));
         change(&mut record);
         if record.is_entry && record.retains.is_none() && (is_slow || record.is_error()) {

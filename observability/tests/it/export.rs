@@ -1,4 +1,4 @@
-//! Exports over OTLP, as a receiver sees them.
+//! Tests OTLP exports from the receiver's side.
 
 use std::time::{Duration, Instant};
 
@@ -211,7 +211,8 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
     }
 }
 
-/// A gRPC receiver accepts 4 MiB per message. If one is refused, all later ones are too, as they are as long.
+/// A gRPC receiver accepts 4 MiB per message. Metrics are cumulative, so if one export were too large, every later
+/// export would be too.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metrics_of_a_thousand_actors_are_sent_in_parts_that_a_receiver_takes() {
     let collector = TestCollector::start().await.unwrap();

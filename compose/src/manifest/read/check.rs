@@ -12,7 +12,7 @@ use crate::yaml::reader::Reader;
 use crate::yaml::value::Fields;
 
 impl Reader {
-    /// Checks that each provider is backed up to a blob store that lasts.
+    /// Checks that the target of each backup is a durable blob store that is suitable for backups.
     pub(super) fn check_backups(&mut self, providers: &BTreeMap<String, Provider>) {
         for backup in providers.values().filter_map(|provider| provider.backup.as_ref()) {
             let Some(target) = providers.get(backup.value.to.name()) else {

@@ -10,7 +10,7 @@ pub(crate) const METHODS: &[&str] = &["DELETE", "GET", "HEAD", "OPTIONS", "PATCH
 /// The longest path of a route, in bytes: a claim is a key of the control store.
 pub(crate) const PATH_LEN_MAX: usize = 512;
 
-/// The longest value of a header, in bytes, for the same reason.
+/// The longest value of a header, in bytes. It is limited because it becomes part of a key of the control store.
 pub(crate) const HEADER_LEN_MAX: usize = 256;
 
 /// The normal form of a path (RFC 3986, section 6.2.2): only characters that need an escape have one, in upper case.
@@ -55,7 +55,7 @@ fn is_pattern(segment: &str) -> bool {
     is_named || is_rest(segment) || segment.contains('*')
 }
 
-/// The path before the first pattern in a text, if there is one.
+/// The part of the path before its first unsupported pattern, or `None` if `text` contains no such pattern.
 pub(crate) fn before_patterns(text: &str) -> Option<String> {
     let at = text.split('/').position(is_pattern)?;
     let kept: Vec<_> = text
@@ -99,7 +99,7 @@ pub(crate) fn header_name(text: &str) -> Option<String> {
     ((1..=63).contains(&text.len()) && text.bytes().all(fits)).then(|| text.to_ascii_lowercase())
 }
 
-/// Whether a text can be the value of a header: visible ASCII characters, with spaces only inside.
+/// Whether `text` is a valid header value: visible ASCII characters, with spaces only inside.
 pub(crate) fn is_header_value(text: &str) -> bool {
     text.len() <= HEADER_LEN_MAX
         && text.trim() == text

@@ -144,7 +144,11 @@ function backup({ backup }) {
   return backup.last ? `${span(seconds() - backup.last)} ago` : "none yet";
 }
 
-/** Its `state` is only that on the host that answered. @param {Api["Provider"]} provider @param {Api["Condition"][]} conditions */
+/**
+ * The provider's health. Conditions are checked first, because `state` reflects only the host that answered.
+ * @param {Api["Provider"]} provider
+ * @param {Api["Condition"][]} conditions
+ */
 function health({ name, state }, conditions) {
   if (conditions.some((one) => one.subject === `provider ${name}`))
     return link({ view: "overview" }, badge("down", "bad"));

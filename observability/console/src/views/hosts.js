@@ -4,7 +4,7 @@ import { clock, count, size } from "../format.js";
 import { badge, FIGURES, figuresOf, heading, input, link, matches, section, table, windows } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
 
-/** Those that are there and those that are gone, by region. @param {Api["Hosts"]} listed */
+/** Groups both live and gone hosts by region. @param {Api["Hosts"]} listed */
 function byRegion({ hosts, gone = [] }) {
   const there = hosts.map((host) => {
     const [state] = [

@@ -17,7 +17,7 @@ use crate::attributes::WEFT_ACTOR;
 use crate::metrics::text::{Escaped, TextFormat};
 use crate::otlp::{Source, attributes, unix_nanos};
 
-/// What Prometheus appends to the names of histograms and counters.
+/// The suffixes that Prometheus appends to the names of histograms and counters.
 const RESERVED_ENDS: [&str; 4] = ["_bucket", "_count", "_created", "_sum"];
 
 /// The series of one actor at one moment.
@@ -38,7 +38,8 @@ pub(crate) fn write_text(out: &mut String, format: TextFormat, actors: &[GuestSe
                 Measurement::UpDownCounter(_) | Measurement::Gauge(_) => ("gauge", ""),
                 Measurement::Histogram { .. } => ("histogram", ""),
             };
-            // Strict parsers refuse the whole page if a name has two kinds, or is that of another family's lines.
+            // Strict parsers reject the whole page if a name has two kinds, or collides with the lines of another
+            // family.
             while RESERVED_ENDS.iter().any(|end| name.ends_with(end))
                 || *kinds.entry(name.clone()).or_insert(kind) != kind
             {
