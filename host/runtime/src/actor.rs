@@ -1,6 +1,7 @@
 //! Actors: components deployed under a name.
 //!
-//! Owns what a host stores for each actor that it serves. It must not know routes: [`crate::routes`] refers to actors.
+//! This module holds the host's data for each actor that it serves. It must not know routes, because [`crate::routes`]
+//! depends on it.
 
 use std::sync::{Arc, OnceLock};
 
@@ -28,9 +29,9 @@ pub struct Actor {
     pub(crate) idle: IdleInstances,
     /// The files that it can read.
     pub files: Option<Files>,
-    /// Its instances that take further requests while they serve some.
+    /// The actor's instances that serve several requests at once.
     pub(crate) shared: SharedInstances,
-    /// Its connections to the servers that it names itself.
+    /// The actor's connection pools for servers that the guest names by address.
     pub(crate) servers: Servers,
     /// The names of the spans of its calls, by import and function.
     call_names: OnceLock<Vec<Vec<Name>>>,
@@ -59,7 +60,7 @@ impl Actor {
         }
     }
 
-    /// The name of a call of a function that it imports from an actor.
+    /// The span name for calls of a function that this actor imports from another actor.
     pub(crate) fn call_name(&self, import: usize, function: usize) -> &Name {
         let names = self.call_names.get_or_init(|| {
             let imports = self.component.description.actor_imports.iter();
@@ -76,7 +77,7 @@ impl Actor {
         &names[import][function]
     }
 
-    /// Its instances: those that serve an invocation, and idle ones that are reused.
+    /// The number of instances that are serving an invocation or waiting to be reused.
     pub fn instances(&self) -> u64 {
         u64::from(self.admission.running()).saturating_sub(self.shared.instances_saved())
             + self.idle.reused_count() as u64

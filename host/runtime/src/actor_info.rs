@@ -8,20 +8,20 @@ use tokio::sync::Semaphore;
 use weft_compose::{ActorName, Limits};
 use weft_observability::ActorMetrics;
 
-/// Failed invocations of one actor that are logged per second. All of them are counted.
+/// The most failures of one actor that are logged per second. Metrics count every failure.
 const FAILURES_LOGGED_PER_S: u64 = 10;
-/// How many invocations of one actor may each log as much as one may (`logBytes`) in the same second. At the default
-/// that is a megabyte per second, thousands of lines; raise the limit to log more.
+/// An actor's log rate, as the number of full `logBytes` budgets per second. By default that is 1 MB per second, or
+/// thousands of lines. Raising `logBytes` raises the rate too.
 const FULL_LOGS_PER_S: u64 = 4;
-/// Requests that one actor may have in flight: half of the connections that the host's HTTP client has for all actors.
+/// The most outgoing requests that one actor can have in flight: half of the connections of the host's HTTP client.
 const OUTGOING_REQUESTS_MAX: usize = 512;
-/// How many short calls offset one that computed for long: an actor with fewer long calls than that is served on its
-/// connections' threads, except for the few calls after each long one.
+/// The number of short invocations that offset one long-running invocation. An actor with a lower ratio of long
+/// invocations runs on the threads of its connections, except for a few invocations after each long one.
 const LONG_CALL_SCORE: u8 = 8;
-/// After at most this many short calls, the actor is served on those threads again.
+/// After at most this many short invocations in a row, the actor runs on the threads of its connections again.
 const LONG_SCORE_MAX: u8 = 64;
 
-/// What all invocations of an actor share.
+/// The data that all invocations of an actor share.
 pub struct ActorInfo {
     /// Its name.
     pub name: ActorName,
@@ -33,7 +33,7 @@ pub struct ActorInfo {
     pub metrics: Arc<ActorMetrics>,
     /// Whether its next call is likely to compute for long.
     pub cpu_bound: CpuBound,
-    /// Permits for outgoing requests. A request that finds none is refused.
+    /// Permits for outgoing requests. A request is rejected if no permit is free.
     pub outgoing: Arc<Semaphore>,
     failure_log: Rate,
     guest_log: Rate,
@@ -56,7 +56,7 @@ impl ActorInfo {
         })
     }
 
-    /// Whether another failure may be logged: a client that makes an actor fail must not fill the log.
+    /// Whether another failure may be logged. The rate is limited so that a client cannot fill the log with failures.
     pub fn may_log_failure(&self) -> bool {
         self.failure_log.take(1, FAILURES_LOGGED_PER_S)
     }
@@ -66,7 +66,7 @@ impl ActorInfo {
         self.limits.log_bytes.saturating_mul(FULL_LOGS_PER_S)
     }
 
-    /// Whether a log line of `len` bytes may be logged: many invocations within their own limits must not fill the log.
+    /// Whether the actor's log rate allows a line of `len` bytes. The rate keeps many invocations from filling the log.
     pub(crate) fn may_log(&self, len: u64) -> bool {
         self.guest_log.take(len, self.log_bytes_per_s())
     }
@@ -87,7 +87,8 @@ impl CpuBound {
         self.0.load(Ordering::Relaxed) > 0
     }
 
-    /// Records whether a call computed for long. Concurrent updates may lose one, which only shifts the estimate.
+    /// Records whether an invocation computed for a long time. A race can lose an update, which only shifts the
+    /// estimate.
     pub fn record(&self, long: bool) {
         let score = self.0.load(Ordering::Relaxed);
         let score = if long {
@@ -102,12 +103,12 @@ impl CpuBound {
 /// Counts events or bytes within the current second.
 #[derive(Default)]
 pub(crate) struct Rate {
-    /// Seconds since the process started in the upper half, the count in the lower.
+    /// The upper 32 bits are the seconds since the process started. The lower 32 bits are the count.
     window: AtomicU64,
 }
 
 impl Rate {
-    /// Counts `cost` if the second's sum stays within `per_s`, of which at most 32 bits are used.
+    /// Adds `cost` to this second's count, unless the count would exceed `per_s`. At most 32 bits of `per_s` are used.
     pub(crate) fn take(&self, cost: u64, per_s: u64) -> bool {
         const COUNT: u64 = 0xffff_ffff;
         static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(Instant::now);

@@ -1,14 +1,14 @@
-//! Admission control: decides whether a call runs at once, waits or is shed.
+//! Admission control: decides whether an invocation runs at once, waits or is shed.
 //!
-//! Owns the slots: a limit on each actor's concurrent invocations, and two shares of the instance pool, one for root
-//! calls (calls from outside) and one for the nested calls that they make. Each app has slots reserved in both
-//! ([`PoolSlots`]), which a flood of calls to another app can't take. A call that finds no free slot waits in its actor's
-//! bounded queue, and is shed when the queue is full or the wait times out; [`queues`] decides which call is next. A slot
-//! is acquired for one call, never inside a loop that reads or accepts: one actor without free slots must not block the
-//! others.
+//! An invocation needs two slots: one within its actor's concurrency limit, and one in the instance pool. The pool is
+//! split into a share for root calls (calls from outside) and a share for the nested calls that they make. Each app has
+//! reserved slots in both shares ([`PoolSlots`]), which a flood of calls to another app cannot take. An invocation that
+//! finds no free slot waits in its actor's bounded queue, and is shed when the queue is full or the wait times out.
+//! [`queues`] decides which invocation is next. A slot is acquired for one invocation, never inside a loop that reads
+//! or accepts, because one actor without free slots must not block the others.
 //!
-//! If no call waits, acquiring a slot costs two atomic additions, to the actor's count and to the app's, and releasing
-//! it two more. Only an app that exceeds its reservation touches a count that all apps share.
+//! If nothing is waiting, acquiring a slot costs two atomic additions, to the actor's count and to the app's count.
+//! Releasing it costs two more. Only an app that exceeds its reservation touches a count that all apps share.
 
 mod queues;
 mod share;
@@ -51,7 +51,7 @@ pub struct Permit {
 /// The share of the pool that a slot belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Share {
-    /// For root calls. A nested call gets one only if the nested share has none and no root call waits for it.
+    /// The share for root calls. A nested call uses it only if the nested share is full and no root call is waiting.
     Root,
     /// For nested calls only.
     Nested,
@@ -91,8 +91,8 @@ impl Admission {
         })
     }
 
-    /// Acquires a slot, if one is free and no call waits for it. A root call takes it from the root share; a nested
-    /// call from the nested share or, if that has none, from the root share.
+    /// Acquires a slot if one is free and no other call is waiting for it. A root call uses the root share. A nested
+    /// call uses the nested share, or the root share if the nested share is full.
     pub fn try_admit(self: &Arc<Self>, is_root: bool) -> Option<Permit> {
         if self.waiting() > 0 || guests::are_full() || !self.running.take() {
             return None;
@@ -109,7 +109,7 @@ impl Admission {
             }),
             None => {
                 self.running.free();
-                // A call that arrived meanwhile may have queued because this one held the actor's slot.
+                // Another call may have queued in the meantime, because this call briefly held the actor's slot.
                 if self.waiting() > 0 {
                     self.slots
                         .serve(|queues, answers| queues.serve_actor(self, answers));
@@ -129,7 +129,7 @@ impl Admission {
         if let Some(permit) = self.try_admit(is_root) {
             return Ok(permit);
         }
-        // A waiting call would keep its request in memory.
+        // Do not queue while memory is short, because a waiting call keeps its request in memory.
         if guests::are_full() {
             return Err(ShedReason::MemoryFull);
         }
@@ -174,7 +174,7 @@ impl Admission {
         self.app.root.take(self.slots.root(), may_share)
     }
 
-    /// Acquires a slot of the nested share. No call waits for these, so one freed meanwhile needs no notification.
+    /// Acquires a slot of the nested share. Calls never wait for these slots, so freeing one needs no notification.
     fn take_nested(&self) -> bool {
         self.app.nested.take(self.slots.nested(), true) != Taken::No
     }
@@ -189,7 +189,8 @@ struct QueuedCall<'a> {
 }
 
 impl<'a> QueuedCall<'a> {
-    /// `None` if the queue is full. That is checked without a lock, since it is the path of most calls in a flood.
+    /// Joins the queue, or returns `None` if it is full. That check takes no lock, because most calls of a flood end
+    /// there.
     fn enter(admission: &'a Arc<Admission>, is_root: bool) -> Option<Self> {
         if admission.waiting() >= admission.queue_len {
             return None;
@@ -227,7 +228,7 @@ impl Drop for QueuedCall<'_> {
             ticket,
             ..
         } = *self;
-        // A slot that was sent meanwhile is dropped with the channel, and thereby released.
+        // If a slot was sent in the meantime, dropping the channel releases it.
         admission
             .slots
             .serve(|queues, _| queues.leave(admission, ticket, is_root));

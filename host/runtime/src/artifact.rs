@@ -1,15 +1,14 @@
-//! Components by their digest: on disk, described, and loaded.
+//! Stores components by digest, and manages which components are loaded.
 //!
-//! Owns the folder of artifacts, and which components are loaded. A deployed component is compiled and described once.
-//! Its machine code is mapped at its first call, and unloaded when it was idle for long or when too many are loaded.
-//! Actors with the same component share it. It must not know actors. See [`self::lazy`] for what a call
-//! waits for.
+//! A deployed component is compiled and described once. Its machine code is mapped at its first call (see
+//! [`self::lazy`]), and unloaded after a long idle time or when too many components are loaded. Actors with the same
+//! component share it. This module must not know actors.
 //!
-//! [`stored`] decides what stays on disk, [`exchange`] transfers components between hosts, [`files`] unpacks the
-//! files of actors.
+//! [`stored`] decides which artifacts stay on disk, [`exchange`] transfers components between hosts, and [`files`]
+//! unpacks the files of actors.
 //!
-//! Next to `<sha256>.wasm` there is `<sha256>.json`, its [`Description`], after a line with an authentication code that
-//! only this host can create: the types in it decide which links are made.
+//! Each `<sha256>.wasm` has its [`Description`] in `<sha256>.json`. That file begins with an authentication code that
+//! only this host can create, because the types in the description decide which links are accepted.
 
 mod exchange;
 pub mod files;
@@ -46,14 +45,14 @@ use crate::loader::{LoadedComponent, Loader};
 use crate::store::InstanceState;
 use crate::system::SystemFacts;
 
-/// Components that may be loaded at once, if the kernel allows it: each has four of the mappings that the pool leaves,
-/// and an open file.
+/// The most components that are loaded at once, if the kernel's limits allow it. Each component needs an open file and
+/// four of the memory mappings that the pool leaves free.
 const LOADED_MAX: usize = 1_024;
-/// Loaded components may use the limit on open files divided by this; connections need the most.
+/// Loaded components can use the open-file limit divided by this number. Connections need most of the rest.
 const OPEN_FILES_SHARE: u64 = 8;
-/// How often idle components are looked for, which is also the precision of the time of a last call.
+/// The longest interval between checks for idle components, which is also the precision of the time of last use.
 const TICK_MAX: Duration = Duration::from_secs(1);
-/// Digests beyond those in use that are remembered before the list is cleaned, which scans all of it.
+/// How many unused digests can accumulate before the list is cleaned, which requires a full scan.
 const SLOTS_SLACK: usize = 256;
 
 /// How long a caller waits for another host to send a component. The fetch continues after that, and the caller
@@ -65,24 +64,24 @@ pub type FetchFailure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Fetches components from other hosts.
 pub trait Fetch: Send + Sync + 'static {
-    /// Makes sure that the component is stored here. Dropping the future ends the wait and not the fetch.
+    /// Ensures that the component is stored on this host. Dropping the future stops the wait, but not the fetch.
     fn fetch(&self, digest: Digest) -> BoxFuture<'static, Result<(), FetchFailure>>;
 }
 
 /// How long components stay loaded.
 #[derive(Debug, Clone, Copy)]
 pub struct Residency {
-    /// A component that was not called for so long is unloaded.
+    /// A component is unloaded after it has not been called for this long.
     pub idle: Duration,
-    /// The most that are loaded at once; above it, the least recently called one is unloaded.
+    /// The most components that are loaded at once. Beyond that, the least recently called component is unloaded.
     pub loaded_max: usize,
 }
 
 impl Residency {
-    /// Ten minutes: for calls that are less frequent, the fraction of a millisecond that loading takes does not matter.
+    /// The default idle time. Loading takes less than a millisecond, which does not matter for rarer calls.
     pub const IDLE: Duration = Duration::from_secs(600);
 
-    /// As many as `facts` allow.
+    /// Allows as many loaded components as the system's limits in `facts` permit.
     pub fn of(facts: &SystemFacts, idle: Duration) -> Self {
         let files = facts.open_files.unwrap_or(u64::MAX) / OPEN_FILES_SHARE;
         Self {
@@ -104,14 +103,14 @@ pub struct Components {
     residency: Residency,
     metrics: HostMetrics,
     known: Mutex<Known>,
-    /// Those with machine code, which may include some that nothing deploys.
+    /// The components whose machine code is loaded. Some of them may no longer be deployed.
     loaded: Mutex<Vec<Weak<LazyComponent>>>,
     clock: Arc<AtomicU32>,
     /// Loads that calls have started.
     loads: TaskTracker,
     runtime: Handle,
     stop: CancellationToken,
-    /// Limit on the bytes of components that no record names.
+    /// The size limit, in bytes, for stored components that no record refers to.
     bytes_max: AtomicU64,
     /// Number of components on disk, and their bytes, for metrics.
     stored: [AtomicU64; 2],
@@ -127,7 +126,7 @@ struct Known {
     clean_at: usize,
 }
 
-/// A component, if it is in use; locked while it is created, so that it is created once.
+/// A component that may be in use. The lock is held during creation, so that the component is created only once.
 type Slot = tokio::sync::Mutex<Weak<LazyComponent>>;
 
 /// A component can't be stored or found.
@@ -161,7 +160,7 @@ pub enum ArtifactError {
         #[source]
         source: io::Error,
     },
-    /// It is not on this host, and no other has sent it.
+    /// The component is not on this host, and no other host has sent it.
     #[error(
         "the component {digest} is not on this host, and could not be fetched from another; `weft push` it again"
     )]
@@ -175,7 +174,7 @@ pub enum ArtifactError {
     /// It is still being fetched.
     #[error("the component {0} is still being fetched from another host")]
     Fetching(Digest),
-    /// It is named as the files of an actor, and is none.
+    /// The artifact is used as an actor's files, but is not a file artifact.
     #[error("{0} is not an artifact with files: make one with `weft push FOLDER`")]
     NoFiles(Digest),
     /// The component can't be run.
@@ -187,8 +186,8 @@ pub enum ArtifactError {
 }
 
 impl Components {
-    /// Components that are stored in `folder`, which is created if it does not exist; `key` is this host's. To be
-    /// called on the runtime that is to load them.
+    /// Opens the component store in `folder`, and creates the folder if necessary. `key` is this host's key. Call this
+    /// on the runtime that should load the components.
     ///
     /// # Errors
     /// If the folder can't be created.
@@ -231,7 +230,7 @@ impl Components {
 
     /// Uses `fetch` for components that are not here, from now on.
     pub fn set_fetch(&self, fetch: Arc<dyn Fetch>) {
-        // A host joins one lattice, so that this is called once.
+        // A host joins only one lattice, so this is called only once.
         let _ = self.fetch.set(fetch);
     }
 
@@ -250,8 +249,8 @@ impl Components {
         self.loader.replace(engine, linker);
     }
 
-    /// Unloads components of a replaced engine. One that is being loaded is only found later, so this must be called
-    /// again.
+    /// Unloads the components of a replaced engine. Call this repeatedly, because it misses components that are still
+    /// loading.
     pub(crate) fn release_outdated(&self) -> Vec<Arc<LoadedComponent>> {
         let engine = self.engine();
         let all = self.all_loaded().into_iter();
@@ -283,7 +282,7 @@ impl Components {
         self.loads.wait().await;
     }
 
-    /// Compiles a component unless that was done, and stores it. One that can't be run is not stored.
+    /// Compiles a component if necessary, and stores it. A component that cannot run is not stored.
     ///
     /// # Errors
     /// [`ArtifactError`].
@@ -310,7 +309,7 @@ impl Components {
         Ok(found)
     }
 
-    /// The component with this digest. If it has a description, this does not load it.
+    /// Returns the component with this digest. Loads it only if it has no stored description.
     ///
     /// # Errors
     /// [`ArtifactError`].
@@ -335,12 +334,12 @@ impl Components {
         self.all_loaded().len()
     }
 
-    /// The most that are loaded at once.
+    /// The most components that are loaded at once.
     pub fn loaded_max(&self) -> usize {
         self.residency.loaded_max
     }
 
-    /// The component in use, or one that has a description and is not in use yet.
+    /// Returns the component if it is in use, or else creates it from its stored description.
     fn find(&self, slot: &Weak<LazyComponent>, digest: Digest) -> Option<Arc<LazyComponent>> {
         slot.upgrade().or_else(|| {
             let description = self.described(digest)?;
@@ -412,7 +411,7 @@ impl Components {
         });
         match read.await {
             Ok(Ok(Ok(loaded))) => Ok(loaded),
-            // Its machine code is gone, or is another engine's.
+            // The machine code was evicted from the cache, or belongs to another engine.
             Ok(Ok(Err(Ok(bytes)))) => Ok(self.loader.load(&bytes).await?),
             Ok(Ok(Err(Err(error)))) => {
                 let bytes = self.fetched(component.digest, error).await?;
@@ -434,7 +433,7 @@ impl Components {
         }
         let mut all = self.all_loaded();
         while all.len() > self.residency.loaded_max {
-            // The list is in the order of loading, so that of equally idle ones the first is unloaded.
+            // The list is in load order, so a tie unloads the component that was loaded first.
             let coldest = (0..all.len())
                 .filter(|at| !Arc::ptr_eq(&all[*at], component))
                 .max_by_key(|at| (all[*at].idle_ticks(), std::cmp::Reverse(*at)));
@@ -451,8 +450,8 @@ impl Components {
         Some(evicted)
     }
 
-    /// Unloads all components; those that are called are loaded again. What the pool holds for a component's next
-    /// instances is released with the last reference to it and its last instance.
+    /// Unloads all components. Each is loaded again at its next call. The pool releases the memory that it keeps for a
+    /// component when the last reference to the component and its last instance are dropped.
     pub fn release(&self) -> Vec<Arc<LoadedComponent>> {
         let all = self.all_loaded();
         all.iter()
@@ -460,7 +459,7 @@ impl Components {
             .collect()
     }
 
-    /// The loaded components. Removes others from the list.
+    /// Returns the loaded components, and removes all other entries from the list.
     fn all_loaded(&self) -> Vec<Arc<LazyComponent>> {
         let mut all = self.loaded.lock();
         let mut loaded = Vec::with_capacity(all.len());
@@ -500,7 +499,7 @@ impl Components {
         }
     }
 
-    /// Fetches bytes that could not be read here, because of `why`, from another host.
+    /// Fetches a component from another host, after reading it locally failed with `why`.
     async fn fetched(&self, digest: Digest, why: ArtifactError) -> Result<ComponentBytes, ArtifactError> {
         let damaged = matches!(why, ArtifactError::Damaged { .. });
         let fetch = self.fetch.get().filter(|_| damaged || !self.has(digest));
@@ -525,7 +524,7 @@ impl Components {
         Ok(component)
     }
 
-    /// The stored description of a component, if this host wrote it and would write the same again.
+    /// Returns a component's stored description, if this host wrote it and it is still current.
     fn described(&self, digest: Digest) -> Option<Description> {
         let path = self.path(digest, "json");
         let text = fs::read_to_string(&path).ok()?;

@@ -1,7 +1,7 @@
-//! The interfaces that guests see.
+//! The host interfaces that guests import.
 //!
-//! Owns the linker: a component can only reach what the linker holds. Each module below adapts one interface of guests
-//! to the platform; none of them may decide on permissions.
+//! This module builds the linker, and a component can reach only the functions in the linker. Each submodule adapts one
+//! guest interface to the platform. No submodule may make decisions about permissions.
 
 pub mod blob_store;
 pub mod config;
@@ -55,7 +55,7 @@ pub fn linker(engine: &Engine) -> wasmtime::Result<Linker<InstanceState>> {
     Ok(linker)
 }
 
-/// The same with WASI 0.3.
+/// Like [`linker`], but also with the interfaces of WASI 0.3.
 pub(crate) fn async_linker(engine: &Engine) -> wasmtime::Result<Linker<InstanceState>> {
     let mut linker = linker(engine)?;
     wasmtime_wasi::p3::add_to_linker(&mut linker)?;
@@ -68,7 +68,8 @@ pub(crate) fn async_linker(engine: &Engine) -> wasmtime::Result<Linker<InstanceS
     Ok(linker)
 }
 
-/// Adds the rarer interfaces that a component imports, in its versions. Other components load no slower for them.
+/// Adds the less common interfaces that a component imports, in the imported versions. Adding them on demand keeps
+/// other components fast to load.
 pub(crate) fn add_imported(
     linker: &mut Linker<InstanceState>,
     component: &types::Component,
@@ -106,8 +107,9 @@ pub(crate) fn add_imported(
     Ok(())
 }
 
-/// Replaces `wasi:io` by one that uses the resource table directly. The library's creates the whole WASI context for
-/// that, including random seeds, for each request that writes a body: 3 % of the time of a plain one.
+/// Replaces `wasi:io` with an implementation that uses the resource table directly. wasmtime's implementation creates
+/// the whole WASI context, including random seeds, for each request that writes a body. That takes 3 % of the time of a
+/// simple request.
 fn io_without_context(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
     struct Table;
     impl HasData for Table {
@@ -125,8 +127,8 @@ fn io_without_context(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()
     Ok(())
 }
 
-/// `wasi:io/error` with texts for guests: the library's include this host's backtrace, if its environment enables one,
-/// and the messages of all lower layers.
+/// Implements `wasi:io/error` with messages that are safe for guests. wasmtime's messages include the messages of all
+/// lower layers, and the host's backtrace if the environment enables backtraces.
 struct Errors<'a>(&'a mut ResourceTable);
 
 impl io::error::Host for Errors<'_> {}

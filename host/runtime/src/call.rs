@@ -1,9 +1,9 @@
 //! Calls from one actor to another.
 //!
-//! Owns the host functions behind imports to which an actor is linked, and the step from the caller's instance into one
-//! of the callee, or to another host ([`remote`]). On this host, values are passed without serialization: in typed form
-//! if they are bytes and strings ([`typed`]), by reflection otherwise. It must not know where a link comes from; see
-//! [`crate::link`].
+//! This module defines the host functions behind imports that are linked to an actor. Each function runs the callee in
+//! an instance on this host, or forwards the call to another host ([`remote`]). On this host, values are passed without
+//! serialization: bytes and strings in typed form ([`typed`]), and other values by reflection. This module must not
+//! know where a link comes from (see [`crate::link`]).
 
 pub mod command;
 mod observed;
@@ -251,7 +251,7 @@ pub(crate) fn add_to_linker(
 struct ReflectedImport {
     at: ImportedFunction,
     signature: Arc<LazySignature>,
-    /// What answers without a link.
+    /// Answers the call if the import is not linked.
     fallback: Option<spin::Fallback>,
 }
 
@@ -278,7 +278,7 @@ impl ReflectedImport {
     }
 }
 
-/// One call as the calling guest sees it. A failure traps the guest, since the imported interface can't return it.
+/// Makes a call on behalf of a guest. A failure traps the guest, because the imported interface cannot return it.
 async fn call<S: SerializableStep>(
     caller: Arc<Call>,
     at: ImportedFunction,
@@ -340,7 +340,7 @@ async fn resolve_and_run<'a, S: SerializableStep>(
                 &observed.span,
                 step,
             );
-            // Boxed, so that the future of a call on this host is no larger for it.
+            // Boxing keeps the future of a local call small.
             let called = without_cpu_charge(caller, Box::pin(called)).await;
             called.map(|(output, ring)| {
                 observed.path = ring;
@@ -359,7 +359,8 @@ async fn resolve_and_run<'a, S: SerializableStep>(
     ran
 }
 
-/// The target of a call. One that enters another app during its rollout may go to the new revision, and is counted then.
+/// Chooses the target of a call. A call into another app that is being rolled out may go to the new revision, and then
+/// counts toward that revision's statistics.
 fn choose_revision(
     caller: &Call,
     at: ImportedFunction,
@@ -412,7 +413,8 @@ async fn without_cpu_charge<T>(caller: &Call, mut called: Pin<Box<impl Future<Ou
     .await
 }
 
-/// Runs a call until it ends or its deadline passes. Whoever runs the caller enforces the caller's deadline.
+/// Runs a nested call until it ends or its deadline passes. No timer is set for a deadline that the call shares with
+/// its caller, because the code that runs the caller enforces that deadline.
 async fn within_deadline<S: Step>(
     caller: &Call,
     call: Arc<Call>,
@@ -480,7 +482,7 @@ pub async fn run<S: Step>(call: Arc<Call>, function: usize, step: S) -> Result<S
     record.finish(result)
 }
 
-/// Makes an instance of the actor of `call`, and drops it. This is neither logged nor counted as an invocation.
+/// Instantiates the actor of `call` and drops the instance. This is not logged or counted as an invocation.
 ///
 /// # Errors
 /// [`CallError`]
@@ -522,7 +524,7 @@ async fn instantiate_and_step<S: Step>(
     Ok(result)
 }
 
-/// Captures the name of a function, and its arguments by their names.
+/// Captures the name of a function and its named arguments.
 #[cold]
 fn capture_call(
     capture: &Capture,

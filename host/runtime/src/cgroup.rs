@@ -1,7 +1,6 @@
-//! Reads the memory limits of this process's cgroups: its own, and each above it.
+//! Reads the memory limits of this process's cgroup and of its ancestors.
 //!
-//! Owns finding and reading them, for both versions. The mounted hierarchy may begin at the process's own, as in a
-//! container.
+//! Both cgroup v1 and v2 are supported. In a container, the mounted hierarchy may begin at the process's own cgroup.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,7 +28,7 @@ const V2: Files = Files {
 pub(crate) struct MemoryBound {
     /// Bytes that they may use.
     pub limit: u64,
-    /// Bytes that they use, without what the kernel can reclaim.
+    /// The bytes that the cgroup's processes use, excluding memory that the kernel can reclaim.
     pub used: u64,
 }
 
@@ -47,7 +46,7 @@ impl Cgroups {
     }
 
     fn find(mounts: &str, own: &str) -> Self {
-        // Version 1 has a line for each controller; the single line of version 2 may be there too.
+        // cgroup v1 has a line for each controller. The file may also contain the single line of v2.
         let of_v1 = own.lines().find_map(|line| {
             let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
             controllers
@@ -110,14 +109,14 @@ impl Cgroups {
         self.folders.iter().filter_map(of).collect()
     }
 
-    /// Whether one of them allows no swap.
+    /// Whether any of the cgroups forbids swap.
     pub(crate) fn forbid_swap(&self) -> bool {
         let mut folders = self.folders.iter();
         folders.any(|folder| read_number(&folder.join("memory.swap.max")) == Some(0))
     }
 }
 
-/// `None` also if the file says that there is no limit.
+/// Reads a number from a file. Returns `None` if that fails, or if the file says that there is no limit.
 fn read_number(path: &Path) -> Option<u64> {
     fs::read_to_string(path).ok()?.trim().parse().ok()
 }

@@ -1,8 +1,11 @@
-//! Components as files: reads, checks, describes and compiles them, without running them.
+//! Reads, checks, describes and compiles component files, without running them.
 //!
-//! It must not know actors or HTTP routes. See [`aot`] for the cache of machine code, [`compile`] for the child process
-//! that generates it, [`shared`] for what hosts of one user share, [`description`] for what is known of a component that
-//! is not loaded, [`inspect`] for what `weft inspect` shows, and [`rewrite`] for what is changed before it is compiled.
+//! - [`aot`] caches machine code, and [`shared`] shares it between the hosts of one user.
+//! - [`compile`] generates machine code in a child process, after [`rewrite`] has made the component restorable.
+//! - [`description`] stores the imports and exports of a component that is not loaded.
+//! - [`inspect`] produces the output of `weft inspect`.
+//!
+//! This module must not know actors or HTTP routes.
 
 pub(crate) mod abi;
 pub mod aot;
@@ -25,10 +28,10 @@ use self::inspect::Unlinked;
 use crate::digest::Digest;
 use crate::engine::EngineError;
 
-/// Components above this size are refused: they would take minutes to compile (0.6 to 1.2 s per MB).
+/// Larger components are rejected, because they would take minutes to compile (0.6 to 1.2 s per MB).
 pub const COMPONENT_LEN_MAX: u64 = 256 << 20;
 
-/// Why a component can't run here. Every text names the file and what to do.
+/// Why a component cannot run on this host. Each message names the file and a remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum ComponentError {
     /// The file can't be read.
@@ -53,7 +56,7 @@ pub enum ComponentError {
     NotWasm {
         /// The file.
         path: PathBuf,
-        /// What it starts with.
+        /// The first bytes of the file.
         found: String,
     },
     /// A core module instead of a component.
@@ -67,7 +70,7 @@ pub enum ComponentError {
     Invalid {
         /// The file.
         path: PathBuf,
-        /// What the validator says.
+        /// The validator's message.
         reason: String,
         /// The position in the file.
         offset: usize,
@@ -77,10 +80,10 @@ pub enum ComponentError {
     Feature {
         /// The file.
         path: PathBuf,
-        /// What the validator says.
+        /// The validator's message.
         reason: String,
     },
-    /// It has imports that nothing here provides.
+    /// The component has imports that this host does not provide.
     #[error("{} imports what nothing here provides: {}; `weft inspect` lists all that it needs", path.display(), unlinked_list(.imports))]
     Unlinked {
         /// The file.
@@ -97,7 +100,7 @@ pub enum ComponentError {
         #[source]
         source: AotError,
     },
-    /// wasmtime refuses it, for example because it needs more tables than a slot has.
+    /// wasmtime rejects the component, for example because it needs more tables than a slot has.
     #[error("{} can't be run here", path.display())]
     Refused {
         /// The file.
@@ -118,7 +121,8 @@ pub enum ComponentError {
 }
 
 impl ComponentError {
-    /// Whether the machine is at fault and not the component: it did not grant what is needed to compile it.
+    /// Whether the machine caused the error, by not granting the resources to compile, and the component is not at
+    /// fault.
     pub fn is_the_machines(&self) -> bool {
         let Self::Aot { source, .. } = self else {
             return matches!(self, Self::Engine(_));

@@ -31,7 +31,7 @@ impl Digest {
     }
 }
 
-/// A text is not a digest.
+/// A string is not a valid digest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a digest: expected sha256: and 64 lower-case hexadecimal digits")]
 pub struct DigestError(String);

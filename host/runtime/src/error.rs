@@ -22,7 +22,7 @@ pub struct CallError {
 /// The typed errors of the data plane (docs/errors.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// Shed: no slot was free, or none in time.
+    /// The invocation was shed, because no slot became free in time.
     Overloaded(ShedReason),
     /// Not answered within its deadline.
     Deadline,
@@ -34,7 +34,7 @@ pub enum ErrorKind {
     MemoryExhausted,
     /// The guest returned without an answer, or answered with an error of its own.
     RefusedByGuest,
-    /// The actor, or one that it called, can't be run now.
+    /// The actor, or an actor that it called, cannot run now.
     Unavailable,
     /// Nothing is linked to the called import.
     NotFound,
@@ -109,7 +109,7 @@ impl CallError {
         }
     }
 
-    /// The error kind that this failure causes in the call that made this one. That call has started, even if this one
+    /// The error kind that this failure causes in the calling invocation. The caller has started, even if the callee
     /// was shed.
     pub(crate) fn for_caller(&self) -> ErrorKind {
         match self.kind {

@@ -57,7 +57,7 @@ pub fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync_folder(path)
 }
 
-/// Renames a file or folder, to its name with `.before` at the end, and a number if that is taken. Returns the new path.
+/// Renames a file or folder by appending `.before`, and a number if that name is taken. Returns the new path.
 ///
 /// # Errors
 /// If it can't be renamed.
@@ -98,7 +98,7 @@ pub(crate) fn rename_log(from: &Path, to: &Path) -> io::Result<()> {
     sync_folder(to)
 }
 
-/// Syncs the folder of `path`, so that a file renamed to `path` is still there after a loss of power.
+/// Syncs the parent folder of `path`, so that a rename to `path` survives a power loss.
 ///
 /// # Errors
 /// If the folder can't be opened or synced.

@@ -1,7 +1,7 @@
-//! Describes the groups of hosts that run the same actors, and how to reach them.
+//! Groups of hosts that run the same actors, and how to reach them.
 //!
-//! Owns the list of hosts behind an actor on other hosts. All actors with the same placement share one group, which is
-//! updated when hosts join or leave, so that neither costs more with more actors.
+//! All remote actors with the same placement share one group, which is updated when a host joins or leaves. The cost of
+//! such an update therefore does not grow with the number of actors.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
@@ -54,7 +54,7 @@ impl RemoteActor {
         })
     }
 
-    /// Its limits, for what must be bounded before it is called.
+    /// The actor's limits, which the caller applies before it sends a call.
     pub fn limits(&self) -> &Limits {
         &self.info.limits
     }
@@ -89,20 +89,21 @@ pub struct RemoteHost {
     pub address: Address,
     /// Its locality.
     pub place: Locality,
-    /// Whether it has the control store.
+    /// Whether the host is a controller.
     pub controller: bool,
-    /// Whether it has applied what is deployed: before that it runs no actor.
+    /// Whether the host has applied the deployed state. Until then, it runs no actors.
     pub serves: bool,
 }
 
 impl HostGroup {
-    /// How to reach the hosts, if there is one.
+    /// Returns the client for the group's hosts, or `None` if the group has no reachable host.
     pub fn reach(&self) -> Option<Arc<GroupClient>> {
         self.reach.load_full()
     }
 
-    /// Whether `own`, of all hosts of the group, is responsible for the task `key`, which only one of them must do. All
-    /// that see the same hosts select the same one, and a host that joins or leaves moves only its own share of keys.
+    /// Whether the host `own` is responsible for the task `key`, which exactly one host of the group must run. Hosts
+    /// that see the same members make the same choice, and a host that joins or leaves moves only its own share of the
+    /// keys.
     pub fn is_responsible_for(&self, own: &HostName, key: &str) -> bool {
         let weight = |host: &str| Sha256::digest(format!("{host} {key}"));
         let mine = weight(own.as_str());
@@ -117,8 +118,8 @@ impl HostGroup {
             .store(view.as_ref().and_then(|view| self.reach_in(view)));
     }
 
-    /// The other hosts that belong to the group: those that serve, or all if none says that it does. What hosts report
-    /// may be a second old, and a call waits for a host that is about to serve.
+    /// The other hosts of the group that are serving, or all of them if none reports that it is. Reports can be a
+    /// second old, and a call waits for a host that is about to serve.
     fn in_view<'v>(&'v self, view: &'v View) -> impl Iterator<Item = &'v RemoteHost> {
         let own = view.neighbours.iter().filter(|neighbour| {
             let is_named =
@@ -133,7 +134,7 @@ impl HostGroup {
         let candidates = self.in_view(view).map(|neighbour| Candidate {
             address: neighbour.address.clone(),
             place: neighbour.place.clone(),
-            // Each host runs all revisions, and a call names the one that it needs.
+            // Each host runs all revisions, and each call names the revision that it needs.
             revision: 0,
         });
         let candidates: Vec<_> = candidates.collect();
@@ -148,13 +149,13 @@ impl HostGroup {
     }
 }
 
-/// What is known of the other hosts.
+/// This host's view of the other hosts.
 pub struct View {
     /// The client that calls them.
     pub client: Client,
     /// Streams for bodies that don't fit into a call.
     pub streams: Streams,
-    /// The hosts that are not gone, without this one.
+    /// The other live hosts.
     pub neighbours: Vec<RemoteHost>,
 }
 

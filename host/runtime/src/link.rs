@@ -1,8 +1,8 @@
-//! Links: what the imports of an actor resolve to.
+//! Links: the targets that an actor's imports resolve to.
 //!
-//! Owns the link table of an actor within one snapshot ([`crate::state`]), and how it is built from records. A table
-//! never changes: a changed link leads to another table in another snapshot. See [`check`] for how types are compared,
-//! `selected` for links that are selected by name.
+//! Each actor has one link table in each snapshot ([`crate::state`]), which is built from link records. A table is
+//! immutable: changing a link creates a new table in a new snapshot. See [`check`] for how types are compared, and
+//! `selected` for links that a guest selects by name.
 
 pub mod check;
 mod http;
@@ -30,15 +30,15 @@ use crate::quota::{Quota, Quotas};
 /// The prefix of configuration keys by which an actor reads its own links.
 const LINK_KEYS: &str = "weft.link.";
 
-/// Characters of an unknown link's name that an error repeats: the maximum length of a valid one.
+/// How many characters of an unknown link name an error repeats. This is the maximum length of a valid name.
 const NAME_SHOWN_LEN_MAX: usize = 63;
 
-/// What the imports of one actor resolve to.
+/// The targets of one actor's imports.
 #[derive(Default)]
 pub struct LinkTable {
-    /// Through the links that an invocation starts with.
+    /// The links that an invocation starts with.
     default: Links,
-    /// Through links with other names.
+    /// The links that a guest can select by name.
     named: Vec<Named>,
     /// Whether key-value stores are opened as in Spin: by the names of links.
     pub(crate) has_labels: bool,
@@ -46,13 +46,13 @@ pub struct LinkTable {
     pub secrets: BTreeMap<String, Result<Secret, String>>,
     /// Environment variables, which may contain secrets.
     pub env: Vec<(String, Secret)>,
-    /// Arguments, from the actor's name on.
+    /// The command-line arguments, starting with the actor's name.
     pub args: Vec<String>,
     /// Configuration, sorted by key: the actor's own, and one entry for each link with its target.
     pub config: Arc<[(String, String)]>,
 }
 
-/// What imports resolve to through the links of one name.
+/// The targets of imports under one link name.
 #[derive(Default)]
 pub struct Links {
     /// Interfaces of other actors, by the component's own numbering of its actor imports.
@@ -67,11 +67,11 @@ pub struct Links {
     pub messaging: Option<MessagingLink>,
     /// Outgoing requests and connections, which are denied without a link.
     pub http: Option<HttpLink>,
-    /// Links to another app that does not allow calls from this one.
+    /// Links to another app that does not allow calls from this app.
     denied: Vec<InterfacePattern>,
 }
 
-/// The links of a name other than the default one.
+/// The links that share a name other than the default name.
 struct Named {
     name: String,
     /// The interfaces that they are for.
@@ -110,27 +110,27 @@ impl Linked {
     }
 }
 
-/// A key-value store, as far as one actor may access it.
+/// A key-value store, and the part of it that one actor can access.
 pub struct KeyValueLink {
     /// Keeps the backend open.
     pub provider: Arc<Provider>,
     /// The store.
     pub store: Arc<dyn KeyValue>,
-    /// The namespace and app whose keys it sees; `None` for those that all apps share.
+    /// The namespace and app whose keys the actor sees, or `None` for the keys that all apps share.
     pub scope: Option<(String, String)>,
-    /// The bucket that it always gets, whatever it opens.
+    /// The bucket that the actor always gets, regardless of the name that it opens.
     pub bucket: Option<String>,
 }
 
-/// A blob store, as far as one actor may access it.
+/// A blob store, and the part of it that one actor can access.
 pub struct BlobStoreLink {
     /// Keeps the backend open.
     pub provider: Arc<Provider>,
     /// The store.
     pub store: Arc<dyn BlobStore>,
-    /// The namespace and app whose containers it sees; `None` for those that all apps share.
+    /// The namespace and app whose containers the actor sees, or `None` for the containers that all apps share.
     pub scope: Option<(String, String)>,
-    /// The container that it always gets, whatever it opens.
+    /// The container that the actor always gets, regardless of the name that it opens.
     pub container: Option<String>,
 }
 
@@ -142,7 +142,7 @@ pub struct SqlLink {
     pub database: Arc<dyn Sql>,
 }
 
-/// A message broker, as far as one actor may access it.
+/// A message broker, and the subjects that one actor can access.
 pub struct MessagingLink {
     /// Keeps the backend open.
     pub provider: Arc<Provider>,
@@ -154,7 +154,7 @@ pub struct MessagingLink {
     pub quota: Option<Arc<Quota>>,
 }
 
-/// What links may refer to.
+/// The possible targets of links.
 pub struct Targets<'a> {
     /// The client for outgoing requests.
     pub http: &'a HttpClient,
@@ -195,8 +195,7 @@ impl LinkTable {
         self.named.iter().any(|named| named.links.key_value.is_some())
     }
 
-    /// Records links to apps that don't allow calls from this one. They can be selected, but calls through them are
-    /// denied.
+    /// Records links to apps that do not allow calls from this app. A guest can select them, but its calls are denied.
     pub fn deny(&mut self, denied: &[&LinkRecord]) {
         for link in denied {
             let (name, interface) = (link.interface.name(), &link.interface.interface);
@@ -220,10 +219,10 @@ impl LinkTable {
         }
     }
 
-    /// The name whose links `interface` uses from now on.
+    /// Looks up the link name that a guest selects for `interface`.
     ///
     /// # Errors
-    /// If no link of that name is for the interface; one sentence for the guest.
+    /// A one-sentence message for the guest, if no link with that name covers the interface.
     fn select(&self, name: &str, interface: &InterfacePattern) -> Result<NameIndex, String> {
         // An invocation can return to the links that it started with.
         if name == DEFAULT_LINK {
@@ -238,7 +237,7 @@ impl LinkTable {
         index.map(NameIndex).ok_or_else(|| {
             let known = self.named.iter().filter(takes).map(|named| named.name.as_str());
             let known: Vec<_> = [DEFAULT_LINK].into_iter().chain(known).collect();
-            // A guest may give any text for a name.
+            // A guest can pass any string as the name.
             let name: String = name
                 .chars()
                 .take(NAME_SHOWN_LEN_MAX)
@@ -251,8 +250,8 @@ impl LinkTable {
         })
     }
 
-    /// Resolves the imports of `component` by `links`, which are all links of the actor. If a link can't be resolved,
-    /// calls through it fail, and the fault is returned as one sentence.
+    /// Resolves the imports of `component` with `links`, which are all of the actor's links. For each link that cannot
+    /// be resolved, a one-sentence error is returned, and calls through that link fail.
     pub fn resolve(
         actor: &ActorName,
         component: &Description,
@@ -311,19 +310,19 @@ impl LinkTable {
 }
 
 impl Links {
-    /// Whether the link of an import leads to another app that does not allow calls from this one.
+    /// Whether an import is linked to another app that does not allow calls from this app.
     pub fn is_denied(&self, import: &str) -> bool {
         self.denied.iter().any(|link| link.matches(import))
     }
 
-    /// The same for the link of a capability.
+    /// Whether a capability is linked to another app that does not allow calls from this app.
     pub fn denies(&self, capability: Capability) -> bool {
         self.denied
             .iter()
             .any(|link| need(link) == Need::Provider(capability))
     }
 
-    /// The function that an imported one resolves to.
+    /// The target of an imported function.
     pub fn function(&self, import: usize, function: usize) -> Option<Linked> {
         Some(match self.actors.get(import)?.as_ref()? {
             ActorLink::Local { target, functions } => Linked::Local(*target, *functions.get(function)?),
@@ -369,7 +368,7 @@ impl Links {
                 None
             }));
         }
-        // Conflicting links are refused in a manifest, but may exist for a while if links are changed one by one.
+        // A manifest cannot contain conflicting links, but they can exist briefly while links are changed one by one.
         let mut before: Vec<&LinkRecord> = Vec::new();
         let (mut of_handler, mut of_others) = (&[][..], Vec::new());
         for link in of_name(links, name) {
@@ -391,7 +390,8 @@ impl Links {
                 },
                 LinkTarget::Http { allow } => {
                     let interface = &link.interface.interface;
-                    // Of links that match `outgoing-handler`, the last one counts. All others add to it.
+                    // If several links match `outgoing-handler`, the last link wins. Links of other interfaces add
+                    // destinations.
                     match interface.package() == "wasi:http" && interface.interface() != Some("client") {
                         true => of_handler = allow,
                         false => of_others.extend_from_slice(allow),
@@ -463,7 +463,7 @@ pub fn scope_of(actor: &ActorName, shared: bool) -> Scope {
     }
 }
 
-/// The target of an import by the links of one name: that of the most specific link that matches.
+/// Returns the target of the most specific link that is named `name` and matches `import`.
 pub fn linked<'a>(links: &'a [LinkRecord], name: &str, import: &str) -> Option<&'a LinkTarget> {
     let links = of_name(links, name);
     best(

@@ -26,15 +26,15 @@ use crate::{bindings, call};
 pub struct LoadedComponent {
     /// The digest of its bytes.
     pub digest: Digest,
-    /// Differs between loads, also of the same bytes.
+    /// An ID that is unique to this load, even if the same bytes are loaded again.
     pub(crate) id: u64,
     /// How its instances are restored, if they can be.
     pub(crate) restorable: Option<Arc<Restorable>>,
     /// The component with its imports resolved.
     pub pre: InstancePre<InstanceState>,
-    /// Its `wasi:http/incoming-handler`, the export looked up once, if it has one.
+    /// The pre-resolved export `wasi:http/incoming-handler`, if the component has it.
     pub http: Option<ProxyIndices>,
-    /// The function of its `wasi:http/handler`, which is preferred.
+    /// The function of the export `wasi:http/handler`, which takes precedence over `http`.
     pub service: Option<ComponentExportIndex>,
     /// Which engine runs it.
     pub abi: Abi,
@@ -100,7 +100,7 @@ pub struct Loader {
     slots: Option<PoolSlots>,
 }
 
-/// What components are loaded into.
+/// An engine and its linker, into which components are loaded.
 struct Target {
     engine: Arc<Engine>,
     linker: Linker<InstanceState>,
@@ -133,7 +133,7 @@ impl Loader {
         }
     }
 
-    /// Has `slots` reduced if the second engine takes mappings that they need.
+    /// Makes the loader shrink `slots` when the second engine takes memory mappings that those slots would need.
     pub fn with_slots(self, slots: PoolSlots) -> Self {
         Self {
             slots: Some(slots),
@@ -141,7 +141,7 @@ impl Loader {
         }
     }
 
-    /// What components of `abi` are loaded into. Creating the second engine takes some milliseconds.
+    /// Returns the engine and linker for components of `abi`. Creating the second engine takes a few milliseconds.
     fn target(&self, abi: Abi) -> Result<Arc<Target>, ComponentError> {
         let first = self.target.load_full();
         if abi == Abi::Sync {
@@ -190,7 +190,7 @@ impl Loader {
         let started = std::time::Instant::now();
         let abi = Abi::of(&component.bytes);
         if abi == Abi::Async {
-            // An invalid component must not cost the host a second engine.
+            // Validate first, so that an invalid component does not make the host create the second engine.
             component.validate()?;
         }
         let target = self.target(abi)?;

@@ -1,6 +1,7 @@
-//! Samples the stacks of an actor's guests at epoch ticks, while an operator asks for it.
+//! Samples the stacks of an actor's guests at epoch ticks, while an operator is profiling the actor.
 //!
-//! Owns the counts. Without a profiler, a guest pays one atomic load per tick. Must not know other hosts, or how stacks are shown.
+//! Without a profiler, a guest pays one atomic load per tick. This module only counts samples. It must not know other
+//! hosts, or how stacks are displayed.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,13 +13,13 @@ use parking_lot::Mutex;
 use wasmtime::{FrameInfo, WasmBacktrace};
 use weft_compose::ActorName;
 
-/// Profilers on a host at once.
+/// The most profilers that run on a host at once.
 pub const PROFILERS_MAX: usize = 4;
 /// The innermost frames of a stack that are captured.
 pub(crate) const FRAMES_MAX: usize = 128;
 /// Bytes of a function's name, which the guest chooses.
 const NAME_LEN_MAX: usize = 512;
-/// Bytes of the different stacks of one profiler. Further ones are counted together.
+/// The size limit of one profiler's distinct stacks, in bytes. Further stacks are counted under one entry.
 const STACKS_LEN_MAX: usize = 4 << 20;
 
 static RUNNING: Mutex<Vec<Arc<Samples>>> = Mutex::new(Vec::new());
@@ -78,7 +79,7 @@ pub(crate) fn sample(
     if !IS_RUNNING.load(Relaxed) {
         return;
     }
-    // A guest also notices ticks that passed while it waited, which is no processor time.
+    // Skip ticks that passed while the guest was waiting, because it used no processor time then.
     if !LAST_TICK.lock().is_some_and(runs_since) {
         return;
     }

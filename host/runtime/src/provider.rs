@@ -1,8 +1,8 @@
 //! Providers: named, configured backends that are open on this host.
 //!
-//! Opens a backend from its record, and closes it when no snapshot links to it any more. Each has health checks
-//! ([`health`]), and one that stores data can be migrated to another backend ([`gate`]). Must not know which actors are
-//! linked to it.
+//! This module opens a backend from its record, and closes it when no snapshot links to it any more. Every provider has
+//! health checks ([`health`]). A provider that stores data can be migrated to another backend ([`gate`]). This module
+//! must not know which actors are linked to a provider.
 
 pub mod blob_store;
 pub mod files;
@@ -47,15 +47,16 @@ pub const MEMORY: &str = "memory";
 /// The interval of a server's health checks, which successful calls make unnecessary. Even with hundreds of providers
 /// on each of many hosts, that is little load compared to the calls.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(15);
-/// The same for providers that are reached over the lattice, whose membership detects failed hosts.
+/// The interval of health checks for providers that are reached over the lattice. It is longer because the lattice's
+/// membership already detects failed hosts.
 const REMOTE_HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The bucket or container that health checks read. It is always empty.
 const HEALTH_CHECK_BUCKET: &str = "weft-health";
 
-/// The values of the secrets that a configuration refers to, by source. If they are equal, no new connection is needed.
+/// The values of the secrets that a configuration refers to, by source. Unchanged values need no new connection.
 pub type SecretValues = BTreeMap<SecretSource, Secret>;
 
-/// Every user of another host's provider holds one.
+/// A token that every user of another host's provider holds.
 #[derive(Debug)]
 pub struct RemoteUse;
 
@@ -65,11 +66,11 @@ pub struct Provider {
     pub name: ProviderName,
     /// The revision of its record.
     pub revision: u64,
-    /// What it serves.
+    /// The open backend.
     pub backend: Backend,
     /// The values of the secrets in its configuration.
     pub secrets: SecretValues,
-    /// Serves it to other hosts, if it is on this host and they may use it. It stays valid for them after a migration.
+    /// Serves the provider to other hosts, if it is on this host and they may use it. Stays valid after a migration.
     pub provided: Option<Provided>,
     /// Its health, and control of its writes.
     pub guard: Guard,
@@ -83,16 +84,16 @@ pub struct Provider {
 /// Health and write control of a backend. Clones share both.
 #[derive(Clone)]
 pub struct Guard {
-    /// Whether it answers.
+    /// Whether the backend responds.
     pub health: Arc<Health>,
     /// Pauses and tracks writes, if the backend can be migrated.
     pub gate: Option<Gate>,
-    /// The backend, if it is one of messaging.
+    /// The backend, if it is a message broker.
     pub broker: Option<Arc<dyn Messaging>>,
 }
 
 impl Guard {
-    /// How full the backend says that it is.
+    /// The usage that the backend reports.
     pub async fn usage(&self) -> Option<Usage> {
         match &self.gate {
             _ if self.health.is_open() => None,
@@ -195,7 +196,8 @@ impl Gate {
         }
     }
 
-    /// Replaces its backend with that of `other`, and returns the old one. `None` if their capabilities differ.
+    /// Replaces the backend with the backend of `other`, and returns the old backend. Returns `None` if their
+    /// capabilities differ.
     fn replace_backend(&self, other: &Self) -> Option<Backend> {
         match (self, other) {
             (Self::KeyValue(gate), Self::KeyValue(other)) => {
@@ -265,7 +267,7 @@ pub enum Backend {
     Messaging(Arc<dyn Messaging>),
 }
 
-/// A provider can't be opened. The text names the provider and the remedy.
+/// A provider cannot be opened. The message names the provider and the remedy.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to open the provider {name} ({backend})")]
 pub struct ProviderError {
@@ -296,8 +298,8 @@ impl ProviderError {
 }
 
 impl Provider {
-    /// Opens the backend of `record`, whose files are below `folder`. Blocks while files are read. Connections to
-    /// servers live on the runtime that this is called on, or on those of their callers.
+    /// Opens the backend of `record`, whose files are in `folder`. Blocks while it reads files. Connections to servers
+    /// run on the current runtime, or on the runtimes of their callers.
     ///
     /// # Errors
     /// [`ProviderError`].
@@ -419,7 +421,7 @@ impl Provider {
         self
     }
 
-    /// The same open backend, with another revision of its record.
+    /// Returns a provider that shares this open backend, with another revision of its record.
     pub fn with_revision(&self, revision: u64) -> Self {
         Self {
             name: self.name.clone(),
@@ -434,8 +436,9 @@ impl Provider {
         }
     }
 
-    /// Switches the provider to the backend of `target` for all its users. Returns the provider, and the old backend
-    /// alone, to be closed when the reads that run on it have ended. `None` if either can't be migrated.
+    /// Switches all users of the provider to the backend of `target`. Returns the switched provider, and a provider
+    /// that holds only the old backend and should be closed when its running reads have ended. Returns `None` if either
+    /// provider cannot be migrated.
     pub fn switch_backend(&self, revision: u64, target: &Self) -> Option<(Self, Self)> {
         let gate = self.guard.gate.as_ref()?;
         let old = gate.replace_backend(target.guard.gate.as_ref()?)?;
@@ -460,7 +463,7 @@ impl Provider {
     pub fn reopen(&self, record: &ProviderRecord) -> Self {
         match self.health_checks {
             Some(_) => self.with_revision(record.revision),
-            // It remains from a migration, without its gate and health checks.
+            // The backend is left over from a migration, and has no gate or health checks.
             None => Self {
                 provided: self.provided.clone(),
                 ..Self::from_backend(record, self.backend.clone())
@@ -468,7 +471,7 @@ impl Provider {
         }
     }
 
-    /// Whether the backend is held elsewhere too: by a snapshot, and so by an invocation that runs on it.
+    /// Whether a snapshot still holds the backend, so that an invocation may be using it.
     pub fn is_used(&self) -> bool {
         let holders = match &self.backend {
             Backend::KeyValue(store) => Arc::strong_count(store),
@@ -494,12 +497,12 @@ impl Provider {
     }
 }
 
-/// The most connections to servers that a provider of `record` opens on a host. Cloud stores count as none, as the host
-/// shares its connections to them; in-process backends have none.
+/// The most server connections that a provider of `record` opens on one host. Cloud stores count as 0 because they
+/// share the host's connections. In-process backends open no connections.
 pub fn connections(record: &ProviderRecord) -> u64 {
     let len = match record.backend.as_str() {
         "postgres" => postgres_options(record).map_or(0, |options| options.connections),
-        // Only one of several addresses is connected to, but in a cluster all are.
+        // The client connects to only one of several addresses, except in a cluster.
         "redis" => redis_options(record).map_or(0, |options| match options.deployment {
             Deployment::Cluster => options.urls.len().saturating_mul(options.connections),
             _ => options.connections,
@@ -510,7 +513,8 @@ pub fn connections(record: &ProviderRecord) -> u64 {
     len as u64
 }
 
-/// The container that health checks look up. Its name is valid, as names of apps are shorter than those of containers.
+/// The container that health checks look up. Its name is always valid, because app names are shorter than the limit for
+/// container names.
 fn health_check_container(name: &ProviderName) -> Option<Container> {
     Container::scoped(name.namespace(), name.app(), HEALTH_CHECK_BUCKET).ok()
 }
@@ -608,7 +612,7 @@ fn path_of(record: &ProviderRecord, folder: &Path, extension: &str) -> PathBuf {
     folder.join(format!("{}.{extension}", name.name()))
 }
 
-/// The same, in a folder that exists.
+/// Like [`path_of`], but also creates the parent folder.
 fn file(record: &ProviderRecord, folder: &Path, extension: &str) -> std::io::Result<PathBuf> {
     let path = path_of(record, folder, extension);
     if let Some(folder) = path.parent() {
@@ -707,7 +711,7 @@ fn cloud_options(record: &ProviderRecord) -> Result<CloudOptions, String> {
     Ok(options)
 }
 
-/// Whether an option has the second of its two values. The first is its default.
+/// Whether an option with two allowed values is set to the second value. The first value is the default.
 fn is_second(record: &ProviderRecord, key: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
     match text(record, key).unwrap_or(first) {
         value if value == first || value == second => Ok(value == second),

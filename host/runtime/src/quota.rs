@@ -1,9 +1,10 @@
-//! Limits a namespace's use of this host: messages and bytes of objects per second, and connections of providers.
+//! Limits a namespace's use of this host: messages per second, object bytes per second, and provider connections.
 //!
-//! Owns the counting. Quotas are records that an operator creates; the reconciler passes them here, and links hold
-//! those of their namespace. What exceeds a quota is refused at once: a quota queues nothing. Each host counts by
-//! itself, and counts the bytes of objects written per second, not those stored: a sum over all hosts, or over what
-//! others write, would need a request to the server at each write.
+//! An operator creates quotas as records. The reconciler passes them to this module, and each link holds the quota of
+//! its namespace. An operation that exceeds a quota is rejected at once, never queued.
+//!
+//! Each host counts independently, and it limits the bytes written per second instead of the bytes stored. A total
+//! across hosts, or across other writers, would need a request to the server for each write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +23,9 @@ use weft_observability::metrics::QuotaReport;
 
 use crate::clock::unix_seconds;
 
-/// How much of a rate can be used at once: the amount of one second.
+/// The burst size, as the time in which a rate accumulates it.
 const BURST: Duration = Duration::from_secs(1);
-/// How long a refusal is reported as a condition: an operator who looks a minute later still sees the reason.
+/// How long a rejection is reported as a condition, so that an operator who looks a minute later still sees it.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(60);
 const NANOS_PER_S: u128 = 1_000_000_000;
 
@@ -39,13 +40,13 @@ pub struct Quota {
     object_bytes: Rate,
 }
 
-/// A rate limit with debt: a request may take more than is available, and later ones are refused until that is paid
-/// off.
+/// A rate limit that allows debt. A request can take more than is available, and later requests are rejected until the
+/// debt is paid off.
 #[derive(Debug)]
 struct Rate {
     per_s: Option<u64>,
     begin: Instant,
-    /// When all that was taken is paid off, in nanoseconds since `begin`.
+    /// The time at which the debt is paid off, in nanoseconds since `begin`.
     paid_until: AtomicU64,
     refused: AtomicU64,
     /// The time of the last refusal, and of the first one in its series, in seconds since 1970.
@@ -65,7 +66,7 @@ impl Rate {
         }
     }
 
-    /// Whether something may begin, given what was taken before.
+    /// Whether a new operation may start, given the current debt.
     fn is_open(&self, now: Instant) -> bool {
         if self.per_s.is_none() {
             return true;
@@ -115,7 +116,7 @@ fn nanos(duration: Duration) -> u64 {
 }
 
 impl Quota {
-    /// The unused quota of `record`.
+    /// Creates a quota from `record`, with nothing used yet.
     pub fn new(record: QuotaRecord) -> Arc<Self> {
         Arc::new(Self {
             messages: Rate::new(record.messages_per_s),
@@ -124,7 +125,7 @@ impl Quota {
         })
     }
 
-    /// The quotas of `records`. Those that have not changed are taken from `before`, with what is used of them.
+    /// Builds the quotas for `records`. An unchanged quota is taken from `before`, and keeps its usage.
     pub fn follow(before: &Quotas, records: &BTreeMap<String, Arc<QuotaRecord>>) -> Quotas {
         let each = records.iter().map(|(namespace, record)| {
             let known = before.get(namespace).filter(|known| known.record == **record);
@@ -164,7 +165,7 @@ impl Quota {
         }
     }
 
-    /// What was refused within the last minute, each with the start of the refusals in seconds since 1970.
+    /// Describes each limit that rejected operations within the last minute, with the Unix time of the first rejection.
     pub fn refusals(&self) -> Vec<(String, u64)> {
         let rates = [
             (&self.messages, "send", "messages"),
@@ -209,7 +210,7 @@ impl Limited {
     }
 }
 
-/// A write that counts against the quota. It is never truncated: if it exceeds the quota, later writes are refused.
+/// A write that counts against the quota. It is never truncated. If it exceeds the quota, later writes are rejected.
 struct Counted {
     writer: Box<dyn BlobWriter>,
     quota: Arc<Quota>,

@@ -1,6 +1,6 @@
-//! Records an invocation when it ends, in whatever way: its metrics, its span, and its failure in the log.
+//! Records the metrics, the span and any failure of an invocation, however the invocation ends.
 //!
-//! Owns the classification of failed runs. It must not know where calls come from.
+//! This module also classifies failures. It must not know where invocations come from.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,7 +25,7 @@ pub struct Record {
     pub instance: Option<&'static str>,
     /// Its peak memory in bytes.
     pub peak_memory: Option<u64>,
-    /// Collects its payloads, if an operator looks at it.
+    /// Collects the invocation's payloads, if an operator is capturing them.
     pub capture: Option<Arc<Capture>>,
     written: bool,
 }

@@ -1,8 +1,8 @@
-//! Revisions of an app that run beside its current one, and the choice between them.
+//! Chooses between an app's current revision and the other revisions that run next to it.
 //!
-//! A snapshot has their actors too, linked to each other. So the revision is chosen once, where a call enters the app, and
-//! holds for all its nested calls. Owns that choice and the counts of the new revision's calls. It must not know who
-//! decides on the share.
+//! A snapshot contains the actors of all these revisions, and each revision's actors are linked to each other. The
+//! revision is therefore chosen once, where a call enters the app, and applies to all nested calls. This module also
+//! counts the calls of the new revision. It must not know who sets the traffic share.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -17,42 +17,44 @@ use weft_compose::rollout::{Affinity, Counts, Percent};
 use crate::callee::{ActorIndex, Callee};
 use crate::routes::Routes;
 
-/// A call whose caller leaves after this long has failed: it may hang, and proxies give up before its deadline.
+/// A call counts as failed if its caller leaves after this long. It may be hanging, and proxies give up before its
+/// deadline.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 
 /// The revisions of an app that other hosts may call.
 #[derive(Default)]
 pub struct Revisions {
-    /// The number of the current one.
+    /// The number of the current revision.
     pub current: u64,
-    /// The actors of the others that run here, by the number of the revision.
+    /// The local actors of the other revisions, by revision number.
     pub others: HashMap<u64, HashMap<ActorName, ActorIndex>>,
 }
 
 /// Sends a share of an app's calls to the revision that is being rolled out.
 pub struct Split {
-    /// The number of that revision.
+    /// The number of the new revision.
     pub revision: u64,
-    /// Its share.
+    /// The share of calls that the new revision gets.
     pub share: Percent,
-    /// What keeps an HTTP client with one revision.
+    /// The setting that keeps an HTTP client on one revision.
     pub affinity: Affinity,
-    /// Its actors.
+    /// The actors of the new revision.
     pub callees: HashMap<ActorName, Callee>,
-    /// Its routes.
+    /// The routes of the new revision.
     pub routes: Routes,
-    /// Actors whose subscriptions, watches or schedules it changes. It gets none of their events, which it may not handle.
+    /// Actors whose subscriptions, watches or schedules differ in the new revision. The new revision gets none of their
+    /// events, because it may be unable to handle them.
     pub changed_triggers: HashSet<ActorName>,
-    /// Its calls so far.
+    /// The statistics of the new revision's calls.
     pub stats: Arc<CanaryStats>,
 }
 
 impl Split {
-    /// Whether the new revision gets a call. All hosts choose alike for the same `client`, and a client that it got stays
-    /// with it at the next steps. Without a client, the choice is random.
+    /// Whether the new revision gets a call. All hosts make the same choice for the same `client`, and a client stays
+    /// on the new revision in later steps. Without a client, the choice is random.
     pub fn takes(&self, client: Option<&[u8]>) -> bool {
         let draw = client.map_or_else(rand::random, |client| {
-            // With the revision, so that the same clients are not the first ones of each rollout.
+            // Hash the revision too, so that each rollout starts with different clients.
             let hash = Sha256::new()
                 .chain_update(self.revision.to_be_bytes())
                 .chain_update(client)
@@ -67,7 +69,7 @@ impl Split {
         self.callees.get(actor).copied().filter(|_| self.takes(None))
     }
 
-    /// The same for a message, a changed key or a tick.
+    /// Like [`Self::choose`], but for a message, a changed key or a tick of a schedule.
     pub fn choose_for_event(&self, actor: &ActorName) -> Option<Callee> {
         self.choose(actor)
             .filter(|_| !self.changed_triggers.contains(actor))
@@ -86,7 +88,7 @@ pub struct CanaryStats {
 }
 
 impl CanaryStats {
-    /// For a revision whose calls are slow after `slow_after`.
+    /// Creates the counters. A call counts as slow after `slow_after`.
     pub fn new(slow_after: Option<Duration>) -> Arc<Self> {
         Arc::new(Self {
             slow_after,
@@ -109,7 +111,7 @@ impl CanaryStats {
         }
     }
 
-    /// Counts a call as failed that was counted as good at the head of its response.
+    /// Counts a failure for a call that was counted as successful when the head of its response was sent.
     pub fn broke_off(&self) {
         self.errors.fetch_add(1, Relaxed);
     }
@@ -129,7 +131,7 @@ impl CanaryStats {
     }
 }
 
-/// A call of a new revision. If it is dropped because its caller left, it counts only if it has taken long.
+/// A call of a new revision. If its caller leaves early, it is counted only after [`ABANDONED_AFTER`].
 pub struct CanaryCall<'a> {
     stats: &'a CanaryStats,
     started: Instant,

@@ -1,8 +1,9 @@
 //! Finds the actor that answers a request.
 //!
-//! Owns the routing table of one snapshot and its order: the more specific host first, then the longer path, then a
-//! fixed segment before a parameter, an exact route before another, a named method before any, then more headers.
-//! It is an index: the time of a search does not grow with the number of routes.
+//! Each snapshot has one routing table. If several routes match, these criteria decide, in order: the more specific
+//! host, the longer path, a fixed segment over a parameter, an exact route over a prefix route, a named method over any
+//! method, and more required headers. The table is an index, so the time of a lookup does not grow with the number of
+//! routes.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -16,7 +17,7 @@ use weft_compose::trigger::route::normal_path;
 
 use crate::callee::Callee;
 
-/// The maximum length of a DNS name. No route's host is longer, and a longer one in a request is not looked up.
+/// The maximum length of a DNS name. No route has a longer host, so longer hosts in requests are not looked up.
 const HOST_LEN_MAX: usize = 253;
 
 const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
@@ -24,7 +25,7 @@ const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-pref
 /// One route.
 #[derive(Debug, Clone)]
 pub struct Route {
-    /// A host name, `*.` and the end of one, or `None` for any; in lower case, without a port.
+    /// A host name, a wildcard such as `*.example.com`, or `None` for any host. In lower case, without a port.
     pub host: Option<String>,
     /// `/`, or a path without a trailing slash. Matches itself and everything below it; `:NAME` matches any segment.
     pub path: String,
@@ -36,14 +37,14 @@ pub struct Route {
     pub methods: Vec<Method>,
     /// Headers that a request must have, with these values.
     pub headers: Vec<(HeaderName, HeaderValue)>,
-    /// Whether to remove the route's path from the one that the actor sees, and send it as `X-Forwarded-Prefix`.
+    /// Whether to remove the route's path from the request's path, and pass it in `X-Forwarded-Prefix` instead.
     pub strip_prefix: bool,
     /// The actor that answers.
     pub target: Callee,
 }
 
 impl Route {
-    /// Whether it matches `request`, whose path has `rest` after its own.
+    /// Whether the route matches `request`. `rest` is the part of the request's path after the route's path.
     fn matches(&self, rest: &str, request: &Request<impl Sized>) -> bool {
         (!self.exact || matches!(rest, "" | "/"))
             && (self.methods.is_empty() || self.methods.contains(request.method()))
@@ -61,7 +62,7 @@ impl Route {
     }
 }
 
-/// Removes as many segments from the path as `prefix` has. The header has them as the client spelled them.
+/// Removes as many segments from the path as `prefix` has. The header keeps the client's spelling of these segments.
 fn strip_prefix(prefix: &str, uri: &mut Uri, headers: &mut HeaderMap) {
     let path = uri.path();
     // Normalization neither escapes nor unescapes slashes, so that they can be counted.
@@ -95,7 +96,7 @@ pub struct Routes {
     any: PathTree,
 }
 
-/// The routes of one host at a path and below it. As deep as a route has segments.
+/// The routes of one host at a path and below it. The tree has one level for each path segment.
 #[derive(Default)]
 struct PathTree {
     /// In the order in which they are tried.
@@ -124,7 +125,7 @@ impl PathTree {
         self.longest(path, request).map(|(route, _)| route)
     }
 
-    /// The route that leaves the least of `path`, and how many bytes that is.
+    /// Returns the route that matches the longest part of `path`, and the number of bytes that remain.
     fn longest(&self, path: &str, request: &Request<impl Sized>) -> Option<(&Route, usize)> {
         let below = path.strip_prefix('/').and_then(|path| {
             let (segment, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
@@ -144,7 +145,7 @@ impl PathTree {
 }
 
 impl Routes {
-    /// Creates a table of `routes`. Of those with the same conditions, the first one is used.
+    /// Creates a table of `routes`. If several routes have the same conditions, the first route is used.
     pub fn new(mut routes: Vec<Route>) -> Self {
         routes.sort_by_key(|route| Reverse((route.exact, !route.methods.is_empty(), route.headers.len())));
         let mut table = Self::default();
@@ -167,7 +168,7 @@ impl Routes {
             if let Some(route) = self.exact.get(&host).and_then(|group| group.find(path, request)) {
                 return Some(route);
             }
-            // From the first dot on, then from the next: the longest suffix first. `*` matches at least one character.
+            // Try the suffix at each dot, longest first. `*` matches at least one character.
             let looked_up = |at: &usize| *at > 0 && host.len() - at <= HOST_LEN_MAX;
             let ends = host.match_indices('.').filter(|(at, _)| looked_up(at));
             let mut ends = ends.filter_map(|(at, _)| self.wildcard.get(&host[at..]));
@@ -379,7 +380,7 @@ mod tests {
         assert_eq!(head.headers[X_FORWARDED_PREFIX], "/shop");
     }
 
-    /// What [`Routes::find`] must find: of all matching routes, the first in the documented order.
+    /// A reference implementation of [`Routes::find`]: returns the first matching route in the documented order.
     fn find_in_order(routes: &[Route], request: &Request<()>) -> Option<Callee> {
         let host = host(request).unwrap_or_default().to_ascii_lowercase();
         let host_rank = |route: &Route| match route.host.as_deref() {

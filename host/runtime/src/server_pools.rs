@@ -8,10 +8,10 @@ use parking_lot::Mutex;
 
 use crate::digest::Digest;
 
-/// Pools of one actor. The least recently used one gives way.
+/// The most pools of one actor. The least recently used pool is evicted.
 const POOLS_MAX: usize = 8;
 
-/// A pool that is not used for so long closes its connections, before routers forget them.
+/// A pool that is idle for this long closes its connections, before routers silently drop them.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The pools of one actor, the least recently used first.

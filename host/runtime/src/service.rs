@@ -1,7 +1,7 @@
-//! Requests to components that export `wasi:http/handler` of WASI 0.3.
+//! Serves requests with components that export `wasi:http/handler` of WASI 0.3.
 //!
-//! Owns one request within an instance's event loop: the call, and the transfer of the response's body. [`shared`] runs
-//! several in one instance. It must not know connections, deadlines or threads.
+//! This module runs one request in an instance's event loop: it calls the handler and transfers the response's body.
+//! [`shared`] runs several requests in one instance. This module must not know connections, deadlines or threads.
 
 pub mod shared;
 
@@ -87,7 +87,7 @@ async fn exchange(
         let started = handler.start_call_concurrent(&mut store, (request,))?;
         let state = store.data_mut();
         if !Arc::ptr_eq(state.call(), call) {
-            // The id of a task that has ended is used again.
+            // wasmtime reuses the IDs of finished tasks, so remove any stale entry.
             state.requests.retain(|(task, _)| *task != started.task());
             state.requests.push((started.task(), call.clone()));
         }
@@ -117,7 +117,7 @@ async fn exchange(
     loop {
         let frame = body.frame().await;
         let (is_last, is_error) = (frame.is_none(), matches!(frame, Some(Err(_))));
-        // A body of announced length is dropped before its end is read.
+        // The reader drops a body with a `content-length` without reading its end marker.
         let is_read = frames.send(frame).await.is_ok();
         if is_last {
             let _ = sent.send(());
@@ -145,7 +145,7 @@ impl Drop for FailOnDrop<'_> {
 /// A frame, or the end of a body.
 type Polled = Option<Result<Frame<Bytes>, Error>>;
 
-/// A response's body outside of its instance. It ends with an error unless it was told its end.
+/// A response's body outside its instance. It ends with an error unless it receives an explicit end marker.
 struct Transferred(Option<mpsc::Receiver<Polled>>);
 
 impl Body for Transferred {

@@ -1,7 +1,7 @@
-//! Captures the payloads of an actor's invocations while an operator looks at them.
+//! Captures the payloads of an actor's invocations while an operator is watching them.
 //!
-//! Owns which invocations are captured. An invocation never waits for the operator, and pays one atomic load while there is
-//! none. Must not know rights, or what is hidden.
+//! This module decides which invocations are captured. An invocation never waits for the operator, and pays one atomic
+//! load if nobody is watching. This module must not know permissions, or which data is redacted.
 
 mod json;
 
@@ -21,9 +21,9 @@ pub(crate) use self::json::{json_of_val, json_of_value};
 use crate::actor_info::Rate;
 use crate::invocation::{Call, InvocationId};
 
-/// Spies on a host at once.
+/// The most spies on a host at once.
 pub const SPIES_MAX: usize = 16;
-/// Captures of one spy that are running or unread: some megabytes at most.
+/// The most running or unread captures of one spy. They take a few megabytes at most.
 const CAPTURES_MAX: usize = 32;
 
 static TAPS: Mutex<Vec<Arc<Tap>>> = Mutex::new(Vec::new());
@@ -128,7 +128,7 @@ impl Capture {
         })
     }
 
-    /// What was collected so far.
+    /// Locks the data that was collected so far.
     pub fn edit(&self) -> MutexGuard<'_, Captured> {
         self.captured.lock()
     }

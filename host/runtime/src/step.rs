@@ -1,4 +1,4 @@
-//! The part of a call that differs between its kinds: what it does with an instance of the callee.
+//! The action that a call performs on an instance of the callee, which differs between kinds of calls.
 
 use serde_json::Value as Json;
 use wasmtime::Store;
@@ -19,12 +19,12 @@ pub trait Step: Send {
         export: &ComponentExportIndex,
     ) -> impl Future<Output = wasmtime::Result<Self::Output>> + Send;
 
-    /// The arguments, for an operator who looks at the call.
+    /// The arguments, for an operator who is capturing the call.
     fn show_arguments(&self) -> Vec<Json> {
         Vec::new()
     }
 
-    /// The result, likewise.
+    /// The result, for an operator who is capturing the call.
     fn show_result(_: &Self::Output) -> Option<Json> {
         None
     }

@@ -1,7 +1,8 @@
 //! Reads the limits that the kernel sets for this process.
 //!
-//! Owns reading those under `/proc`; [`crate::cgroup`] reads those of cgroups. It decides nothing: [`crate::engine`]
-//! sizes its pool from these facts, and `weft doctor` explains them. On a system without `/proc` a fact is `None`.
+//! This module reads `/proc`, and [`crate::cgroup`] reads the limits of cgroups. Neither makes decisions:
+//! [`crate::engine`] sizes its pool from these facts, and `weft doctor` explains them. On a system without `/proc`, the
+//! facts are `None`.
 
 use std::path::Path;
 
@@ -25,7 +26,7 @@ pub struct SystemFacts {
     pub open_files: Option<u64>,
     /// Bytes of memory that this process can use: the machine's, or the lowest limit of its cgroups if that is lower.
     pub memory: Option<u64>,
-    /// The kernel's release, as `uname -r` prints it.
+    /// The kernel's release, in the format of `uname -r`.
     pub kernel: Option<String>,
 }
 
@@ -46,14 +47,14 @@ impl SystemFacts {
 
     /// Whether the pool may reset an instance's memory by scanning for dirty pages.
     ///
-    /// In wasmtime 48 the scan skips pages that were swapped out, so that the next instance would read what the last
-    /// one wrote (wasmtime #14357, fixed in 50). It is only used if nothing can be swapped out.
+    /// In wasmtime 48, the scan skips pages that are swapped out, so the next instance could read data of the previous
+    /// instance (wasmtime #14357, fixed in 50). The scan is therefore used only if nothing can be swapped out.
     pub(crate) fn may_scan_pagemap(&self) -> bool {
         self.pagemap_scan && self.may_swap == Some(false)
     }
 }
 
-/// Raises the soft limit on open files to the hard one, which is usually much higher: each connection is an open file.
+/// Raises the soft limit on open files to the hard limit, which is usually much higher. Each connection needs a file.
 pub fn raise_open_files() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);

@@ -4,7 +4,7 @@ use weft_lattice::envelope::Trace;
 use weft_observability::TraceContext;
 use weft_observability::trace::{InvocationId, Parent, Position, Span};
 
-/// What a call within `span` says about its trace.
+/// The trace context to send with a call that is made within `span`.
 pub fn wire_trace(span: &Span) -> Trace {
     let (context, at) = (span.context(), span.at());
     let state = context

@@ -1,8 +1,8 @@
-//! Converts values of components to and from those of the lattice's codec.
+//! Converts component values to and from the values of the lattice's codec.
 //!
-//! Owns the conversion between wasmtime's reflected types and values and those of [`weft_lattice::codec`], which mirror
-//! the component model too. It must not know callers and callees; [`wire`] handles the bytes. What belongs to one
-//! instance or one host (resources, streams, futures) has no form on the wire, and is an error here.
+//! wasmtime's reflected types and the types of [`weft_lattice::codec`] both mirror the component model. Resources,
+//! streams and futures belong to one instance, so converting them is an error. [`wire`] handles the bytes. This module
+//! must not know callers or callees.
 
 #[cfg(test)]
 mod tests;
@@ -12,13 +12,13 @@ use wasmtime::component::Val;
 use wasmtime::component::types::{ComponentFunc, Type as ValType};
 use weft_lattice::codec::{Fields, Names, Type, TypeError, Value};
 
-/// A type or value has no form on the wire.
+/// A type or value cannot be serialized.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
-    /// It only means something inside one instance, or the wire format does not support it.
+    /// The type is meaningful only inside one instance, or the wire format does not support it.
     #[error("{0} can't be passed from one actor to another: hand over plain values in its place")]
     Unsupported(&'static str),
-    /// The type is not one that a component can have.
+    /// The type is not valid in a component.
     #[error(transparent)]
     Type(#[from] TypeError),
     /// A value does not have the type that was given with it.
@@ -163,8 +163,8 @@ pub fn value_of(ty: &Type, val: &Val) -> Result<Value, ValueError> {
     })
 }
 
-/// Converts a value of the lattice's codec to one of wasmtime. Decoding has checked that it has the callee's type.
-/// Bytes become 40 times as large, so callers use the typed form where there is one.
+/// Converts a codec value to a wasmtime value. Decoding has already checked that it has the callee's type. A byte list
+/// becomes 40 times as large, so callers prefer the typed form if it exists.
 pub(crate) fn val_of(value: Value) -> Val {
     let boxed = |value: Option<Box<Value>>| value.map(|value| Box::new(val_of(*value)));
     match value {

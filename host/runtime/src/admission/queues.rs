@@ -1,9 +1,12 @@
-//! Queues of calls that wait for a slot, and the order in which they get one.
+//! The queues of calls that wait for a slot, and the order in which they are served.
 //!
-//! Owns the queues of all actors behind one lock, which is taken only if a call waits. An actor's calls wait in order
-//! of arrival. If its next root call lacks only a root slot, the actor enters a ring: apps take turns, and within an
-//! app its actors, so that a long queue gets no more turns than a short one. Nested calls never wait behind a root call
-//! that waits for a root slot, since their own caller may hold that slot.
+//! One lock protects the queues of all actors, and it is taken only if a call is waiting. Each actor's calls wait in
+//! order of arrival. If an actor is below its concurrency limit but its next root call finds no slot in the pool, the
+//! actor enters a round-robin *ring*. Apps take turns in the ring, and so do the actors within an app, so a long queue
+//! gets no more turns than a short queue.
+//!
+//! A nested call never waits behind a root call that needs a pool slot, because the nested call's own caller may hold
+//! that slot. If the pool is full, a nested call is shed.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -20,10 +23,11 @@ use super::{Admission, Permit, Share};
 /// The outcome of a wait.
 pub(super) type Answer = Result<Permit, ShedReason>;
 
-/// Outcomes to send after the lock is released: if a caller has gone, its slot is dropped, which takes the lock again.
+/// Outcomes to send after the lock is released. If a caller has left, sending drops its slot, which takes the lock
+/// again.
 pub(super) type Answers = Vec<(oneshot::Sender<Answer>, Answer)>;
 
-/// Address of an actor's or an app's counts. Their queues refer to them, so it is not reused.
+/// The address of an actor's or an app's counters. The queues keep the counters alive, so the address is not reused.
 type Key = usize;
 
 fn key<T>(of: &Arc<T>) -> Key {
@@ -34,9 +38,9 @@ fn key<T>(of: &Arc<T>) -> Key {
 #[derive(Default)]
 pub(super) struct CallQueues {
     queues: HashMap<Key, Queue>,
-    /// By app: the actors whose next root call lacks only a root slot.
+    /// For each app, the actors whose next root call is waiting only for a slot of the root share.
     actors: HashMap<Key, VecDeque<Key>>,
-    /// Apps with such actors, in the order of their turns.
+    /// The apps that have an entry in `actors`, in the order of their turns.
     apps: VecDeque<Key>,
     ticket: u64,
 }
@@ -86,7 +90,7 @@ impl CallQueues {
         if admission.waiting.load(SeqCst) >= admission.queue_len {
             return None;
         }
-        // Counted before looking for slots, so that whoever releases one from here on sees that a call waits.
+        // Count the call before looking for a slot, so that any later release of a slot sees that a call is waiting.
         admission.waiting.fetch_add(1, SeqCst);
         self.ticket += 1;
         let (answer, answered) = oneshot::channel();
@@ -118,7 +122,7 @@ impl CallQueues {
         self.tidy(admission);
     }
 
-    /// Called when a slot of an actor is free.
+    /// Admits an actor's waiting calls in order of arrival. Called when the actor is below its concurrency limit.
     pub(super) fn serve_actor(&mut self, admission: &Arc<Admission>, answers: &mut Answers) {
         while let Some(queue) = self.queues.get(&key(admission)) {
             let first = |waiters: &VecDeque<Waiter>| waiters.front().map(|waiter| waiter.ticket);
@@ -142,11 +146,11 @@ impl CallQueues {
             }
             match share {
                 Some(share) => self.answer(admission, is_root, Ok(share), answers),
-                // Its callers all hold slots. If it waited too, calls could wait for each other forever.
+                // Shed the nested call. Its callers all hold slots, so waiting for a slot could deadlock.
                 None if !is_root => self.answer(admission, is_root, Err(ShedReason::PoolFull), answers),
                 None => {
                     self.enter_ring(admission);
-                    // Tried again, since from here on whoever releases a root slot sees that a call waits.
+                    // Try again, because a slot that was released before the actor entered the ring notified nobody.
                     self.serve_app(&admission.app, answers);
                     self.serve_apps(answers);
                 }
@@ -154,12 +158,12 @@ impl CallQueues {
         }
     }
 
-    /// Called when slots that an app has reserved may be free.
+    /// Admits an app's waiting root calls to its reserved slots. Called when such slots may be free.
     pub(super) fn serve_app(&mut self, app: &Arc<AppSlots>, answers: &mut Answers) {
         while self.turn(key(app), false, answers) == Turn::Served {}
     }
 
-    /// Called when slots that no app has reserved may be free.
+    /// Admits the waiting root calls of all apps in turn. Called when unreserved slots may be free.
     pub(super) fn serve_apps(&mut self, answers: &mut Answers) {
         while let Some(&app) = self.apps.front() {
             match self.turn(app, true, answers) {
@@ -181,7 +185,7 @@ impl CallQueues {
         while let Some(actor) = self.actors.get(&app).and_then(VecDeque::front) {
             let admission = self.queues[actor].admission.clone();
             if !admission.running.take() {
-                // It is served when one of its own slots is released.
+                // The actor is at its concurrency limit, and is served again when one of its calls ends.
                 self.leave_ring(&admission);
                 continue;
             }
@@ -272,7 +276,7 @@ impl CallQueues {
     }
 }
 
-/// Removes a key from a ring, where it is usually the first. `true` if it was there.
+/// Removes a key from a ring, usually from the front. Returns whether the ring contained the key.
 fn remove(ring: &mut VecDeque<Key>, key: Key) -> bool {
     match ring.iter().position(|other| *other == key) {
         Some(at) => ring.remove(at).is_some(),

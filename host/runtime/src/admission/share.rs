@@ -1,12 +1,16 @@
-//! Counts slots without a lock.
+//! Lock-free counting of the slots in one share of the pool.
 //!
-//! Owns the arithmetic of one share of the pool: how many slots each app has reserved and uses, and how many are left
-//! for all. It must not know which calls wait: see [`super::queues`]. All orderings are `SeqCst`: a call that ends first
-//! releases its slot, then looks for waiting calls; a waiting call first counts itself, then looks for a slot.
+//! Each app has a number of reserved slots and a number of used slots ([`AppShare`]). An app that uses more than it has
+//! reserved takes the difference from the [`CommonSlots`]. This module must not know which calls wait (see
+//! [`super::queues`]).
+//!
+//! All atomic operations are `SeqCst`, so that no wake-up is lost. An ending call releases its slot and then looks for
+//! waiting calls. A waiting call counts itself and then looks for a slot. At least one of them sees the other.
 
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::SeqCst};
 
-/// Free slots of a share that no app has reserved. Negative while calls run that began before a reservation was raised.
+/// The number of free slots in a share that no app has reserved. It can be negative after a reservation was raised,
+/// until earlier calls have ended.
 pub(super) struct CommonSlots(AtomicI64);
 
 impl CommonSlots {
@@ -33,8 +37,8 @@ impl CommonSlots {
     }
 }
 
-/// One app's part of a share: used slots in the upper half, reserved ones in the lower, so that one load reads both.
-/// Slots used beyond the reservation are taken from [`CommonSlots`].
+/// One app's part of a share. The upper 32 bits count used slots and the lower 32 bits count reserved slots, so that
+/// one load reads both. Slots beyond the reservation come from [`CommonSlots`].
 #[derive(Default)]
 pub(super) struct AppShare(AtomicU64);
 
@@ -56,12 +60,13 @@ pub(super) enum Taken {
     No,
     /// A slot was taken.
     Yes,
-    /// A slot was taken. A common slot that was held for a moment is free again, and calls may wait for it.
+    /// A reserved slot was taken, and a briefly held common slot was returned. Other calls may be waiting for that
+    /// slot.
     YesAndFreed,
 }
 
 impl AppShare {
-    /// Takes a reserved slot or, if all are in use and `may_share`, a common one.
+    /// Takes a reserved slot. If all reserved slots are in use and `may_share` is set, takes a common slot.
     pub(super) fn take(&self, common: &CommonSlots, may_share: bool) -> Taken {
         let mut word = self.0.load(SeqCst);
         let mut holds_common = false;
@@ -185,7 +190,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is taken, released and reserved, the free common slots are those that no app uses or reserves.
+        /// After any sequence of steps, the number of free common slots equals the slots that no app uses or reserves.
         #[test]
         fn number_of_free_common_slots_is_always_right(steps in prop::collection::vec((0..3usize, 0..4u32, 0..12u32), 0..200)) {
             const TOTAL: u32 = 20;

@@ -1,7 +1,6 @@
-//! Divides the slots of the instance pool among apps.
+//! Divides the slots of the instance pool between root calls and nested calls, and among apps.
 //!
-//! Owns the division between root calls and nested calls, and among the apps. It must not know where requested
-//! reservations come from: a host passes them in.
+//! The host passes in the requested reservations. This module must not know where they come from.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -16,11 +15,11 @@ use weft_observability::metrics::AppSlotsReport;
 use super::queues::{Answers, CallQueues};
 use super::share::{AppShare, CommonSlots};
 
-/// Per cent of the pool that root calls may take. The rest is for the nested calls that they make: if none were left
-/// for those, root calls would wait for each other forever.
+/// The percentage of the pool that root calls can use. The rest is kept for their nested calls, which could otherwise
+/// find every slot held by a root call.
 const ROOT_SHARE_PERCENT: u64 = 70;
-/// Apps that request no reservation divide this percentage of a share, less what others reserve. The rest is for any
-/// app.
+/// This percentage of a share, minus all explicit reservations, is divided equally among the apps that request no
+/// reservation. Any app can use the remaining slots.
 const DIVIDED_PERCENT: u64 = 50;
 
 /// The slots of a host's instance pool. Cheap to clone.
@@ -78,11 +77,11 @@ impl PoolSlots {
         self.apply(&asked);
     }
 
-    /// Reserves slots for each app: as many as it requests, or else a fair part. `asked` must name all apps that are
-    /// served; others lose their reservation.
+    /// Reserves for each app the slots that it requests, or a fair part if it requests none. `asked` must contain every
+    /// app that is served, because other apps lose their reservation.
     ///
-    /// If an app gets fewer than it requests, this is logged, and [`Self::report`] shows it. A raised reservation
-    /// applies at once: until calls that ran before have ended, more slots may be in use than the share has.
+    /// If an app gets fewer slots than it requests, a warning is logged and [`Self::report`] shows it. A raised
+    /// reservation applies at once, so the share can be overcommitted until earlier calls have ended.
     pub fn reserve(&self, asked: &BTreeMap<AppName, Option<u32>>) {
         let mut last = self.0.asked.lock();
         last.clone_from(asked);
@@ -128,7 +127,7 @@ impl PoolSlots {
                 }
             }
         }
-        // Actors that still run refer to their app's counts.
+        // Keep the counters of an app whose actors are still running.
         apps.retain(|name, app| asked.contains_key(name) || Arc::strong_count(app) > 1);
         let apps: Vec<_> = apps.values().cloned().collect();
         self.serve(|queues, answers| {
@@ -174,7 +173,7 @@ impl PoolSlots {
         &self.0.apps_waiting
     }
 
-    /// Changes the queues by `with`, then notifies the callers whose wait is over.
+    /// Runs `with` on the locked queues, then notifies the callers whose wait is over.
     pub(super) fn serve<T>(&self, with: impl FnOnce(&mut CallQueues, &mut Answers) -> T) -> T {
         let mut answers = Answers::new();
         let done = {
@@ -182,7 +181,7 @@ impl PoolSlots {
             with(&mut queues, &mut answers)
         };
         for (caller, answer) in answers {
-            // If the caller has gone, its slot is dropped here, and thereby released for the next call.
+            // If the caller has left, its slot is dropped here, which releases it for the next call.
             let _ = caller.send(answer);
         }
         done

@@ -278,8 +278,8 @@ impl Model {
 }
 
 proptest! {
-    /// Calls arrive, end, leave while they wait, and reservations change: the limits hold, no call waits for a slot
-    /// that is free, and at the end all slots are free.
+    /// While calls arrive, end or give up waiting, and reservations change, the limits hold and no call waits for a
+    /// free slot. At the end, all slots are free.
     #[test]
     fn no_call_waits_while_a_slot_is_free_and_no_slot_is_lost(steps in prop::collection::vec(step(), 1..120)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
@@ -326,8 +326,7 @@ proptest! {
     }
 }
 
-/// Threads use the same slots at once: no waiting call is forgotten, which would hang here, and at the end all are
-/// free.
+/// Threads compete for the same slots. A forgotten waiting call would hang the test. At the end, all slots are free.
 #[test]
 fn concurrent_threads_forget_no_queued_call() {
     const CALLS: u32 = 4_000;

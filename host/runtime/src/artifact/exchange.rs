@@ -1,7 +1,7 @@
-//! Serves the folder of artifacts to other hosts, and stores in it what this host fetches from them.
+//! Serves this host's artifacts to other hosts, and stores the artifacts that it fetches from them.
 //!
-//! Owns files that are being written, and runs disk work outside the runtime's threads. It must not know the hosts: see
-//! [`weft_lattice::artifact`].
+//! This module manages partly written files, and runs disk work on blocking threads. It must not know the hosts (see
+//! [`weft_lattice::artifact`]).
 
 use std::fs::{self, File};
 use std::io;
@@ -159,7 +159,7 @@ impl Part for PartFile {
 
 impl Drop for PartFile {
     fn drop(&mut self) {
-        // A finished file was renamed. One that can't be removed now is removed at the next start.
+        // A finished file has already been renamed. A file that cannot be removed now is removed at the next start.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -233,7 +233,7 @@ mod tests {
         assert_eq!(files(folder.path()), 2);
         drop(part);
         assert_eq!(files(folder.path()), 1);
-        // What a killed host has left is removed at the next start.
+        // The next start removes the partial file of a killed host.
         std::mem::forget(components.begin(unknown).await.unwrap());
         assert_eq!(files(folder.path()), 2);
         open(folder.path());
@@ -266,10 +266,10 @@ mod tests {
         put(&components, b"cccc", 300).await;
         let there = |digest| components.has(digest);
         assert!(there(pinned) && !there(oldest) && there(older));
-        // An artifact that is larger than the limit is stored too, alone, until the next one comes.
+        // An artifact that alone exceeds the limit is kept until the next artifact is stored.
         let large = put(&components, b"large enough", 0).await;
         assert!(there(large) && !there(older) && there(pinned));
-        // It is not pinned any more, and by then not the oldest.
+        // The artifact is no longer pinned, but it is not the oldest either.
         pins.lock().clear();
         components.set_bytes_max(20);
         put(&components, b"dd", 0).await;
@@ -281,7 +281,7 @@ mod tests {
         assert_eq!(components.artifacts().unwrap().len(), 0);
     }
 
-    /// Fetches nothing at first, then what is added here.
+    /// A fake remote host that serves only the artifacts in its list.
     struct Other(Mutex<Vec<&'static [u8]>>, Arc<Components>);
 
     impl Fetch for Other {
@@ -304,7 +304,7 @@ mod tests {
 
     #[tokio::test]
     async fn missing_or_damaged_component_is_fetched_from_another_host() {
-        // The header of a component: only the compiler reads what follows.
+        // A component header is enough, because only the compiler reads the rest.
         const BYTES: &[u8] = b"\0asm\x0d\0\x01\0 and more";
         let folder = tempfile::tempdir().unwrap();
         let components = open(folder.path());

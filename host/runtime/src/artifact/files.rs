@@ -1,7 +1,8 @@
 //! The files of an actor, as an artifact and as a folder.
 //!
-//! The artifact is a component without code, with a custom section for each file. So it is uploaded, fetched, pushed,
-//! retained and backed up as any other. It has neither links nor modes, and so nothing that leads out of its folder.
+//! The artifact is a component without code that has a custom section for each file. It can therefore be uploaded,
+//! fetched, pushed, retained and backed up like any other component. The format has no symbolic links and no file
+//! modes, so nothing in it can point outside its folder.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,22 +15,22 @@ use super::lazy::LazyComponent;
 use super::{ArtifactError, Components};
 use crate::digest::Digest;
 
-/// What precedes a file's path in the name of its section.
+/// The prefix of a section's name. The rest of the name is the file's path.
 pub const SECTION: &str = "weft:file:";
-/// The most files and folders of one actor: each is created on each host before the actor runs.
+/// The most files and folders of one actor. Every host must create them all before the actor runs.
 pub const FILES_MAX: usize = 50_000;
-/// The longest path in bytes, a quarter of what Linux takes.
+/// The longest path in bytes, a quarter of Linux's limit.
 pub const PATH_LEN_MAX: usize = 1_024;
 /// The extension of an unpacked artifact.
 pub(super) const UNPACKED: &str = "files";
 
-/// Unpacked files, which stay for as long as this lives.
+/// A folder of unpacked files, which is kept as long as this value lives.
 pub struct Files {
     pub(crate) folder: PathBuf,
     _artifact: Arc<LazyComponent>,
 }
 
-/// The paths and contents in an artifact; `None` if it has anything else, or too many.
+/// Returns the paths and contents of an artifact's files, or `None` if it contains anything else or too many files.
 pub fn entries(artifact: &[u8]) -> Option<Vec<(&str, &[u8])>> {
     let mut files = Vec::new();
     let mut folders = std::collections::HashSet::new();

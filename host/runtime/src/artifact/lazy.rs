@@ -1,7 +1,7 @@
-//! A component that is loaded at its first call, and unloaded after it has been idle for long.
+//! A component that is loaded at its first call, and unloaded after a long idle time.
 //!
-//! Owns the step from a digest and a description to machine code, which is made once for all callers, and what callers
-//! get while it fails. It must not know actors, nor where components are stored: [`crate::artifact`] loads and evicts.
+//! Concurrent callers share one load. After a failed load, callers get the same error until a backoff has passed. This
+//! module must not know actors, or where components are stored: [`crate::artifact`] does the loading and evicting.
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -20,9 +20,9 @@ use crate::engine::Engine;
 use crate::error::{CallError, ErrorKind};
 use crate::loader::LoadedComponent;
 
-/// How long a failed load is not retried at first; this doubles up to [`RETRY_MAX`].
+/// The initial backoff after a failed load. It doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(250);
-/// The longest such delay: a repaired component is loaded within half a minute.
+/// The longest backoff after a failed load, so that a repaired component is loaded within half a minute.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// A component of deployed actors.
@@ -35,7 +35,7 @@ pub struct LazyComponent {
     loaded: ArcSwapOption<LoadedComponent>,
     /// The tick of its last call.
     used: AtomicU32,
-    /// The current tick, of all components; seldom written, so that reading it costs nothing.
+    /// The current tick, shared by all components. It is rarely written, so reading it is cheap.
     clock: Arc<AtomicU32>,
     loading: Mutex<Loading>,
 }
@@ -69,8 +69,8 @@ impl From<LoadError> for CallError {
     }
 }
 
-/// A loaded component, held only until it is instantiated: the instance itself holds the code that it runs. To be
-/// dropped before the instance is called: the first few of a thread cost no reference count.
+/// A reference to a loaded component, needed only for instantiation because an instance keeps its own code alive. Drop
+/// it before calling the instance: only the first few guards of a thread avoid updating a reference count.
 pub struct ComponentGuard(Guard<Option<Arc<LoadedComponent>>>);
 
 impl Deref for ComponentGuard {
@@ -112,15 +112,15 @@ impl LazyComponent {
         let loaded = self.loaded.load();
         loaded.as_ref()?;
         let now = self.clock.load(Ordering::Relaxed);
-        // Written once per tick and not once per call, which would move the cache line from core to core.
+        // Write once per tick, because a write for each call would bounce the cache line between cores.
         if self.used.load(Ordering::Relaxed) != now {
             self.used.store(now, Ordering::Relaxed);
         }
         Some(ComponentGuard(loaded))
     }
 
-    /// The component, which is loaded if necessary. Callers that arrive during a load wait for it, and it continues
-    /// when they leave; a caller's own deadline bounds its wait.
+    /// Returns the component, and loads it if necessary. Callers that arrive during a load wait for it until their own
+    /// deadline. The load continues if they leave.
     ///
     /// # Errors
     /// If it can't be loaded, or if a load failed recently and is not retried yet.
@@ -146,7 +146,7 @@ impl LazyComponent {
         }
     }
 
-    /// The running load; starts one if there is none.
+    /// Joins the running load, or starts a load if none is running.
     fn join(self: &Arc<Self>) -> Result<watch::Receiver<Option<Loaded>>, Arc<str>> {
         let mut loading = self.lock();
         // Another caller's load may have ended since the check.
@@ -190,7 +190,7 @@ impl LazyComponent {
         Ok(running)
     }
 
-    /// Stores the loaded component. `false` if there was one.
+    /// Stores the loaded component. Returns `false` if it was already loaded.
     pub(crate) fn put(&self, component: Arc<LoadedComponent>) -> bool {
         self.used
             .store(self.clock.load(Ordering::Relaxed), Ordering::Relaxed);

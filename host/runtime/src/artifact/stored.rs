@@ -1,7 +1,8 @@
-//! Decides which artifacts stay in the folder.
+//! Decides which artifacts stay on disk.
 //!
-//! Artifacts that a record names are pinned, and those in use stay. Of the others, the most recently used stay, up to a
-//! limit in bytes. The last use is the modification time of the file, so that it outlasts the host.
+//! An artifact is kept if a record refers to it (it is *pinned*) or if it is in use. Other artifacts are kept up to a
+//! size limit, most recently used first. The time of last use is the file's modification time, so it survives a
+//! restart.
 
 use std::collections::HashMap;
 use std::fs;
@@ -15,9 +16,9 @@ use super::{ArtifactError, Components};
 use crate::clock::unix_seconds;
 use crate::digest::Digest;
 
-/// Default limit on the bytes of components that no record names: some thousand components.
+/// The default size limit, in bytes, for components that no record refers to. A few thousand components fit.
 pub const BYTES_MAX: u64 = 4 << 30;
-/// Age at which a pinned file's time is renewed, so that an artifact pinned until recently is not the oldest.
+/// The age at which a pinned file is touched, so that it is not evicted first when it is unpinned.
 const TOUCH_AFTER: Duration = Duration::from_secs(3_600);
 
 /// The names of the actors that need each artifact.
@@ -30,9 +31,9 @@ pub struct Artifact {
     pub digest: Digest,
     /// Its size in bytes.
     pub bytes: u64,
-    /// The actors whose records name it, or did so in their previous revision.
+    /// The actors whose current or previous revision refers to the artifact.
     pub pinned_by: Vec<String>,
-    /// Whether it is in use here, which may last longer than the last record that names it.
+    /// Whether the artifact is in use on this host, which can be true after its last record is gone.
     pub in_use: bool,
     /// When it was stored or last used, in seconds since 1970.
     pub last_used: u64,
@@ -41,7 +42,7 @@ pub struct Artifact {
 impl Components {
     /// Sets the function that says which artifacts are needed. Until this is called, nothing is deleted.
     pub fn set_pins(&self, pins: impl Fn() -> Pins + Send + Sync + 'static) {
-        // Only the first call counts: another one on this host would pass the same function.
+        // Only the first call has an effect. A later call on this host would pass the same function.
         let _ = self.pins.set(Box::new(pins));
     }
 
@@ -93,7 +94,7 @@ impl Components {
         self.delete_beyond(0, None, dry_run)
     }
 
-    /// Enforces the limit after `stored` was added, which stays in any case.
+    /// Enforces the size limit after `stored` was added. Never deletes `stored` itself.
     pub(super) fn enforce_limit(&self, stored: Digest) {
         if self.pins.get().is_none() {
             return self.recount();
@@ -170,7 +171,7 @@ impl Components {
 
     /// Deletes an artifact and its description. Instances that run it are not affected.
     pub(super) fn remove(&self, digest: Digest) {
-        // Most artifacts have none, and the next start removes what is left.
+        // Most artifacts have no unpacked folder. The next start removes any leftovers.
         let _ = fs::remove_dir_all(self.path(digest, UNPACKED));
         for extension in ["wasm", "json"] {
             let path = self.path(digest, extension);
@@ -184,7 +185,7 @@ impl Components {
 
     fn is_in_use(&self, digest: Digest) -> bool {
         let slot = self.lock_known().slots.get(&digest).cloned();
-        // A slot that is locked is being created.
+        // A locked slot means that its component is being created.
         slot.is_some_and(|slot| slot.try_lock().map_or(true, |made| made.strong_count() > 0))
     }
 }
@@ -195,7 +196,8 @@ fn digest_of(path: &Path) -> Option<Digest> {
     format!("sha256:{name}").parse().ok()
 }
 
-/// Removes files that an earlier run did not finish, or unpacked without a sync. The data folder has one owner.
+/// Removes files that an earlier run left unfinished, or unpacked without syncing. This is safe because only one
+/// process uses a data folder.
 pub(super) fn remove_parts(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let path: PathBuf = entry?.path();

@@ -1,7 +1,7 @@
-//! `wasi:blobstore`, over the blob store that the actor is linked to.
+//! Implements `wasi:blobstore` on the blob store that the actor is linked to.
 //!
-//! Owns containers, their objects, and the texts of errors for guests; `blob_store/value.rs` owns the transfer of
-//! bytes. Everything ends with the invocation: an object that is incomplete by then is never stored.
+//! This module handles containers, objects and the error messages for guests. `blob_store/value.rs` transfers the
+//! bytes. An object that is incomplete when the invocation ends is never stored.
 
 mod names;
 mod value;
@@ -32,7 +32,7 @@ type Answer<'a, T> = Box<dyn Future<Output = wasmtime::Result<(Result<T, String>
 /// The host's side of a guest's `container`.
 struct OpenContainer {
     at: ContainerRef,
-    /// The name that the guest opened: if it selects another link, this is the container of that name there.
+    /// The name that the guest opened. If the guest selects another link, the name is resolved in that link's store.
     name: String,
     link: NameIndex,
 }
@@ -107,7 +107,7 @@ fn drop_of<T: Send + 'static>(mut context: Context<'_>, rep: u32) -> wasmtime::R
     Ok(())
 }
 
-/// An error's text for the guest, which learns that the backend failed. The backend's own message is the operator's.
+/// The error message for the guest. The guest learns that the backend failed, but only the operator sees the details.
 fn error_text(error: BlobError) -> String {
     error.to_string()
 }
@@ -158,8 +158,8 @@ fn object(call: &Call, id: &ObjectId) -> Result<(Arc<dyn BlobStore>, Object), Bl
     Ok((store, container.object(&id.object)?))
 }
 
-/// The container of a handle, and the call that uses it. A handle is a name: if another link was selected since, it
-/// refers to the container of that name there, as in wasmCloud.
+/// Returns the container of a handle, and the current invocation. As in wasmCloud, a handle stands for a name: after
+/// the guest selects another link, the handle refers to the container with that name in the new store.
 fn opened(
     context: &mut Context<'_>,
     handle: &Resource<OpenContainer>,

@@ -1,4 +1,5 @@
-//! What an instance sees through `wasi:cli`, `wasi:filesystem` and `wasi:sockets`: only what its manifest gives it.
+//! An instance's view of `wasi:cli`, `wasi:filesystem` and `wasi:sockets`, which contains only what its manifest
+//! grants.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -14,7 +15,7 @@ const RANDOM_LEN_MAX: u64 = 64 << 10;
 
 static INHERITS_STDIO: AtomicBool = AtomicBool::new(false);
 
-/// Gives guests the standard streams of this process, in the place of the log. For a process that runs one command.
+/// Connects guests to this process's standard streams instead of the log. Used by a process that runs one command.
 pub fn inherit_stdio() {
     INHERITS_STDIO.store(true, Relaxed);
 }

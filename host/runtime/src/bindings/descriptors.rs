@@ -1,7 +1,8 @@
-//! Keeps the files and sockets of guests from taking the file descriptors that the host needs to serve.
+//! Keeps the files and sockets of guests from using up the file descriptors that the host needs.
 //!
-//! Streams outlive the handles that they came from, so handles can't be counted. The kernel assigns the lowest free number,
-//! which shows how many descriptors are open at least.
+//! Counting handles does not work, because streams outlive the handles that they came from. Instead, this module
+//! duplicates a descriptor. The kernel assigns the lowest free number, which is a lower bound on the number of open
+//! descriptors.
 
 use std::os::fd::{AsFd as _, AsRawFd as _};
 
@@ -15,7 +16,7 @@ use super::function::begin_async;
 use super::sockets::log_denial;
 use crate::store::InstanceState;
 
-/// Per cent of the limit on open files above which guests open no more.
+/// The percentage of the open-file limit above which guests cannot open more descriptors.
 const GUEST_SHARE_PERCENT: u64 = 75;
 
 fn has_room(state: &InstanceState) -> bool {
@@ -33,7 +34,7 @@ fn has_room(state: &InstanceState) -> bool {
     has_room
 }
 
-/// Also explains why an actor that may open none is denied one.
+/// Whether a descriptor is available for a socket. If the actor may not open sockets at all, logs how to allow them.
 fn has_room_for_socket(state: &mut InstanceState, scheme: &str) -> bool {
     if state.wasi().sockets.is_none() {
         log_denial(&state.call().actor, &format!("{scheme}://HOST:PORT"));
@@ -53,7 +54,7 @@ fn opened<T, E: std::error::Error + Send + Sync + 'static>(
     },))
 }
 
-/// Replaces the library's functions of WASI 0.2 that open one.
+/// Replaces wasmtime's WASI 0.2 functions that open a file or a socket.
 pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
     use p2::bindings::filesystem::types::{ErrorCode::Quota, HostDescriptor as _};
     use p2::bindings::sockets::network::ErrorCode::NewSocketLimit;
@@ -94,7 +95,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Res
     )
 }
 
-/// The same for WASI 0.3.
+/// Replaces wasmtime's WASI 0.3 functions that open a file or a socket.
 pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
     use p3::bindings::filesystem::types::{ErrorCode::Quota, HostDescriptorWithStore as _};
     use p3::bindings::sockets::types::{ErrorCode::OutOfMemory, HostTcpSocket, HostUdpSocket};

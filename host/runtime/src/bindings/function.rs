@@ -1,7 +1,8 @@
-//! Defines a host function once for both ABIs, and bounds what asynchronous ones hold.
+//! Defines a host function once for both ABIs, and limits the host memory of asynchronous functions.
 //!
-//! A function starts with access to the store, waits without it, and has it again to make handles and streams of its
-//! result. A guest can run a thousand at once, so their arguments and unread results are counted.
+//! A function has three phases. It starts with access to the store, waits without the store, and finishes with the
+//! store again to turn its result into handles and streams. A guest can run a thousand functions at once, so their
+//! arguments and unread results count against a limit.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,9 +21,9 @@ use crate::engine::Abi;
 use crate::invocation::Call;
 use crate::store::{InstanceState, current_call};
 
-/// What an instance may hold even if its limit on memory is lower: a few results of the largest size.
+/// The host memory that an instance can use even if its memory limit is lower: a few results of the largest size.
 const HOST_BYTES_MIN: u64 = 64 << 20;
-/// What an operation takes beside its values.
+/// The bytes charged for each operation in addition to its values.
 const OPERATION_BYTES: usize = 1 << 10;
 /// Items that a stream offers at once.
 const BATCH_LEN: usize = 64;
@@ -158,7 +159,7 @@ pub(super) fn resource<T: 'static>(interface: &mut Interface<'_>, name: &str) ->
     })
 }
 
-/// The invocation that calls an `async func`. To be called before the function first waits.
+/// Returns the invocation that calls an `async func`. Call this before the function first waits.
 pub(crate) fn begin_async(
     accessor: &Accessor<InstanceState>,
     params: &impl HeapLen,
@@ -190,7 +191,8 @@ impl Drop for Held {
     }
 }
 
-/// Counts `len` bytes. Traps if the host would hold more than the guest's own memory may.
+/// Charges `len` bytes to the instance. Traps if the total would exceed the guest's memory limit, or [`HOST_BYTES_MIN`]
+/// if that is higher.
 pub(super) fn hold(state: &mut InstanceState, len: usize) -> wasmtime::Result<Held> {
     let held = Held(
         state.host_bytes.0.get_or_insert_default().clone(),

@@ -1,9 +1,11 @@
-//! The bodies that a guest writes: of its response, and of its requests.
+//! The bodies that a guest writes, for its response and for its outgoing requests.
 //!
-//! Owns the resource `outgoing-body` of `wasi:http`, in place of the library's, which counts writes and not bytes,
-//! queues too much before it reports the limit, and ends a body whose guest is gone as if it were complete. A body here
-//! may be written before anybody reads it. It is never treated as complete if its guest dropped it unfinished, failed, or
-//! wrote less than it announced. It must not know who reads it.
+//! This module replaces wasmtime's `outgoing-body` resource of `wasi:http`. wasmtime's version counts writes instead of
+//! bytes, queues too much before it applies backpressure, and ends a body as complete when its guest is gone.
+//!
+//! Here, the guest's stream and the reader share a [`Pipe`] that is limited in bytes, so a guest can write a body
+//! before anything reads it. A body is never treated as complete if its guest dropped it unfinished, failed, or wrote
+//! less than its `content-length`. This module must not know who reads the body.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -30,7 +32,7 @@ use wasmtime_wasi_http::{Error, FieldMap};
 use crate::invocation::Call;
 use crate::store::{InstanceState, current_call};
 
-/// The interface, in the version that the library links: the instance of that name is reopened.
+/// The interface in the version that wasmtime links. This module reopens the linker instance with that name.
 const TYPES: &str = "wasi:http/types@0.2.12";
 
 /// Bytes of one write. A guest asks how much it may write, and writes again.
@@ -41,17 +43,18 @@ const UNREAD_LEN_MAX: usize = 2 << 20;
 const STREAMED_LEN_MAX: usize = 256 << 10;
 /// Bytes that may wait in all bodies of one invocation together, which nothing else limits.
 const INVOCATION_LEN_MAX: usize = 16 << 20;
-/// Bytes that any body may have in spite of that limit, so that none is blocked by others.
+/// Bytes that an empty body can always accept despite the invocation's limit, so that other bodies cannot block it.
 const SHARE_LEN_MIN: usize = 64 << 10;
 /// Shorter writes are joined while they wait.
 const SHORT_LEN: usize = 16 << 10;
 
-/// How long the last bytes of an announced length are held back to detect excess ones: the reader requests no more.
+/// How long the last bytes of a `content-length` are held back to detect excess bytes. The reader stops reading once it
+/// has the announced length.
 const HOLD_MAX: Duration = Duration::from_millis(20);
 
 type Context<'a> = StoreContextMut<'a, InstanceState>;
 
-/// Replaces the resource in the library's interface, with all functions that use it.
+/// Replaces the resource in wasmtime's interface, and all functions that use it.
 pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
     linker.allow_shadowing(true);
     let mut types = linker.instance(TYPES)?;
@@ -112,9 +115,9 @@ struct State {
     chunks: VecDeque<Bytes>,
     /// Short writes that follow the chunks.
     tail: BytesMut,
-    /// Bytes of both.
+    /// The bytes in the chunks and the tail together.
     waiting: usize,
-    /// Bytes that the guest has written, with those beyond the announced length, which are dropped.
+    /// Bytes that the guest has written, including dropped bytes beyond the announced length.
     written: u64,
     read: u64,
     /// Bytes that the guest was last allowed to write.
@@ -133,9 +136,9 @@ struct State {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// By `finish`.
+    /// The guest called `finish`.
     Finished,
-    /// The guest dropped it before that.
+    /// The guest dropped the body without calling `finish`.
     Dropped,
     /// The guest is gone, and neither finished nor dropped it.
     Left,
@@ -153,7 +156,7 @@ impl Pipe {
         } else {
             UNREAD_LEN_MAX
         };
-        // At exactly the limit a guest may go on: it could not flush its last bytes otherwise.
+        // At exactly the limit, the guest may continue. Otherwise it could not flush its last bytes.
         if state.waiting > max {
             0
         } else if self.call.unread_bytes.load(Relaxed) < INVOCATION_LEN_MAX {
@@ -183,13 +186,14 @@ impl Pipe {
         self.side == Side::Response && self.announced == Some(state.read)
     }
 
-    /// Whether the reader is gone before it had everything. If it had, the guest may go on, so that bytes beyond the
-    /// announced length are noticed.
+    /// Whether the reader left before it received the whole body. If it did receive the announced length, the stream
+    /// stays open, so that excess bytes are detected.
     fn is_closed(&self, state: &State) -> bool {
         state.is_reader_gone && !(self.is_delivered(state) && state.written == state.read)
     }
 
-    /// Logs that a guest wrote more than it announced after the reader had the announced length, and can't report it.
+    /// Logs that a guest wrote more than it announced. The reader already has the announced length, so it cannot report
+    /// this.
     fn log_excess(&self, announced: u64, written: u64) {
         if self.call.actor.may_log_failure() {
             tracing::warn!(
@@ -201,7 +205,7 @@ impl Pipe {
         }
     }
 
-    /// Logs that a guest ended without finishing its response, which may lack its end.
+    /// Logs that a guest ended without finishing its response, which may be truncated.
     fn log_left(&self) {
         if self.call.actor.may_log_failure() {
             tracing::warn!(
@@ -212,7 +216,7 @@ impl Pipe {
         }
     }
 
-    /// Logs why a guest waits, if nobody can read its body before it continues.
+    /// Logs why a guest is blocked, if it has not passed on the head, so that nothing can read the body.
     fn log_unread(&self, state: &mut State) {
         if state.is_taken
             || std::mem::replace(&mut state.has_warned, true)
@@ -419,7 +423,7 @@ impl Body for Reader {
             (Some(End::Left), Side::Response) if pipe.call.is_failed() => {
                 failed(Error::HttpResponseIncomplete)
             }
-            // Other servers accept guests that return without finishing, so components rely on it.
+            // Other servers accept a guest that returns without finishing, so existing components rely on that.
             (Some(End::Left), Side::Response) => {
                 drop(state);
                 pipe.log_left();

@@ -1,7 +1,7 @@
-//! `wasi:http/outgoing-handler` and `wasi:http/client`: requests that a guest makes, as far as its link allows.
+//! Implements `wasi:http/outgoing-handler` and `wasi:http/client`, for the destinations that the actor's link allows.
 //!
-//! Owns the step from a guest's request to the platform's client, and the conversion of its errors for the guest.
-//! Without a link every request is denied.
+//! This module passes a guest's request to the platform's client, and converts the client's errors for the guest.
+//! Without a link, every request is denied.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ type Done = Box<dyn Future<Output = Result<(), Error>> + Send>;
 type Response = http::Response<WasiBody>;
 type SendFuture = Box<dyn Future<Output = Result<(Response, Done), Error>> + Send>;
 
-/// Replaces the library's `send` by one that tells the hooks whose request it is.
+/// Replaces wasmtime's `send` with a version that tells the hooks which invocation sends the request.
 pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
     let mut client = linker.instance("wasi:http/client@0.3.0")?;
     client.func_wrap_concurrent("send", |accessor, (request,)| {
@@ -135,7 +135,7 @@ impl WasiHttpHooks for HttpHooks {
             .sender
             .take()
             .map_or_else(|| (self.call().clone(), HANDLER), |call| (call, CLIENT));
-        // Marks the body as passed on: what its guest writes will be read, though not before there is a connection.
+        // This marks the body as passed on. The guest's writes will be read as soon as a connection exists.
         let _ = request.body().is_end_stream();
         let to = request.uri().clone();
         let sent = async move {
@@ -219,8 +219,8 @@ fn log_denial(call: &Call, to: &Uri, error: &HttpError) {
     );
 }
 
-/// The patterns that a link must allow for a request to `uri`. `address` is what its name resolved to, if that was
-/// refused: a private address must be allowed by a pattern of its own.
+/// The patterns that a link needs to allow a request to `uri`. `address` is the resolved address, if that address was
+/// denied. A private address needs its own pattern.
 fn missing(uri: &Uri, address: Option<IpAddr>) -> Vec<String> {
     let (Some(scheme), Some(host)) = (uri.scheme_str(), uri.host()) else {
         return Vec::new();

@@ -1,7 +1,7 @@
-//! `wasi:keyvalue` in its two drafts, over the store that the actor is linked to.
+//! Implements both drafts of `wasi:keyvalue` on the store that the actor is linked to.
 //!
-//! Owns their differences: 0.2.0-draft numbers its pages and has unsigned counters; 0.2.0-draft2 identifies a page by
-//! the last key seen, and has signed counters and compare-and-swap. All else is the same functions under two names.
+//! 0.2.0-draft numbers its pages and has unsigned counters. 0.2.0-draft2 identifies a page by the last key seen, and
+//! has signed counters and compare-and-swap. All other functions are identical in both drafts.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ const DRAFT2: &str = "0.2.0-draft2";
 const VERSIONS: &[&str] = platform::versions("wasi:keyvalue/store");
 /// Keys in one page of a listing.
 pub(super) const PAGE_LEN: usize = 1_000;
-/// How many of the numbered pages of 0.2.0-draft can be read: to find one, all those before it are read.
+/// The most numbered pages that 0.2.0-draft can read. Finding a page requires reading all earlier pages.
 const PAGES_MAX: u64 = 1_000;
 
 type Context<'a> = StoreContextMut<'a, InstanceState>;
@@ -60,15 +60,15 @@ impl From<KeyValueError> for Error {
 pub struct OpenBucket {
     /// `None` if it was opened before its link was selected.
     at: Option<BucketRef>,
-    /// The name that the guest opened: if it selects another link, this is the bucket of that name there.
+    /// The name that the guest opened. If the guest selects another link, the name is resolved in that link's store.
     name: String,
     link: NameIndex,
-    /// Whether it was passed to the guest with a change that it is notified of, and ends with that call.
+    /// Whether the handle was passed to the guest with a change notification, and is valid only for that invocation.
     is_notification: bool,
 }
 
 impl OpenBucket {
-    /// The bucket that a guest is notified with: that of the changed key, in the store that it watches.
+    /// Creates the bucket that a notification passes to the guest: the bucket of the changed key in the watched store.
     pub fn for_notification(store: Arc<dyn KeyValue>, bucket: Bucket, name: &str) -> Self {
         Self {
             at: Some(BucketRef { store, bucket }),
@@ -158,7 +158,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Res
     add_swap(&mut atomics)
 }
 
-/// Spin's copy of 0.2.0-draft2 has another result of `get-many`. Replaces `batch` if the component imports that one.
+/// Replaces `batch` if the component imports Spin's copy of 0.2.0-draft2, in which `get-many` has another result type.
 pub(super) fn add_batch_of_spin(
     linker: &mut Linker<InstanceState>,
     name: &str,
@@ -226,7 +226,7 @@ fn named(call: &Call, link: NameIndex, name: &str) -> Result<BucketRef, KeyValue
     }
 }
 
-/// The bucket that a component of Spin opens: that of the link with this name.
+/// Opens a bucket as Spin does: `label` is the name of a link.
 pub(super) fn by_label(call: &Call, label: &str) -> Result<BucketRef, KeyValueError> {
     let links = spin::labelled(call, "spin:key-value", label, |links| {
         links.key_value.as_ref().map(|_| links)
@@ -253,8 +253,9 @@ fn bucket_of(links: &Links, name: &str) -> Result<BucketRef, KeyValueError> {
     })
 }
 
-/// The bucket of a handle, and the call that uses it, for a function of `import`. A handle is a name: if another link
-/// was selected since, it refers to the bucket of that name there, as in wasmCloud.
+/// Returns the bucket of a handle for a function of `import`, and the current invocation. As in wasmCloud, a handle
+/// stands for a name: after the guest selects another link, the handle refers to the bucket with that name in the new
+/// store.
 fn opened(
     context: &mut Context<'_>,
     handle: &Resource<OpenBucket>,
@@ -333,8 +334,8 @@ operation!(BATCH, delete_many, KeyValueDeleteMany, (keys: Vec<String>) -> (), |a
     at.store.delete_many(&at.bucket, &keys).await
 });
 
-/// The page with this number. Keys that are added or deleted between two reads shift those that follow, since a number
-/// does not refer to a key; the later draft avoids this.
+/// Reads the page with this number. Adding or deleting keys between two reads shifts the later keys, because a page
+/// number does not identify a key. The later draft avoids this.
 async fn numbered_page(at: &BucketRef, number: u64) -> Result<NumberedPage, KeyValueError> {
     if number >= PAGES_MAX {
         return Err(KeyValueError::Unavailable(format!(

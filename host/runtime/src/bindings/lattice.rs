@@ -1,7 +1,6 @@
-//! `wasmcloud:bus/lattice`: links that a guest selects by name.
+//! Implements `wasmcloud:bus/lattice`, with which components for wasmCloud 1.x select links by name.
 //!
-//! Owns the interface that components of wasmCloud 1.x were built against. [`crate::link::SelectedLinks`] owns what is
-//! selected, and for how long.
+//! [`crate::link::SelectedLinks`] stores the selection and determines how long it lasts.
 
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource, ResourceType};
@@ -69,7 +68,7 @@ fn set(mut context: Context<'_>, args: Args) -> wasmtime::Result<(Result<(), Str
     Ok((selected,))
 }
 
-/// Traps on an error: a guest that continued would use another link than it requested.
+/// Selects a link, and traps on an error, because the guest would otherwise continue with the wrong link.
 fn set_or_trap(mut context: Context<'_>, args: Args) -> wasmtime::Result<()> {
     select(&mut context, args)?.map_err(wasmtime::Error::msg)
 }

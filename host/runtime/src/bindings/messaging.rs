@@ -1,7 +1,8 @@
-//! `wasmcloud:messaging`, over the provider that the actor is linked to.
+//! Implements `wasmcloud:messaging` on the provider that the actor is linked to.
 //!
-//! Owns version 0.2.0, and what all versions share: the link, the quota, and the trace that the host adds to a message.
-//! Version 0.3.0 is one package in wasmCloud 1.x ([`resources`]) and another in 2 ([`streams`]). [`handler`] delivers messages.
+//! This module contains version 0.2.0 and the parts that all versions share: the link, the quota, and the trace context
+//! that the host adds to a message. wasmCloud 1.x ([`resources`]) and wasmCloud 2 ([`streams`]) define different
+//! packages as version 0.3.0. [`handler`] delivers messages.
 
 pub mod handler;
 mod resources;
@@ -31,7 +32,7 @@ const REPLY_WAIT: Duration = Duration::from_secs(10);
 
 /// The header of the W3C's trace context.
 const TRACEPARENT: &str = "traceparent";
-/// The header of what vendors add to the trace context.
+/// The header with vendor-specific trace context.
 const TRACESTATE: &str = "tracestate";
 /// The header with the ids of the publisher's request and span, sampled or not.
 const SPAN: &str = "x-weft-span";
@@ -99,7 +100,7 @@ pub(super) fn add(interface: &mut Interface<'_>, name: &str) -> wasmtime::Result
     }
 }
 
-/// Why a message was not sent. The guest learns that a backend failed; the backend's own message is the operator's.
+/// Why a message was not sent. The guest learns that a backend failed, but only the operator sees the details.
 #[derive(Debug, thiserror::Error)]
 enum SendError {
     #[error("nothing is linked to {CONSUMER}")]
@@ -142,13 +143,13 @@ async fn request(
     .await
 }
 
-/// A reply after the end of the invocation has no receiver.
+/// The time to wait for a reply. It ends with the invocation, because nothing could receive a later reply.
 fn timeout(call: &Call, timeout_ms: Option<u32>) -> Duration {
     let wanted = timeout_ms.map_or(REPLY_WAIT, |ms| Duration::from_millis(ms.into()));
     wanted.min(call.deadline.saturating_duration_since(Instant::now()))
 }
 
-/// Sends a message `by` some function of the linked backend, within the quota and with the trace.
+/// Sends a message with the backend function `by`, after checking the quota and adding the trace context.
 async fn send<'a, T, F>(
     call: &Call,
     operation: Operation,

@@ -1,6 +1,8 @@
-//! `wasi:otel`: the spans and log records of a guest's own instrumentation. [`metrics`] has its measurements.
+//! Implements `wasi:otel` for the spans and log records of a guest's own instrumentation. See [`metrics`] for its
+//! metrics.
 //!
-//! Whatever ids and resource a guest gives, its spans belong to the trace of its invocation, and to its actor.
+//! A guest's spans always belong to its invocation's trace and to its actor, regardless of the IDs and resource that
+//! the guest supplies.
 
 mod metrics;
 
@@ -19,7 +21,7 @@ use super::function::Interface;
 use crate::invocation::{Call, LogLine};
 use crate::store::current_call;
 
-/// Spans of one invocation: they share a ring with those of all others.
+/// The most guest spans of one invocation. All invocations share one ring buffer for spans.
 const SPANS_MAX: usize = 256;
 /// The longest value that is parsed. Longer ones are cut anyway.
 const JSON_LEN_MAX: usize = 8 << 10;
@@ -64,7 +66,8 @@ pub(super) fn add(interface: &mut Interface<'_>, name: &str) -> wasmtime::Result
     }
 }
 
-/// Always sampled: whether a request fails or is slow, and so is retained, shows only at its end.
+/// The invocation's span context. It is always marked as sampled, because slow or failed requests are retained, and
+/// that is known only at the end.
 fn outer(call: &Call) -> SpanContext {
     let at = call.span.at();
     SpanContext {
@@ -80,7 +83,7 @@ fn span_id(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok().filter(|id| *id != 0)
 }
 
-/// The position of a span among the invocation's; `None` if it is invalid, or one too many.
+/// Returns the index of a span within the invocation, or `None` if the span is invalid or exceeds [`SPANS_MAX`].
 fn start(call: &Call, span: &SpanContext) -> Option<usize> {
     let id = span_id(&span.span_id).filter(|id| *id != call.span.at().span_id)?;
     let mut spans = call.guest_spans.get_or_init(Box::default).lock();
@@ -116,7 +119,7 @@ fn end(call: &Call, span: SpanData) -> Option<()> {
         &call.actor.caller,
         GuestSpan {
             id: spans[at].0,
-            // An earlier one, so that there is no cycle.
+            // The parent must have started earlier, which rules out cycles.
             parent: span_id(&span.parent_span_id)
                 .filter(|parent| spans[..at].iter().any(|(id, _)| id == parent)),
             name: span.name,
@@ -159,7 +162,7 @@ fn attributes(pairs: Vec<KeyValue>) -> Vec<(String, Value)> {
         .collect()
 }
 
-/// Values are JSON. Others than texts, integers and booleans stay so.
+/// Converts a JSON value. Values other than strings, integers and booleans are kept as JSON text.
 fn value(json: &str) -> Value {
     let json = &json[..json.floor_char_boundary(JSON_LEN_MAX)];
     match serde_json::from_str(json) {

@@ -1,7 +1,8 @@
-//! `wasmcloud:postgres@0.1.1-draft`, over an SQL provider on Postgres.
+//! Implements `wasmcloud:postgres@0.1.1-draft`, which wasmCloud components import, on an SQL provider that uses
+//! Postgres.
 //!
-//! Owns the interface that components of wasmCloud were built against: values with a case for each of Postgres's types,
-//! and no transactions. `param` converts parameters, `value` converts results, `batch` separates statements.
+//! The interface has a value case for each Postgres type, and no transactions. `param` converts parameters, `value`
+//! converts results, and `batch` splits a batch into statements.
 
 mod batch;
 mod param;
@@ -153,7 +154,8 @@ impl Prepared for InstanceState {
     }
 }
 
-/// Runs all statements or none, up to each `COMMIT`. A single one gets no explicit transaction, since some statements can't run in one.
+/// Runs the statements atomically, up to each `COMMIT`. A single statement runs without an explicit transaction,
+/// because some statements are not allowed in a transaction.
 async fn execute_all(database: &dyn Sql, call: &Call, statements: &[&str]) -> Result<(), Failure> {
     if let [statement] = statements {
         database

@@ -39,7 +39,7 @@ impl From<GetError> for Error {
     fn from(error: GetError) -> Self {
         match error {
             GetError::NotFound => Self::NotFound,
-            // The reason is in the host's log and its conditions since it applied the actor's record.
+            // The host logged the reason and reported it as a condition when it applied the actor's record.
             GetError::NoValue { key, .. } => Self::Upstream(format!(
                 "the secret `{key}` has no value; the host's log has the reason"
             )),
@@ -81,7 +81,7 @@ pub(super) fn add(interface: &mut Interface<'_>, name: &str, version: &str) -> w
     })
 }
 
-/// Adds [`LABELLED`] for the secret `key`. Its function has no error, and traps.
+/// Adds [`LABELLED`] for the secret `key`. Its function cannot return an error, so it traps on a failure.
 pub(super) fn add_labelled(interface: &mut Interface<'_>, key: &str) -> wasmtime::Result<()> {
     let key = key.to_owned();
     interface.func_wrap_concurrent("get", move |accessor, ()| {

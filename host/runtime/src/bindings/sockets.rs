@@ -1,7 +1,7 @@
-//! Outgoing TCP and UDP, as far as `allow` lists them. Nothing may listen.
+//! Outgoing TCP and UDP, for the destinations that `allow` lists. Guests cannot listen.
 //!
-//! A socket is given only an address. So the lookup here resolves only listed names, and remembers their addresses for the
-//! invocation. As for HTTP, a private address must itself be listed.
+//! A socket receives only an address, not a name. The name lookup therefore resolves only listed names, and remembers
+//! their addresses for the rest of the invocation. As with HTTP, a private address must be listed explicitly.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -24,7 +24,7 @@ use crate::invocation::Call;
 use crate::link::{HttpLink, NameIndex};
 use crate::store::InstanceState;
 
-/// Names that one invocation may resolve: each datagram is compared with all of them.
+/// The most names that one invocation can resolve, because each datagram's address is compared with all of them.
 const NAMES_MAX: usize = 256;
 
 /// The destinations of one instance's sockets.
@@ -35,7 +35,7 @@ pub(super) struct SocketPolicy {
 }
 
 impl SocketPolicy {
-    /// `None` if it has none.
+    /// Returns the policy of the invoked actor, or `None` if the actor has no allowed destinations for sockets.
     pub(super) fn of(call: &Call) -> Option<Arc<Self>> {
         let link = call.target().links.by(NameIndex::DEFAULT).http.as_ref()?;
         link.allow
@@ -60,7 +60,7 @@ impl SocketPolicy {
 
     pub(super) fn allows(&self, address: SocketAddr, purpose: SocketAddrUse) -> bool {
         let scheme = match purpose {
-            // As the system binds a client's socket.
+            // Allow only binding to an ephemeral port, which is how the system binds a client's socket.
             SocketAddrUse::TcpBind | SocketAddrUse::UdpBind => return address.port() == 0,
             SocketAddrUse::TcpListen | SocketAddrUse::TcpAccept => return false,
             SocketAddrUse::UdpReceive => return self.reaches("udp", address),
@@ -142,7 +142,7 @@ impl Pollable for Addresses {
     async fn ready(&mut self) {}
 }
 
-/// Replaces the library's lookup of WASI 0.2.
+/// Replaces wasmtime's name lookup for WASI 0.2.
 pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
     let names = &mut linker.instance("wasi:sockets/ip-name-lookup@0.2.12")?;
     resource::<Addresses>(names, "resolve-address-stream")?;
@@ -166,7 +166,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Res
     )
 }
 
-/// The same for WASI 0.3.
+/// Replaces wasmtime's name lookup for WASI 0.3.
 pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
     let finish = |_: Context<'_>, found: Result<Vec<IpAddr>, ErrorCode>| {
         Ok(match found {

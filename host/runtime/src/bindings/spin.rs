@@ -1,8 +1,8 @@
 //! The interfaces of Spin: `fermyon:spin@2.0.0` and the `spin:*` packages.
 //!
-//! Stores and databases are opened by label, which is the name of a link. Redis and Postgres are opened by address, which
-//! `allow` must list ([`servers`]). SDKs for Python and Go import every interface, so those that are not served link too,
-//! and return an error that names them.
+//! Stores and databases are opened by label, which is the name of a link. Redis and Postgres are opened by an address
+//! that `allow` must list ([`servers`]). The Python and Go SDKs import every interface, so unsupported interfaces link
+//! too, and return an error that names the interface.
 
 mod key_value;
 mod postgres;
@@ -20,7 +20,7 @@ use crate::engine::Abi;
 use crate::invocation::Call;
 use crate::link::Links;
 
-/// Only its types are used. Later versions have those of version 2, except for Postgres.
+/// Generated bindings, used only for their types. Later versions use the types of version 2, except for Postgres.
 mod wit {
     wasmtime::component::bindgen!({
         path: [
@@ -59,7 +59,7 @@ pub(super) fn add(
     }
 }
 
-/// The forms of the functions that SQLite and Postgres have twice, with the ends of their names.
+/// The variants in which SQLite and Postgres define their functions, each with the suffix of the function's name.
 fn forms(abi: Abi) -> &'static [(Abi, &'static str)] {
     match abi {
         Abi::Sync => &[(Abi::Sync, "")],
@@ -67,7 +67,7 @@ fn forms(abi: Abi) -> &'static [(Abi, &'static str)] {
     }
 }
 
-/// What `pick` finds in the links named `label`. If that is nothing, the log says which link to add.
+/// Applies `pick` to the links named `label`. If it finds nothing, logs which link to add.
 pub(super) fn labelled<'a, T>(
     call: &'a Call,
     package: &str,
@@ -169,7 +169,8 @@ impl Fallback {
     }
 }
 
-/// A value of the actor's `config`, or else of its `secrets`. An error is a case of the interface's, with its text.
+/// Looks up a value in the actor's `config`, then in its `secrets`. An error is the name of a case of the interface's
+/// error, and a message.
 fn variable(call: &Call, name: &str) -> Result<String, (&'static str, String)> {
     let is_word =
         |word: &str| !word.is_empty() && word.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit());

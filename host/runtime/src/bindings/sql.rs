@@ -1,7 +1,7 @@
-//! `weft:sql`, over the database that the actor is linked to.
+//! Implements `weft:sql` on the database that the actor is linked to.
 //!
-//! Owns the mapping of values and errors. A transaction is a resource of the instance: it is rolled back when the
-//! guest drops it, and when the invocation ends.
+//! This module converts values and errors. A transaction is a resource of the instance, and is rolled back when the
+//! guest drops it or the invocation ends.
 
 pub(super) mod control;
 
@@ -181,7 +181,8 @@ fn begin<'a>(mut context: Context<'a>, (): ()) -> Answer<'a, Resource<Transactio
     })
 }
 
-/// Takes out the transaction of a handle while a statement runs. Guests run one function at a time, so it is there.
+/// Takes the transaction out of a handle while a statement runs. It is always present, because a guest runs one
+/// function at a time.
 fn take(
     context: &mut Context<'_>,
     handle: &Resource<Transaction>,

@@ -37,7 +37,7 @@ enum Source {
     Stderr,
 }
 
-/// One of the two streams, as an instance holds it.
+/// An instance's stdout or stderr.
 #[derive(Clone)]
 pub(crate) struct GuestStream {
     stdio: Arc<Stdio>,
@@ -53,17 +53,17 @@ impl Stdio {
         })))
     }
 
-    /// Its lines are logged at level info.
+    /// Returns the stdout stream, whose lines are logged at level info.
     pub(crate) fn stdout(self: &Arc<Self>) -> GuestStream {
         self.stream(Source::Stdout)
     }
 
-    /// Its lines are logged at level warn.
+    /// Returns the stderr stream, whose lines are logged at level warn.
     pub(crate) fn stderr(self: &Arc<Self>) -> GuestStream {
         self.stream(Source::Stderr)
     }
 
-    /// Assigns what is written from now on to `call`.
+    /// Attributes all further output to `call`.
     pub(crate) fn begin(&self, call: Arc<Call>) {
         self.lines().call = Some(call);
     }

@@ -9,10 +9,10 @@ use crate::store::InstanceState;
 
 /// The interface of commands.
 pub const INTERFACE: &str = "wasi:cli/run";
-/// Its function.
+/// The function that runs a command.
 pub const FUNCTION: &str = "run";
 
-/// A call of it, whose result is the exit code.
+/// A call of a command. Its result is the exit code.
 pub struct RunCommand;
 
 impl Step for RunCommand {

@@ -1,7 +1,7 @@
-//! Calls to an actor on another host: the same as on this host, except that values are serialized.
+//! Calls to an actor on another host. They behave like local calls, except that values are serialized.
 //!
-//! Owns the conversion between failures on the wire and errors of callers. [`weft_lattice::rpc`] selects the host to
-//! call, and retries after a failure.
+//! This module converts between failures on the wire and the errors of callers. [`weft_lattice::rpc`] selects the host
+//! to call, and retries after a failure.
 
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{self, Ring};
@@ -87,7 +87,7 @@ pub fn failed(failure: Failure) -> CallError {
     }
 }
 
-/// The failure reported to another host for a call that failed here. The cause is only logged here.
+/// Converts a local failure for the calling host. The cause is not sent, and appears only in this host's log.
 pub fn failure_of(error: &CallError) -> Failure {
     let kind = match error.kind {
         ErrorKind::Overloaded(_) => FailureKind::Overloaded,

@@ -126,7 +126,7 @@ macro_rules! shapes {
     };
 }
 
-/// Adds `function` in typed form if it has one of the signatures above. Returns whether it did.
+/// Adds `function` in typed form if `shapes!` lists its signature. Returns whether it was added.
 ///
 /// # Errors
 /// If the linker has it already.
@@ -160,7 +160,7 @@ struct Shape {
     run: Run,
 }
 
-/// The typed form of a function with these types, if it has one of the signatures above.
+/// Returns the typed form of a function with these types, if `shapes!` lists its signature.
 pub(super) fn run_of(types: &Signature) -> Option<Run> {
     static SHAPES: LazyLock<Vec<Shape>> = LazyLock::new(|| {
         macro_rules! listed {

@@ -1,4 +1,4 @@
-//! Decides from a component's bytes which engine runs it, and makes the last release candidate of WASI 0.3 link.
+//! Decides from a component's bytes which engine runs it, and lets imports of the last WASI 0.3 release candidate link.
 
 use wasmparser::{Parser, Payload, Validator};
 use weft_compose::platform::LAST_CANDIDATE;
@@ -6,11 +6,13 @@ use weft_compose::platform::LAST_CANDIDATE;
 use super::inspect::SYNC_FEATURES;
 use crate::engine::Abi;
 
-/// [`LAST_CANDIDATE`] as build metadata. The linker takes that for 0.3.0, and it differs from a second import of 0.3.0.
+/// [`LAST_CANDIDATE`] spelled as build metadata. The linker treats this version as 0.3.0, but the name does not collide
+/// with an import of 0.3.0 in the same component.
 const LINKED_CANDIDATE: &str = "0.3.0+rc-2026-03-15";
 
 impl Abi {
-    /// What a component needs. Does not read its code. For an invalid one, the answer has no meaning.
+    /// Determines the ABI that a component needs, without reading its code. The result is arbitrary for an invalid
+    /// component.
     pub fn of(component: &[u8]) -> Self {
         let mut validator = Validator::new_with_features(SYNC_FEATURES);
         let mut payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
@@ -57,7 +59,7 @@ pub(super) fn rename_candidates(component: &mut [u8]) {
     }
 }
 
-/// The name of an import of a compiled component, as its bytes have it.
+/// Returns the name that an import of a compiled component had before [`rename_candidates`].
 pub(super) fn original_name(import: &str) -> String {
     import.replace(LINKED_CANDIDATE, LAST_CANDIDATE)
 }

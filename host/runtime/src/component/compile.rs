@@ -1,9 +1,9 @@
-//! Compiles components, in a child process that runs this same binary.
+//! Compiles components in a child process that runs this same binary.
 //!
-//! Owns both sides: [`Compiler`] in the host, [`run_child`] in the child. On a hostile component, Cranelift may use all
-//! memory or never finish. It therefore runs in a process of lower priority, with limits on memory, processor time and
-//! wall time, and never on a thread that serves. The child reads the component from stdin and writes the machine code
-//! to a file; its stderr becomes the error.
+//! [`Compiler`] is the host's side and [`run_child`] is the child's side. A hostile component can make Cranelift use
+//! all memory or never finish. Cranelift therefore runs in a process with lower priority and with limits on memory,
+//! processor time and wall time, never on a serving thread. The child reads the component from stdin and writes the
+//! machine code to a file. Its stderr becomes the error message.
 
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ use super::shared::SharedCode;
 use crate::engine::{Abi, Profile, compile_engine};
 use crate::platform;
 
-/// Wall time for one component: a 115 MB one takes some 25 s on a laptop.
+/// The wall-time limit for one compilation. A 115 MB component takes about 25 s on a laptop.
 pub(super) const WALL_TIME_MAX: Duration = Duration::from_secs(300);
 /// Processor time in seconds, over all threads of the child.
 const CPU_SECONDS_MAX: u64 = 600;
@@ -31,7 +31,7 @@ const CPU_SECONDS_MAX: u64 = 600;
 const ADDRESS_SPACE_MAX: u64 = 8 << 30;
 /// Bytes of the child's stderr that are read.
 const STDERR_LEN_MAX: u64 = 16 << 10;
-/// Children that may run at once: each uses all processors.
+/// The most child processes that run at once. Each child uses all processors.
 const CHILDREN_MAX: usize = 2;
 
 /// Runs compile processes.
@@ -54,7 +54,7 @@ pub enum CompileError {
         #[source]
         source: std::io::Error,
     },
-    /// The compiler refuses the component.
+    /// The compiler rejects the component.
     #[error("the compiler refuses it: {0}")]
     Refused(String),
     /// The child failed, and the component is not at fault.
@@ -181,7 +181,7 @@ impl Compiler {
 /// The child's exit code for a component that can't be compiled.
 pub const CHILD_REFUSES: u8 = 65;
 
-/// Its exit code for any other failure that it can report itself, such as a full disk.
+/// The child's exit code for any other failure that it can report, such as a full disk.
 const CHILD_FAILS: i32 = 1;
 
 /// The child's work: limits its own resources, reads the component from stdin, writes machine code to `output`.
@@ -208,7 +208,7 @@ pub fn run_child(
     let shared = is_incremental.then(SharedCode::of_user).flatten();
     let functions = shared.map(|shared| Arc::new(shared.functions()));
     let engine = compile_engine(profile, abi, functions.clone().map(|cache| cache as _))?;
-    // The additions may exceed a limit that the original is within, and errors must be those of the original.
+    // Fall back to the original, because the additions may exceed a limit, and errors must describe the original.
     let rewritten = rewrite(&component).ok();
     let compiled = rewritten
         .and_then(|rewritten| engine.precompile_component(&rewritten).ok())
@@ -222,7 +222,7 @@ pub fn run_child(
     };
     let mut file = std::fs::File::create(output)?;
     file.write_all(&code)?;
-    // The host maps this file for as long as it lives: a crash must not leave holes in it.
+    // The host maps this file and keeps it across restarts, so a crash must not leave holes in it.
     file.sync_all()?;
     Ok(Ok(()))
 }

@@ -1,8 +1,8 @@
 //! Describes the imports and exports of a component.
 //!
-//! Owns what is stored of a component that is not loaded: enough to check and resolve links without its machine code.
-//! The description is stored next to the component ([`crate::artifact`]), and depends on its bytes alone. Calls by
-//! reflection need the component itself ([`crate::artifact::lazy`]).
+//! A description contains enough to check and resolve links without loading the machine code. It is stored next to the
+//! component ([`crate::artifact`]), and depends only on the component's bytes. Calls by reflection need the loaded
+//! component ([`crate::artifact::lazy`]).
 
 use serde::{Deserialize, Serialize};
 use wasmparser::Validator;
@@ -55,7 +55,7 @@ struct Import {
 pub struct Interface {
     /// With its version, for example `shop:api/catalog@0.1.0`.
     pub interface: String,
-    /// Its functions; of an import, those that the component uses.
+    /// The interface's functions. For an import, only the functions that the component uses.
     pub functions: Vec<Function>,
 }
 
@@ -147,7 +147,7 @@ impl Description {
         }
     }
 
-    /// The same, read from the component's embedded WIT without compiling it. `None` if it has none that can be read.
+    /// Describes a component from its embedded WIT, without compiling it. Returns `None` if it has no readable WIT.
     pub fn read(component: &ComponentBytes) -> Option<Self> {
         let DecodedWasm::Component(resolve, world) = decode(&component.bytes).ok()? else {
             return None;
@@ -190,7 +190,7 @@ impl Description {
         })
     }
 
-    /// Whether this host would write the same: neither the format nor what the platform provides has changed since.
+    /// Whether the description is still valid: neither its format nor the platform's interfaces have changed.
     pub fn is_current(&self) -> bool {
         self.v == VERSION
             && self

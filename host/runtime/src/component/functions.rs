@@ -1,8 +1,9 @@
-//! The machine code of single functions, for components that are rebuilt often.
+//! Caches the machine code of individual functions, for components that are rebuilt often.
 //!
-//! Each build of a JavaScript or Python actor is a new component with the same interpreter, so nearly all of its functions were
-//! compiled before. Owns a file for each, named by Cranelift's hash of the function and the settings. A file begins with an
-//! authentication code as in [`super::aot`], so one that is forged, damaged or still being written is a miss.
+//! Each build of a JavaScript or Python actor is a new component with the same interpreter, so nearly all of its
+//! functions have been compiled before. Each function is stored in a file that is named by Cranelift's hash of the
+//! function and the settings. A file begins with an authentication code as in [`super::aot`], so a forged, damaged or
+//! partly written file is a cache miss.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -14,7 +15,8 @@ use parking_lot::Mutex;
 use super::aot::authenticate;
 use crate::digest::hex;
 
-/// Bytes in each of the 256 subfolders. Together they hold the interpreters of JavaScript and Python four times.
+/// The size limit of each of the 256 subfolders, in bytes. The total is four times the size of the JavaScript and
+/// Python interpreters.
 const SUBFOLDER_BYTES_MAX: u64 = 2 << 20;
 /// The unit in which files take space on disk.
 const BLOCK_LEN: u64 = 4 << 10;
@@ -36,7 +38,7 @@ impl FunctionCache {
         }
     }
 
-    /// Removes the least recently read functions where there are too many.
+    /// Removes the least recently read functions from subfolders that exceed their size limit.
     pub(super) fn trim(&self) {
         for folder in self.grown.lock().drain() {
             let entries = fs::read_dir(folder).into_iter().flatten().flatten();

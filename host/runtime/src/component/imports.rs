@@ -1,6 +1,6 @@
-//! Finds the imports of a component that other actors provide: interfaces that the platform does not serve.
+//! Lists the imports of a component that other actors must provide, and looks up a component's exports.
 //!
-//! Owns their list, in the component's order, and the lookup of a component's exports.
+//! These imports are the interfaces that the platform does not serve. They are listed in the component's order.
 
 use wasmtime::component::types::{ComponentFunc, ComponentItem};
 use wasmtime::component::{Component, ComponentExportIndex};
@@ -23,8 +23,8 @@ pub struct Function {
     pub ty: ComponentFunc,
 }
 
-/// The interfaces that have only functions and plain types and that the platform does not serve. An interface with a
-/// resource can't be another actor's: each call has an instance of its own.
+/// Returns the imported interfaces that another actor can provide: the platform does not serve them, and they contain
+/// only functions and plain types. Resources cannot cross actors, because each call gets its own instance.
 pub fn actor_imports(component: &Component) -> Vec<ActorImport> {
     let engine = component.engine();
     let ty = component.component_type();

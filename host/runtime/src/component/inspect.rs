@@ -1,7 +1,7 @@
-//! Lists what a component imports, exports and needs, and whether this host provides it.
+//! Lists a component's imports and exports, and whether this host provides each import.
 //!
-//! Owns how each import is provided; [`platform`] lists the interfaces that the platform serves. `weft inspect` reads
-//! the component's WIT without compiling it, and the loader calls [`unlinked`] once it is compiled, so that both agree.
+//! [`platform`] lists the interfaces that the platform serves. `weft inspect` reads the component's WIT without
+//! compiling it, and the loader calls [`unlinked`] after compiling. Both use this module, so that they agree.
 
 use std::fmt;
 
@@ -22,8 +22,8 @@ use crate::engine::Abi;
 /// The interface that is imported once for each secret, under its key.
 pub(crate) const LABELLED_SECRET: &str = "wasmcloud:secrets/secret@2.1.0";
 
-/// The WebAssembly proposals that the engine supports: all that wasmtime enables by default in this build, which is
-/// without its features for garbage collection and threads.
+/// The WebAssembly proposals that the engine supports. These are wasmtime's defaults in this build, which excludes
+/// garbage collection and threads.
 pub(crate) const SYNC_FEATURES: WasmFeatures = WasmFeatures::WASM3
     .difference(
         WasmFeatures::GC_TYPES
@@ -32,14 +32,14 @@ pub(crate) const SYNC_FEATURES: WasmFeatures = WasmFeatures::WASM3
     )
     .union(WasmFeatures::COMPONENT_MODEL);
 
-/// Those of the engine for WASI 0.3.
+/// The WebAssembly proposals that the engine for WASI 0.3 supports.
 pub(crate) const FEATURES: WasmFeatures = SYNC_FEATURES
     .union(WasmFeatures::CM_ASYNC)
     .union(WasmFeatures::CM_IMPLEMENTS);
 
 /// The interface that makes a component serve HTTP.
 pub const INCOMING_HANDLER: &str = "wasi:http/incoming-handler";
-/// The same in WASI 0.3.
+/// The interface that makes a WASI 0.3 component serve HTTP.
 pub const HANDLER: &str = "wasi:http/handler";
 
 /// How this host provides an import.
@@ -48,15 +48,15 @@ pub const HANDLER: &str = "wasi:http/handler";
 pub enum Provision {
     /// The platform serves it.
     Platform,
-    /// It links, and has only the variables and files that the manifest gives it.
+    /// The import resolves, but exposes only the variables and files from the manifest.
     Empty,
-    /// It links, and every use is denied that no link allows.
+    /// The import resolves, but every use is denied unless a link allows it.
     Denied,
     /// A link serves it: to a provider, or for outgoing HTTP.
     Link,
     /// A link to another actor serves it.
     Actor,
-    /// Nothing here serves it: the component can't be run.
+    /// This host does not provide the import, so the component cannot run.
     Missing,
 }
 
@@ -87,7 +87,7 @@ pub fn provision(name: &str) -> Provision {
         },
         Some(served) if served.service == Service::Replaceable => Provision::Actor,
         Some(_) => Provision::Missing,
-        // If no link to an actor can be made for an interface, nothing serves it.
+        // An interface that cannot be linked to an actor is not provided at all.
         None => match interface.parse().map(|interface| need(&interface)) {
             Ok(Need::Actor) | Err(_) => Provision::Actor,
             Ok(_) => Provision::Missing,
@@ -95,8 +95,8 @@ pub fn provision(name: &str) -> Provision {
     }
 }
 
-/// The same for an import of `resolve`, whose form matters too: another actor can serve an interface with functions of
-/// plain values, but no resources.
+/// Like [`provision`], but also checks the contents of the import: another actor can serve an interface whose functions
+/// use plain values, but not an interface with resources.
 pub(crate) fn provision_of(resolve: &Resolve, name: &str, item: &WorldItem) -> Provision {
     match (provision(name), item) {
         (Provision::Actor, WorldItem::Interface { id, .. })
@@ -112,7 +112,7 @@ pub(crate) fn provision_of(resolve: &Resolve, name: &str, item: &WorldItem) -> P
     }
 }
 
-/// Whether an interface has a resource, of its own or by `use`.
+/// Whether an interface defines a resource or refers to one with `use`.
 fn has_resource(resolve: &Resolve, interface: InterfaceId) -> bool {
     resolve.interfaces[interface].types.values().any(|id| {
         let mut id = *id;
@@ -141,7 +141,7 @@ fn capability(name: &str) -> Option<Capability> {
     }
 }
 
-/// An import that nothing here provides.
+/// An import that this host does not provide.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unlinked {
     name: String,
@@ -165,8 +165,8 @@ impl fmt::Display for Unlinked {
     }
 }
 
-/// The imports of `component` that would stay unresolved. An import that only has types needs no provider, and one of
-/// functions and plain types can be another actor's.
+/// Returns the imports of `component` that would stay unresolved. An import that contains only types needs no provider,
+/// and another actor can serve an import that contains functions and plain types.
 pub fn unlinked(component: &Component, actors: &[ActorImport]) -> Vec<Unlinked> {
     let engine = component.engine();
     component
@@ -203,7 +203,7 @@ pub struct Import {
     /// The capability that a provider must have to serve it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub capability: Option<Capability>,
-    /// The providers that have it, if a host was asked.
+    /// The providers that have the capability, if a host was asked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub providers: Option<Vec<Candidate>>,
 }
@@ -215,11 +215,11 @@ pub struct Candidate {
     pub name: String,
     /// Its backend.
     pub backend: String,
-    /// `down` if it does not answer the host that was asked.
+    /// `down` if the provider does not respond to the host that was asked.
     pub state: Option<String>,
 }
 
-/// What `weft inspect` shows of a component.
+/// The report that `weft inspect` shows for a component.
 #[derive(Debug, serde::Serialize)]
 pub struct Inspection {
     /// The digest of its bytes.
@@ -237,7 +237,7 @@ pub struct Inspection {
 }
 
 impl Inspection {
-    /// The imports that nothing here provides.
+    /// The imports that this host does not provide.
     pub fn missing(&self) -> impl Iterator<Item = Unlinked> {
         let missing = self
             .imports
@@ -318,7 +318,7 @@ fn resolve_name(resolve: &Resolve, key: &WorldKey) -> String {
     resolve.name_world_key(key)
 }
 
-/// Whether an import needs a provider: one that only has types does not.
+/// Whether an import needs an implementation. An import that contains only types does not.
 fn needs_someone(resolve: &Resolve, item: &WorldItem) -> bool {
     match item {
         WorldItem::Interface { id, .. } => {

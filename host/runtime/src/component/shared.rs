@@ -1,9 +1,10 @@
-//! Machine code that all hosts of one user share, so that another data folder does not compile the same component again.
+//! A cache of machine code that all hosts of one user share, so that a new data folder does not compile a component
+//! again.
 //!
-//! Owns the files in the user's cache folder: `aot/<engine fingerprint>/<sha256 of the component>.cwasm` with a `.mac`,
-//! as [`super::aot`] has them in a data folder, and a `.lock`, which a host holds while it compiles the component and
-//! others wait. Hosts only copy from this folder, and check the copy: what a host runs is in its own folder,
-//! authenticated by its own key.
+//! Entries are stored in the user's cache folder as `aot/<engine fingerprint>/<sha256 of the component>.cwasm` with a
+//! `.mac` file, as in [`super::aot`]. A host holds an entry's `.lock` file while it compiles the component, and other
+//! hosts wait. Hosts never run code from this folder. They copy it to their own folder, verify the copy, and
+//! authenticate it with their own key.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -19,7 +20,7 @@ use crate::files::{make_folder, random_key, write_once};
 
 /// How often a lock that another host holds is tried again.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Age at which locks and unfinished files of killed hosts are removed: no compilation takes so long.
+/// The age at which the locks and partial files of killed hosts are removed. No compilation takes this long.
 const ABANDONED_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The machine code that one user's hosts share.
@@ -36,8 +37,8 @@ pub struct Entry<'s> {
 }
 
 impl SharedCode {
-    /// The shared code of this user, in `$WEFT_CACHE_DIR`, else `$XDG_CACHE_HOME/weft`, else `~/.cache/weft`. `None` if
-    /// there is no such folder, or if it can't be trusted: then each data folder has its own.
+    /// Opens the user's cache in `$WEFT_CACHE_DIR`, else `$XDG_CACHE_HOME/weft`, else `~/.cache/weft`. Returns `None`
+    /// if the folder is missing or cannot be trusted. Each data folder then uses only its own cache.
     pub fn of_user() -> Option<Self> {
         let variable = |name| {
             std::env::var_os(name)
@@ -126,7 +127,7 @@ impl SharedCode {
 }
 
 impl Entry<'_> {
-    /// Copies the machine code to `to`. Returns whether there is some that is intact.
+    /// Copies the machine code to `to`. Returns whether an intact entry existed.
     ///
     /// # Errors
     /// If it can't be copied.
@@ -154,7 +155,8 @@ impl Entry<'_> {
         Ok(true)
     }
 
-    /// Shares the machine code in `from`, and removes the least recently used if there is too much.
+    /// Adds the machine code in `from` to the cache, and evicts the least recently used entries if the cache is too
+    /// large.
     ///
     /// # Errors
     /// If it can't be copied.
@@ -168,7 +170,7 @@ impl Entry<'_> {
         let is_abandoned = |used: SystemTime| used.elapsed().is_ok_and(|age| age > ABANDONED_AGE);
         for file in files(&self.shared.folder) {
             if (file.has_extension("new") || file.has_extension("lock")) && is_abandoned(file.used) {
-                // A host that has just opened this lock compiles the component once more.
+                // At worst, a host that has just opened this lock file compiles the component a second time.
                 let _ = fs::remove_file(file.path);
             }
         }

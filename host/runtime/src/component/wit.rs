@@ -1,6 +1,6 @@
 //! Describes types from a component's embedded WIT in the same form as types from wasmtime.
 //!
-//! Owns that common form, so that a component can be compared whether it is compiled or not.
+//! Components can therefore be compared whether or not they are compiled.
 
 use wit_parser::{Function, Resolve, Type, TypeDefKind};
 

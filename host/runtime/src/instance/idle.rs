@@ -1,6 +1,7 @@
-//! Instances between two invocations: where they wait, how many may, and for how long.
+//! Stores idle instances between invocations, and limits their number and idle time.
 //!
-//! Idle instances belong to the thread that they served on, where their memory is in the cache.
+//! Each actor has one list of idle instances for each shard of threads. A thread prefers its own list, because the
+//! memory of those instances is probably still in its processor's cache.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -14,15 +15,16 @@ use super::LiveInstance;
 use crate::invocation::Call;
 use crate::memory::restored::{self, RestoredSlot, own_shard};
 
-/// Per cent of the pool that reusable instances may take, so that idle ones leave room for running ones.
+/// The percentage of the pool that reusable instances can occupy, so that idle instances leave room for running ones.
 const REUSABLE_SHARE_PERCENT: u32 = 10;
-/// How long a restored instance waits. For an actor that is called less often, new instances cost nothing that matters.
+/// How long a restored instance stays idle. If an actor is called less often, the cost of new instances is negligible.
 const RESTORED_IDLE_MAX: Duration = Duration::from_secs(2);
 
-/// Where restored instances wait. Not found by way of a snapshot: a long call keeps an old one alive, with the actors that it had.
+/// The lists of restored instances of all actors. The current snapshot is not enough to find them, because a long
+/// invocation keeps an old snapshot and its actors alive.
 static RESTORING: Mutex<Vec<Weak<[Shard]>>> = Mutex::new(Vec::new());
 
-/// Slots for reusable instances, over all actors of a host. An instance holds one from its first idle time to its end.
+/// The host-wide slots for reusable instances. An instance holds a slot from its first idle period until it is dropped.
 #[derive(Clone)]
 pub struct ReusableSlots {
     count: Arc<Count>,
@@ -48,7 +50,8 @@ impl ReusableSlots {
         }
     }
 
-    /// Sets whether the instances of actors without reuse are restored. They take no slot: they give way to new ones.
+    /// Sets whether instances are restored for actors without reuse. Restored instances need none of these slots,
+    /// because they are evicted to make room for new instances.
     pub fn restoring(self, restores: bool) -> Self {
         Self { restores, ..self }
     }
@@ -71,7 +74,7 @@ impl Drop for ReusableSlot {
     }
 }
 
-/// What becomes of an actor's instances after an invocation.
+/// The policy for an actor's instances after an invocation.
 pub(super) enum Policy {
     Drop,
     Restore,
@@ -84,11 +87,11 @@ pub(super) enum Policy {
 /// The idle instances of one actor.
 pub struct IdleInstances {
     pub(super) policy: Policy,
-    // Allocated for the first instance: most actors of a host with many are not called.
+    // Allocated for the first idle instance, because most actors on a host with many actors are never called.
     shards: OnceLock<Arc<[Shard]>>,
 }
 
-/// The idle instances of the threads with one number, the longest idle first. On cache lines of its own.
+/// The idle instances of one shard of threads, longest idle first. Each shard has its own cache lines.
 #[derive(Default)]
 #[repr(align(128))]
 struct Shard(Mutex<VecDeque<Idle>>);
@@ -105,11 +108,11 @@ struct Idle {
     holds: Holds,
 }
 
-/// What an idle instance holds.
+/// The state that an idle instance still holds.
 pub(super) enum Holds {
-    /// It was restored.
+    /// The instance was restored, and holds nothing of an invocation.
     Nothing { _slot: RestoredSlot },
-    /// Links of the snapshot with this id.
+    /// The instance may hold links of the snapshot with this ID.
     LinksOf(u64),
 }
 
@@ -138,12 +141,12 @@ impl IdleInstances {
         }
     }
 
-    /// The number of those that are reused.
+    /// The number of idle instances that are waiting to be reused.
     pub(crate) fn reused_count(&self) -> usize {
         self.reused().iter().map(|shard| shard.lock().len()).sum()
     }
 
-    /// The instance that became idle last on this thread, or else one of another thread.
+    /// Takes the most recently idle instance of this thread, or else an instance of another thread.
     pub(super) fn take(&self, call: &Call) -> Option<LiveInstance> {
         let (before, from) = self.shards.get()?.split_at(own_shard());
         from.iter().chain(before).find_map(|shard| {
@@ -152,7 +155,7 @@ impl IdleInstances {
         })
     }
 
-    /// Drops the reused instances that may serve no call on the snapshot `snapshot`, or all if memory is short.
+    /// Drops the reusable instances that cannot serve the snapshot `snapshot`, or all of them if memory is short.
     pub(crate) fn sweep(&self, snapshot: u64, is_memory_short: bool) {
         retain(self.reused(), |idle| {
             !is_memory_short && self.may_serve(idle, snapshot)
@@ -187,7 +190,7 @@ fn restoring() -> MutexGuard<'static, Vec<Weak<[Shard]>>> {
     RESTORING.lock()
 }
 
-/// Drops all instances but those that are `wanted`.
+/// Drops all instances for which `wanted` returns `false`.
 fn retain(shards: &[Shard], wanted: impl Fn(&Idle) -> bool) {
     for shard in shards {
         let mut idle = shard.lock();
@@ -199,7 +202,7 @@ fn retain(shards: &[Shard], wanted: impl Fn(&Idle) -> bool) {
     }
 }
 
-/// The same for the restored instances of all actors.
+/// Drops the restored instances of all actors for which `wanted` returns `false`.
 fn retain_restored(wanted: impl Fn(&Idle) -> bool) {
     let all: Vec<_> = {
         let mut all = restoring();

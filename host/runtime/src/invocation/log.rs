@@ -46,7 +46,7 @@ impl LogLine<'_> {
     }
 }
 
-/// Replaces control characters: a guest must not move an operator's cursor or start a log line of its own.
+/// Replaces control characters, so that a guest cannot move an operator's cursor or forge a log line.
 fn clean(message: &[u8]) -> Cow<'_, str> {
     let text = String::from_utf8_lossy(message);
     if text.chars().any(|c| c.is_control() && c != '\t') {

@@ -1,8 +1,9 @@
-//! Calls to other actors that run while their caller continues: those through an `async func`.
+//! Calls to other actors through an `async func`, which run while their caller continues.
 //!
-//! wasmtime 48 panics if one store's event loop is polled within another's. These calls are therefore polled beside the
-//! caller's store, by its [`Metered`](super::Metered) future. Unlike tasks, they stay on the caller's thread, move with it
-//! if they compute for long, and end with it.
+//! wasmtime 48 panics if one store's event loop is polled inside another store's event loop. The caller's
+//! [`Metered`](super::Metered) future therefore polls these calls after it has polled the caller's store. Unlike
+//! spawned tasks, the calls stay on the caller's thread, move with the caller if they compute for a long time, and end
+//! with the caller.
 
 use std::pin::pin;
 use std::sync::OnceLock;
@@ -20,12 +21,13 @@ use super::Call;
 #[derive(Default)]
 pub(super) struct NewCalls(OnceLock<Mutex<Vec<BoxFuture<'static, ()>>>>);
 
-/// The calls that run. Each takes one of the caller's handles, which bounds them.
+/// The running calls. Each occupies one of the caller's handles, which limits their number.
 #[derive(Default)]
 pub(super) struct NestedCalls(Option<FuturesUnordered<BoxFuture<'static, ()>>>);
 
 impl Call {
-    /// Runs `call` outside of the guest's event loop, from which this is called. Dropping the future ends it.
+    /// Runs `call` outside the guest's event loop. Call this from inside that loop. Dropping the future cancels the
+    /// call.
     pub(crate) async fn outside<T: Send + 'static>(
         &self,
         call: BoxFuture<'static, wasmtime::Result<T>>,
@@ -45,7 +47,7 @@ impl Call {
 }
 
 impl NestedCalls {
-    /// To be called after each poll of the caller.
+    /// Polls the nested calls. Call this after each poll of the caller.
     #[inline]
     pub(super) fn poll(&mut self, new: &NewCalls, has_ended: bool, cx: &mut Context<'_>) {
         let Some(new) = new.0.get() else { return };

@@ -1,16 +1,16 @@
-//! Checks whether the functions that one component imports are those that another exports.
+//! Checks that the functions that one component imports match the functions that another component exports.
 //!
-//! A difference is reported with the types of both sides.
+//! A mismatch is reported with the types of both sides.
 
 use weft_compose::InterfacePattern;
 
 use crate::component::description::{Description, Interface};
 
-/// The functions of `target` that match those of `import`, in the order of the import. Each is given by its
-/// [position](Description::position).
+/// Returns the [positions](Description::position) of the functions of `target` that match the functions of `import`, in
+/// the order of the import.
 ///
 /// # Errors
-/// What is missing, or which function differs and how, in one sentence.
+/// One sentence that names the missing interface or function, or describes the mismatch.
 pub fn exports(import: &Interface, target: &Description) -> Result<Vec<usize>, String> {
     let wanted: InterfacePattern = import
         .interface

@@ -1,7 +1,7 @@
 //! Links that an invocation selects by name.
 //!
-//! An invocation starts with the default links and may select others, interface by interface. The selection belongs to
-//! the invocation, and ends with it. Names are looked up when they are selected: a call finds its link by two indices.
+//! An invocation starts with the default links, and can select other links for each interface. The selection ends with
+//! the invocation. A name is looked up once, when it is selected, so that a call finds its link with two indices.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -12,7 +12,7 @@ use weft_compose::platform::{self, Need, need};
 use super::LinkTable;
 use crate::component::description::Description;
 
-/// An imported interface that can be linked, by its position: first those of [`platform::INTERFACES`], then actors'.
+/// The index of a linkable import. The interfaces in [`platform::INTERFACES`] come first, then imports from actors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Import(usize);
 
@@ -64,11 +64,11 @@ impl SelectedLinks {
     /// The name of the links that calls of `import` use now.
     pub fn of(&self, import: Import) -> NameIndex {
         let selected = self.0.get().and_then(|all| all.get(import.0));
-        // A guest runs on one thread at a time, and the transfer to another thread orders these accesses too.
+        // `Relaxed` is enough, because a guest runs on one thread at a time and moving it synchronizes the threads.
         selected.map_or(NameIndex::DEFAULT, |name| NameIndex(name.load(Ordering::Relaxed)))
     }
 
-    /// Makes calls of `interfaces` use the links of this name from now on: all, or none if one has no such link.
+    /// Selects the links with this name for all of `interfaces`. If any interface has no such link, nothing changes.
     ///
     /// # Errors
     /// The interface without such a link, in one sentence for the guest.
@@ -83,7 +83,7 @@ impl SelectedLinks {
         for interface in interfaces {
             let imports: Vec<_> = Import::named(component, interface).collect();
             match need(interface) {
-                // Needs no link, or has types of other interfaces, whose links it uses.
+                // The interface needs no link, or it only holds types and uses the links of other interfaces.
                 Need::Nothing | Need::Provider(_) | Need::Http if imports.is_empty() => {}
                 Need::Unknown | Need::Actor if imports.is_empty() => {
                     return Err(format!(

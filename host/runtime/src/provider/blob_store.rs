@@ -1,7 +1,7 @@
-//! The blob store that actors and other hosts use: with health checks, and able to migrate.
+//! Wraps a blob store with health checks and support for migration. Actors and other hosts use this wrapper.
 //!
-//! Decides what a write changes, and handles reads and writes that last longer than a migration: an object that is
-//! being read or written stays with the store on which it was begun. [`super::gate`] tracks and pauses writes.
+//! This module decides which containers and objects a write changes, and [`super::gate`] tracks and pauses the writes.
+//! A read or write can outlast a migration, so an open object stays with the store on which it was opened.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub type Gate = gate::Gate<dyn BlobStore, Written>;
 /// Written containers and objects.
 pub type TrackedWrites = gate::TrackedWrites<Written>;
 
-/// What a write changes.
+/// The container or object that a write changes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Written {
     /// A container that was created, deleted or cleared.
@@ -65,7 +65,8 @@ impl Guarded {
         }
     }
 
-    /// The store for a write of what `written` returns, which runs until the returned guard is dropped.
+    /// Begins a write of the item that `written` returns, and returns the store. The write lasts until the guard is
+    /// dropped.
     async fn store_for_write(
         &self,
         written: impl FnOnce() -> Vec<Written>,
@@ -76,7 +77,7 @@ impl Guarded {
             .begin_tracked_write(written)
             .await
             .map_err(paused_too_long)?;
-        // Read after the wait, as a migration may have replaced the store.
+        // Get the store after the wait, because a migration may have replaced it.
         Ok((running, self.gate.store()))
     }
 }
@@ -158,7 +159,7 @@ impl BlobStore for Guarded {
     fn write<'a>(&'a self, to: Option<&'a Object>) -> Answer<'a, Box<dyn BlobWriter>> {
         async move {
             self.store_for_read()?;
-            // Waits while writes are paused: before the switch, the write would begin on the old store.
+            // Wait while writes are paused, because a write that begins before the switch would go to the old store.
             drop(self.gate.begin_write().await.map_err(paused_too_long)?);
             let store = self.gate.store();
             let inner = self.gate.health.measure(store.write(to)).await?;
@@ -214,8 +215,8 @@ fn recorded(read: BlobRead, store: Arc<dyn BlobStore>, gate: Arc<Gate>) -> BlobR
     }
 }
 
-/// An object that is being written. Only its commit counts as a running write, as nothing of the object is visible
-/// before.
+/// An object that is being written. Only its commit counts as a running write, because the object is invisible until
+/// then.
 struct Writer {
     inner: Box<dyn BlobWriter>,
     /// The store on which it was begun, held until it has ended.
@@ -243,7 +244,7 @@ impl BlobWriter for Writer {
             if Arc::ptr_eq(&store, &current) || store.is_elsewhere() {
                 return gate.health.measure(inner.commit(to)).await;
             }
-            // One at a time, so that the object which is sent is the one that was just committed.
+            // Commit one object at a time, so that the object that is sent is the object that was just committed.
             let _turn = late_commits.lock().await;
             gate.health
                 .measure(commit_late(inner, &*store, &*current, to))
@@ -455,7 +456,7 @@ mod tests {
         );
     }
 
-    /// Fails as a disk does. Its text has what guests must not see.
+    /// A writer that fails like a broken disk. Its error contains details that guests must not see.
     struct BrokenWriter;
 
     fn disk_failure() -> BlobError {

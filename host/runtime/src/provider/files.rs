@@ -16,16 +16,16 @@ use weft_compose::record::ProviderRecord;
 use super::{Backend, Gate, Provider, open};
 use crate::files::rename_with_log;
 
-/// How long writes wait while the mirror of a folder is completed. With the wait for running writes, this is less than the
-/// time after which a waiting write fails.
+/// How long writes wait while the mirror of a folder is completed. Together with the wait for running writes, this is
+/// shorter than the timeout of a paused write.
 const MIRROR_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Receives the bytes that were copied so far. An error stops the copy.
 pub type CopyProgress = Arc<dyn Fn(u64) -> io::Result<()> + Send + Sync>;
 
 impl Gate {
-    /// Copies the store in `path`, which this gate wraps, to the new file or folder `to` on the same file system. The copy
-    /// is of one moment, and contains every write that was acknowledged before this call.
+    /// Copies the store in `path`, which this gate wraps, to the new file or folder `to` on the same file system. The
+    /// copy is a point-in-time copy that contains every write that was acknowledged before this call.
     ///
     /// # Errors
     /// The error of the backend, or of `progress`.
@@ -65,7 +65,7 @@ impl Gate {
 /// Checks that `path` is an undamaged store of `capability`. Blocks while it reads the whole store.
 ///
 /// # Errors
-/// What is wrong with the store.
+/// A description of the damage.
 pub fn verify(capability: Capability, path: &Path) -> io::Result<()> {
     match capability {
         Capability::KeyValue => weft_redb::verify(path),

@@ -1,9 +1,12 @@
-//! The gate wraps a backend that can be migrated: it checks the circuit of [`Health`], and tracks and pauses writes.
+//! The gate wraps a backend that can be migrated. It checks the circuit breaker in [`Health`], and tracks and pauses
+//! writes.
 //!
-//! For a migration to another backend (weft_compose::migration), it records which keys are written, and pauses writes
-//! during the switch. A paused write continues on the backend that is current when the pause ends, so that a call which
-//! began before the switch also writes to where the data is. Must not know what a backend does: [`super::key_value`],
-//! [`super::sql`] and [`super::blob_store`] do.
+//! During a migration to another backend (`weft_compose::migration`), the gate records which keys are written, so that
+//! they can be copied again. Each running write holds a read lock, and the migration pauses writes for the switch by
+//! taking the write lock. A paused write continues on the backend that is current when the pause ends, so a call that
+//! began before the switch still writes to the right backend.
+//!
+//! This module must not know a backend's operations. [`super::key_value`], [`super::sql`] and [`super::blob_store`] do.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -20,7 +23,7 @@ use tokio::time::timeout;
 
 use super::health::{BackendError, Health};
 
-/// The longest that a paused write waits: as long as a pause may last, and less than a request's deadline.
+/// The timeout of a paused write. It covers the longest pause, and is shorter than a request's deadline.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest wait for running writes to end; new writes are paused meanwhile.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
@@ -52,7 +55,7 @@ impl<K> Default for TrackedWrites<K> {
 #[derive(Debug)]
 pub(crate) struct PausedTooLong;
 
-/// Wraps one backend, which can be replaced by another. `K` identifies what a write changes.
+/// Wraps one backend, which can be replaced. `K` identifies the item that a write changes.
 pub struct Gate<S: ?Sized, K> {
     store: ArcSwap<Arc<S>>,
     pub(super) health: Arc<Health>,
@@ -82,7 +85,7 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
         Arc::clone(&self.store.load())
     }
 
-    /// Replaces the backend, and returns the old one, on which running reads end.
+    /// Replaces the backend and returns the old backend. Reads that are running finish on the old backend.
     pub fn replace(&self, store: Arc<S>) -> Arc<S> {
         Arc::unwrap_or_clone(self.store.swap(Arc::new(store)))
     }
@@ -113,7 +116,7 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
         std::mem::take(&mut *self.tracked_writes.lock())
     }
 
-    /// Returns keys that could not be copied.
+    /// Adds keys that could not be copied back to the tracked keys.
     pub fn restore_tracked(&self, not_copied: TrackedWrites<K>) {
         let mut tracked = self.tracked_writes.lock();
         tracked.keys.extend(not_copied.keys);
@@ -158,7 +161,7 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
         self.resume_writes();
     }
 
-    /// Records the result of an operation for the backend's health, and removes what guests must not see.
+    /// Records the result of an operation for the backend's health, and removes details that guests must not see.
     pub(super) fn record_result<T, E: BackendError>(&self, result: Result<T, E>) -> Result<T, E> {
         self.health.record(&result);
         result.map_err(BackendError::for_guest)
@@ -216,8 +219,8 @@ impl<S: ?Sized, K: Eq + Hash + Clone> Gate<S, K> {
     }
 }
 
-/// A running write. Its keys are tracked when it begins, and again when it ends, before it is acknowledged: if the
-/// migration took the keys in between, it may have copied the values from before this write.
+/// A running write. Its keys are tracked when it begins, and again just before it is acknowledged. If the migration
+/// took the keys in between, it may have copied their values from before this write.
 pub(super) struct RunningWrite<'g, S: ?Sized, K: Eq + Hash> {
     gate: &'g Gate<S, K>,
     /// The tracked keys.

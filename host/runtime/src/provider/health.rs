@@ -1,8 +1,8 @@
-//! Health checks and the circuit breaker of a provider's backend.
+//! The health checks and the circuit breaker of a provider's backend.
 //!
-//! Owns what this host knows of the backend's health, the task that checks it, and the circuit: while a backend does
-//! not answer, calls fail at once with the reason, and only that task tries it. A failed call triggers a check at once;
-//! successful calls make periodic checks unnecessary. Must not know what a backend does.
+//! One task checks each backend. A failed call triggers a check at once, and successful calls replace the periodic
+//! checks. After [`DOWN_AFTER`] failed checks in a row, the circuit opens: calls fail immediately with the reason, and
+//! only the task keeps trying the backend, with backoff. This module must not know a backend's operations.
 
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,20 +24,20 @@ use crate::clock::unix_seconds;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
 /// The shortest interval between checks of a backend that answers, however many calls fail.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
-/// The number of consecutive checks that must fail before a backend counts as down: one may fail because a connection
-/// is being re-established.
+/// The number of consecutive failed checks after which a backend counts as down. A single check can fail while a
+/// connection is being re-established.
 const DOWN_AFTER: u64 = 2;
-/// How long another host may take to open a new store: it learns of it at the same time as this one.
+/// How long another host may take to open a new store, because it learns of the store at the same time as this host.
 const STARTUP_GRACE: Duration = Duration::from_secs(5);
-/// The pause after a failed check, which doubles with each one up to the maximum.
+/// The initial pause after a failed check. It doubles with each failure, up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// The shortest interval between log lines about failed calls, such as those of a store whose disk is full.
+/// The shortest interval between log lines about failed calls, for example while a store's disk is full.
 const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// The longest stored reason in bytes, as a server writes it.
+/// The length limit, in bytes, for a reason that a server supplies.
 const REASON_LEN_MAX: usize = 300;
 
-/// What an error says about the health of the backend.
+/// The state of the backend that an error indicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BackendStatus {
     /// It answers.
@@ -46,16 +46,17 @@ pub enum BackendStatus {
     Denied,
     /// It does not answer, or has an internal failure.
     Unavailable,
-    /// Unknown: the caller's time was up. It may have asked for too much, or the backend does not answer.
+    /// The caller's deadline passed. Either the request was too expensive, or the backend does not respond.
     Unknown,
 }
 
 /// An error that tells whether the backend is healthy.
 pub trait BackendError {
-    /// What the error of an actor's call says about the backend.
+    /// The state of the backend that this error indicates, if an actor's call returned it.
     fn backend_status(&self) -> BackendStatus;
 
-    /// What the error of a health check says about it. A check only does what every user may do.
+    /// The state of the backend that this error indicates, if a health check returned it. A check uses only operations
+    /// that every user is permitted.
     fn check_status(&self) -> BackendStatus {
         self.backend_status()
     }
@@ -63,8 +64,7 @@ pub trait BackendError {
     /// The cause, for operators.
     fn reason(&self) -> String;
 
-    /// The error without what guests must not see. Details of the backend (addresses, files) are for operators, and are
-    /// in the log.
+    /// Removes details that guests must not see, such as addresses and file names. Operators find them in the log.
     #[must_use]
     fn for_guest(self) -> Self;
 }
@@ -130,7 +130,7 @@ impl BackendError for MessagingError {
             Self::Denied { .. } => BackendStatus::Denied,
             Self::Unavailable(_) | Self::Backend(_) => BackendStatus::Unavailable,
             Self::Timeout { .. } => BackendStatus::Unknown,
-            // Missing subscribers are the fault of other actors, not of the backend.
+            // Missing subscribers are a problem of other actors, not of the backend.
             _ => BackendStatus::Answers,
         }
     }
@@ -194,11 +194,11 @@ impl BackendError for SqlError {
 pub enum HealthState {
     /// It was not checked yet.
     Unknown,
-    /// It answers, since this time in seconds after 1970.
+    /// The backend has been responding since this Unix time, in seconds.
     Up(u64),
     /// It does not answer, or refuses access.
     Down {
-        /// Why.
+        /// The reason, for operators.
         reason: String,
         /// Whether it answered, but refused access.
         denied: bool,
@@ -235,11 +235,11 @@ pub struct Health {
     refused: AtomicU64,
     /// When a failed call was last logged.
     failure_logged: Mutex<Option<Instant>>,
-    /// Until when a backend that has never answered may still be starting.
+    /// The end of the startup grace period of a backend that has never responded.
     starts_until: OnceLock<Instant>,
 }
 
-/// Records a duration when it is dropped: the slowest operations are those whose caller gives up.
+/// Records a duration on drop, so that the slowest operations are measured too when their callers give up.
 struct Timer<'a> {
     latency: &'a Latency,
     started: Instant,
@@ -303,8 +303,8 @@ impl Health {
         self.lock().clone()
     }
 
-    /// Whether calls fail at once. They do not if a server refuses access: the next call may be one that the user is
-    /// allowed to make.
+    /// Whether calls fail at once. A server that denies access does not open the circuit, because the user may be
+    /// permitted to make the next call.
     pub fn is_open(&self) -> bool {
         self.open.load(Relaxed)
     }
@@ -332,7 +332,7 @@ impl Health {
         refuses
     }
 
-    /// Runs an operation, records its result and its duration, and returns what a guest may see of it.
+    /// Runs an operation, records its result and duration, and removes details that guests must not see.
     pub(super) async fn measure<T, E: BackendError>(
         &self,
         operation: impl Future<Output = Result<T, E>>,
@@ -359,8 +359,8 @@ impl Health {
                     self.answered.store(true, Relaxed);
                 }
             }
-            // The next periodic check finds out. A check at once might wait behind the same slow calls, and its failure
-            // would open the circuit for all callers.
+            // Leave this to the next periodic check. An immediate check might queue behind the same slow calls, and its
+            // failure would open the circuit for all callers.
             Err((BackendStatus::Unknown, _)) => {}
             Err((BackendStatus::Denied | BackendStatus::Unavailable, error)) => {
                 self.log_failure(error);
@@ -369,8 +369,8 @@ impl Health {
         }
     }
 
-    /// Logs a failed call. Guests don't get the cause, and a backend that passes the following check is not reported as
-    /// down, so only this line has it.
+    /// Logs a failed call. This line may be the only record of the cause, because guests do not get it, and a backend
+    /// that passes the next check is not reported as down.
     fn log_failure(&self, error: &impl BackendError) {
         let mut logged = self.failure_logged.lock();
         if logged.is_none_or(|logged| logged.elapsed() >= FAILURE_LOG_INTERVAL) {
@@ -675,7 +675,7 @@ mod tests {
                     server.health.record(&messaging);
                     sleep(Duration::from_secs(1)).await;
                 }
-                // Without periodic checks, there is none.
+                // Without periodic checks, no check runs at all.
                 assert_eq!(server.health.refuses(), interval.is_some());
             };
             server.clone().run(interval, during).await;
@@ -710,7 +710,8 @@ mod tests {
         }
     }
 
-    /// A host checked a new store before its home had opened it, and then refused calls until its next check.
+    /// A host can check a new store before the store's home has opened it. That must not block calls until the next
+    /// check.
     #[tokio::test(start_paused = true)]
     async fn the_circuit_of_a_starting_backend_opens_only_after_its_grace() {
         let health = Health::new("default/shop/carts".parse().unwrap());

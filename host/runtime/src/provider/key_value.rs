@@ -1,6 +1,6 @@
-//! The key-value backend that actors and other hosts use: with health checks, and able to migrate.
+//! Wraps a key-value backend with health checks and support for migration. Actors and other hosts use this wrapper.
 //!
-//! Decides which keys a write changes. [`super::gate`] tracks and pauses writes.
+//! This module decides which keys a write changes. [`super::gate`] tracks and pauses the writes.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ impl Gate {
         let running = running
             .await
             .map_err(|_| KeyValueError::Unavailable(WRITES_PAUSED.to_owned()))?;
-        // Read after the wait, as a migration may have replaced the backend.
+        // Get the backend after the wait, because a migration may have replaced it.
         Ok((running, self.store()))
     }
 }
@@ -157,8 +157,8 @@ impl KeyValue for Guarded {
         .boxed()
     }
 
-    /// Watches the current backend; if a migration replaces it, the watcher must start again on the new one. The result
-    /// does not affect the backend's health, as a backend without support for watches may be fine otherwise.
+    /// Watches the current backend. If a migration replaces the backend, the watcher must start again. The result does
+    /// not affect the backend's health, because a healthy backend may not support watches.
     fn watch<'a>(&'a self, bucket: &'a Bucket, watch: Watch) -> Answer<'a, Changes> {
         async move {
             let store = self.0.store_for_read()?;

@@ -1,7 +1,7 @@
-//! The messaging backend that actors use: with health checks.
+//! Wraps a messaging backend with health checks. Actors use this wrapper.
 //!
-//! While the backend does not answer, publishing and requests fail at once. Subscribing is still passed on, as a
-//! subscription recovers by itself. Messaging providers are not migrated, so there is no gate.
+//! While the backend is down, publishes and requests fail at once. Subscribing is still passed on, because a
+//! subscription recovers automatically. Messaging providers are never migrated, so they have no gate.
 
 use std::sync::Arc;
 use std::time::Duration;

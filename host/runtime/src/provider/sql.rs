@@ -1,7 +1,7 @@
-//! The database that actors and other hosts use: with health checks, and able to migrate.
+//! Wraps a database with health checks and support for migration. Actors and other hosts use this wrapper.
 //!
-//! Transactions, and statements that may write, pass the gate ([`super::gate`]). They are not tracked, as it is unknown
-//! which rows a statement changes: a migration compares the tables instead.
+//! Transactions, and statements that may write, pass through the gate ([`super::gate`]). They are not tracked, because
+//! the host does not know which rows a statement changes. A migration compares the tables instead.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -57,7 +57,7 @@ impl Sql for Guarded {
             }
             drop(database);
             let _running = self.0.begin_write().await.map_err(paused_too_long)?;
-            // Read after the wait, as a migration may have replaced the database.
+            // Get the database after the wait, because a migration may have replaced it.
             let database = self.0.store();
             self.0
                 .health

@@ -1,7 +1,8 @@
 //! Instances that serve several requests at once (`instanceConcurrency`).
 //!
-//! Such an instance runs in a task of its own for as long as one of its requests does, whose slot covers it. A guest's task
-//! can't be cancelled, so an instance with an abandoned request takes no new ones, and is dropped after the others.
+//! A shared instance runs in its own task for as long as any of its requests runs. It needs no admission slot of its
+//! own, because the slots of its requests cover it. A guest's task cannot be cancelled, so an instance with an
+//! abandoned request accepts no new requests, and is dropped when its other requests have ended.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
@@ -23,7 +24,7 @@ use crate::invocation::Call;
 use crate::record::{Record, classify};
 use crate::store::InstanceState;
 
-/// How long an instance takes requests without being idle in between, so that its task has a deadline.
+/// How long an instance accepts requests without becoming idle. This limit gives its task a deadline.
 const OPEN_FOR: Duration = Duration::from_secs(60);
 
 /// The shared instances of one actor.
@@ -39,9 +40,9 @@ struct Listed {
     requests_left: u32,
 }
 
-/// An instance, as each of its requests holds it.
+/// The handle to a shared instance that each of its requests holds.
 struct Shared {
-    /// Has at most one job of each holder.
+    /// The channel is bounded in practice, because each holder sends at most one job.
     jobs: mpsc::UnboundedSender<Job>,
     /// Closed when the instance has ended.
     failure: watch::Receiver<Option<(ErrorKind, String)>>,
@@ -66,9 +67,9 @@ enum Done {
 
 /// The task of a new instance.
 pub struct InstanceTask {
-    /// What it is charged to, with its deadline.
+    /// The invocation that is charged for the instance, and that sets its deadline.
     pub call: Arc<Call>,
-    /// Its work. The requests report its failure.
+    /// Runs the instance. Its requests report any failure.
     pub future: BoxFuture<'static, ()>,
     /// Cancelled when its last request has ended.
     pub unused: CancellationToken,
@@ -133,7 +134,8 @@ impl SharedInstances {
     }
 }
 
-/// Whether the requests of this call's actor share instances. A selected link would apply to others, too.
+/// Whether the requests of this actor share instances. They do not if the actor can select links, because one request's
+/// selection would affect the other requests.
 pub fn is_shared(call: &Call) -> bool {
     call.actor.limits.instance_concurrency > 1 && !call.target().actor.component.description.selects_links()
 }
@@ -150,7 +152,7 @@ pub async fn serve(
 ) -> Result<(), CallError> {
     let call = record.call.clone();
     let actor = &call.target().actor;
-    // Each round ends at least one request: the first one of an instance is never passed on.
+    // Each iteration ends at least one request, because an instance never hands back its first request.
     loop {
         let ((head, answer), (done, ended)) = (oneshot::channel(), oneshot::channel());
         let component = actor.component.get().await?;
@@ -222,7 +224,7 @@ fn release(request: Option<oneshot::Sender<Done>>, peak_memory: u64) {
     }
 }
 
-/// Returns the number of requests after the first, and the last one, which waits for the guest's remaining work.
+/// Returns the number of requests after the first, and the last request, which waits for the guest's remaining work.
 async fn run_jobs(
     accessor: &Accessor<InstanceState>,
     handler: Handler,

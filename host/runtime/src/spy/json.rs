@@ -1,16 +1,16 @@
-//! Values of components as JSON for people, of bounded size.
+//! Converts component values to human-readable JSON of limited size.
 
 use serde_json::{Value as Json, json};
 use wasmtime::component::Val;
 use weft_lattice::codec::Value;
 
-/// About the most bytes that are shown of one value. A text is shown whole or not at all, as fields can't be hidden in a
-/// part of a document.
+/// The approximate size limit, in bytes, for showing one value. A string is shown whole or not at all, because fields
+/// cannot be redacted in a truncated document.
 pub const PAYLOAD_LEN_MAX: usize = 64 << 10;
-/// What each value counts besides its text.
+/// The bytes charged for each value in addition to its text.
 const VALUE_COST: usize = 32;
 
-/// Bytes as a text, or their number if they are none or too many.
+/// Returns the bytes as a string, or only their count if they are not text or are too long.
 pub fn json_of_bytes(bytes: &[u8]) -> Json {
     Budget(PAYLOAD_LEN_MAX).bytes(bytes)
 }

@@ -114,7 +114,8 @@ fn values(ty: &Type) -> BoxedStrategy<Value> {
     }
 }
 
-/// The type in the text format. Types that WIT names become declarations, as imports can't contain them otherwise.
+/// Writes the type in the text format. Types that need a name in WIT become declarations, because an import cannot
+/// contain them inline.
 fn text(ty: &Type, declarations: &mut String) -> String {
     let quoted = |names: &Names| {
         names

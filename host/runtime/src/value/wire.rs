@@ -1,6 +1,6 @@
 //! Encodes and decodes the arguments and the result of a function for calls between hosts.
 //!
-//! Owns the function's types in the form that this requires, which is created at first use.
+//! The codec needs its own form of the function's types, which is created at first use.
 
 use std::sync::OnceLock;
 
@@ -10,13 +10,13 @@ use weft_lattice::codec::{CodecError, Limits, Type, Value, decode_all, encode_al
 
 use super::{ValueError, signature_of};
 
-/// The types of a function, as the lattice's codec has them.
+/// The types of a function, in the form of the lattice's codec.
 pub struct Signature {
     params: Vec<Type>,
     result: Vec<Type>,
 }
 
-/// The same, created at first use: most functions are never called from another host.
+/// A [`Signature`] that is created at first use, because most functions are never called from another host.
 pub struct LazySignature {
     ty: ComponentFunc,
     known: OnceLock<Result<Signature, ValueError>>,
@@ -28,13 +28,13 @@ pub enum WireError {
     /// Their types have no form on the wire.
     #[error(transparent)]
     Value(#[from] ValueError),
-    /// They don't have their types, or the bytes are invalid.
+    /// The values do not match their types, or the bytes are invalid.
     #[error(transparent)]
     Codec(#[from] CodecError),
 }
 
 impl LazySignature {
-    /// Of a function of type `ty`.
+    /// Creates the lazy signature of a function of type `ty`.
     pub fn new(ty: ComponentFunc) -> Self {
         Self {
             ty,

@@ -19,7 +19,7 @@ pub(super) struct ObjectNames {
     names: VecDeque<String>,
     /// The cursor of the next page; `None` after the last.
     next: Option<Option<String>>,
-    /// A page has half a megabyte, so that it counts as a body does.
+    /// A page can take half a megabyte, so a listing counts against the limit on blob bodies.
     _counted: BlobBody,
 }
 
@@ -51,7 +51,7 @@ impl ObjectNames {
         Ok(())
     }
 
-    /// The next names, `len` or at most as many as one page has, and whether they are the last.
+    /// Returns up to `len` names, but no more than one page, and whether the listing has ended.
     async fn take(&mut self, len: u64) -> Result<(Vec<String>, bool), BlobError> {
         let len = usize::try_from(len).unwrap_or(usize::MAX).min(PAGE_LEN_MAX);
         let mut taken = Vec::new();

@@ -1,7 +1,7 @@
-//! Transfers bytes into objects and out of them.
+//! The streams that transfer bytes into and out of objects.
 //!
-//! Owns the streams. Neither direction buffers more than one chunk: for a guest that does not read, one is held, and a
-//! guest that writes faster than the store waits.
+//! Neither direction buffers more than one chunk. If a guest stops reading, the host holds one chunk. If a guest writes
+//! faster than the store, the guest waits.
 
 use std::mem;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::store::{BlobBody, InstanceState, current_call};
 
 /// Bytes that a guest may write at once.
 const WRITE_LEN_MAX: usize = 256 << 10;
-/// Bytes that a guest may get at once as a list, which the host holds as well: as many as a batch of key-value.
+/// The most bytes that a guest can read as one list, which the host must buffer. Equals the limit of a key-value batch.
 const LIST_LEN_MAX: u64 = 16 << 20;
 pub(super) const TOO_MANY: &str =
     "too many objects are being read, written and listed by this invocation: end some first";
@@ -58,14 +58,15 @@ pub(super) struct OutgoingValue(Arc<Mutex<Outgoing>>);
 
 struct Outgoing {
     metrics: Arc<ActorMetrics>,
-    /// `None` if the actor is linked to none.
+    /// `None` if the actor is not linked to a blob store.
     store: Option<Arc<dyn BlobStore>>,
     to: Option<Object>,
     written: Written,
     stream: Stream,
     /// The actor's name, for providers on other hosts.
     caller: Arc<str>,
-    /// Set when its stream is opened: what was written holds resources of the store until it is committed or dropped.
+    /// Set when the stream is opened, because written data holds resources of the store until it is committed or
+    /// dropped.
     _counted: Option<BlobBody>,
 }
 
@@ -76,7 +77,7 @@ enum Stream {
     Dropped,
 }
 
-/// The state of what was written.
+/// The state of the data that was written.
 enum Written {
     /// Nothing was written.
     Nothing,
@@ -100,7 +101,7 @@ impl OutgoingValue {
         poll_fn(|context| self.lock().poll_settled(context)).await;
     }
 
-    /// Stores it as the object that it is for.
+    /// Commits the value to its destination object.
     async fn commit(&self) -> Result<(), BlobError> {
         self.settled().await;
         let (written, store, to) = {

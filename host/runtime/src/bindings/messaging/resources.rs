@@ -219,7 +219,7 @@ fn add_requests(requests: &mut Interface<'_>) -> wasmtime::Result<()> {
     )
 }
 
-/// The replies that arrive in time, up to the expected number. At least one.
+/// Collects the replies that arrive in time, up to the expected number. Fails if no reply arrives.
 async fn replies(
     call: &Call,
     links: &Links,

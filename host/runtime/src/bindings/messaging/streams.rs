@@ -131,7 +131,7 @@ fn read(context: Context<'_>, body: StreamReader<u8>) -> wasmtime::Result<onesho
     Ok(read)
 }
 
-/// Is dropped at the end of its stream.
+/// Collects a body from a stream, and is dropped when the stream ends.
 struct Collector {
     body: Body,
     whole: Option<oneshot::Sender<Body>>,

@@ -10,11 +10,12 @@ use super::wit::wasi::otel::metrics::{MetricData, MetricNumber, ResourceMetrics,
 use super::wit::wasi::otel::types::KeyValue;
 use crate::store::InstanceState;
 
-/// The cumulative values that an instance exported last, with the start of their counting. Only of series that its actor has.
+/// The cumulative values that an instance last exported, each with its start time. Contains only series that exist for
+/// the actor.
 #[derive(Default)]
 pub(crate) struct Exported(BTreeMap<SeriesKey, ((u64, u32), Measurement)>);
 
-/// Records all points that it can. The error is the reason for the first that it can't.
+/// Records all valid points. Returns the reason for the first point that could not be recorded.
 pub(super) fn export(state: &mut InstanceState, all: ResourceMetrics) -> Result<(), String> {
     let metrics = state.call().actor.metrics.clone();
     let exported = &mut state.exported.get_or_insert_default().0;
@@ -41,7 +42,7 @@ pub(super) fn export(state: &mut InstanceState, all: ResourceMetrics) -> Result<
 
 type Point = (Vec<KeyValue>, Measurement);
 
-/// Since when the points count, if they are cumulative, and the points.
+/// Returns the start time of the points if they are cumulative, and the points.
 fn points(data: MetricData) -> (Option<Datetime>, Vec<Point>) {
     use MetricData as D;
     let since = |temporality, start| (temporality == Temporality::Cumulative).then_some(start);

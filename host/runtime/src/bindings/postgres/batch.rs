@@ -1,6 +1,6 @@
 //! Separates the statements of a batch.
 
-/// The statements of a text, separated by semicolons outside of quotes, names and comments.
+/// Splits a batch at the semicolons that are outside quotes, names and comments.
 pub(super) fn statements(text: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let (mut start, mut at) = (0, 0);
@@ -17,7 +17,7 @@ pub(super) fn statements(text: &str) -> Vec<&str> {
     found
 }
 
-/// Bytes of the token that a text begins with.
+/// The length in bytes of the token at the start of `text`.
 fn token_len(text: &str) -> usize {
     let first = text.chars().next().map_or(1, char::len_utf8);
     let to_end = |len: Option<usize>| len.unwrap_or(text.len());
@@ -54,7 +54,8 @@ fn comment_len(text: &str) -> usize {
     text.len()
 }
 
-/// The length of a quoted text. A doubled quote does not end it, nor, with `escapes`, one after a backslash.
+/// The length of a quoted string. A doubled quote does not end it. With `escapes`, neither does a quote after a
+/// backslash.
 fn quoted_len(text: &str, quote: char, escapes: bool) -> usize {
     let mut chars = text.char_indices().skip(1).peekable();
     while let Some((at, c)) = chars.next() {
@@ -67,7 +68,7 @@ fn quoted_len(text: &str, quote: char, escapes: bool) -> usize {
     text.len()
 }
 
-/// The length of a text between `$tag$` and the same tag again; `None` for a parameter.
+/// The length of a string that is quoted with `$tag$`, or `None` if the `$` starts a parameter.
 fn dollar_len(text: &str) -> Option<usize> {
     let tag_len = text[1..].find('$')? + 2;
     let tag = &text[..tag_len];

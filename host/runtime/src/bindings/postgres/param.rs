@@ -150,7 +150,7 @@ pub(super) fn float8((mantissa, exponent, sign): HashableF64) -> f64 {
     if exponent == SPECIAL_F64.0 && mantissa >= SPECIAL_F64.1 {
         return f64::NAN;
     }
-    // In two steps: the power by itself may be too small or too large, even if the number is not.
+    // Multiply in two steps, because the power alone can underflow or overflow even if the result does not.
     let half = i32::from(exponent) / 2;
     let number = mantissa as f64 * 2_f64.powi(half) * 2_f64.powi(i32::from(exponent) - half);
     if sign < 0 { -number } else { number }
@@ -263,7 +263,7 @@ fn date(date: &Date) -> String {
     }
 }
 
-/// What the interface calls an interval is a range of dates.
+/// Formats an `Interval`, which in this interface is a range of dates and not a duration.
 fn range(between: &Interval) -> String {
     let open = if between.start_inclusive { '[' } else { '(' };
     let close = if between.end_inclusive { ']' } else { ')' };

@@ -1,7 +1,7 @@
 //! Converts results of the database.
 //!
-//! The column's type determines the case, as in the provider of wasmCloud. The texts are those that the backend writes:
-//! ISO dates, in UTC.
+//! The column's type determines the value's case, as in wasmCloud's provider. The backend supplies values as strings,
+//! with ISO dates in UTC.
 
 use weft_capabilities::sql::SqlValue;
 
@@ -21,7 +21,7 @@ pub(super) fn of(of_type: &str, value: SqlValue) -> Result<PgValue, String> {
         ("int2", SqlValue::Integer(n)) => PgValue::Int2(i16::try_from(n).map_err(|_| none())?),
         ("int4", SqlValue::Integer(n)) => PgValue::Int4(i32::try_from(n).map_err(|_| none())?),
         (_, SqlValue::Integer(n)) => PgValue::Int8(n),
-        // It was converted from a number of so many bits.
+        // The value was widened from 32 bits, so narrowing it loses nothing.
         ("float4", SqlValue::Real(n)) => PgValue::Float4(float4(n as f32)),
         (_, SqlValue::Real(n)) => PgValue::Float8(float8(n)),
         (_, SqlValue::Blob(bytes)) => PgValue::Bytea(bytes.into()),

@@ -27,7 +27,7 @@ use crate::bindings::operation::observed;
 use crate::engine::Abi;
 use crate::invocation::Call;
 
-/// The longest text of trusted certificates: those of all regions of a cloud.
+/// The size limit for trusted certificates, which is enough for all regions of a cloud provider.
 const ROOTS_LEN_MAX: usize = 256 << 10;
 
 type Connection = Arc<Open>;
@@ -54,7 +54,7 @@ pub(super) fn add(postgres: &mut Interface<'_>, version: &str, abi: Abi) -> wasm
     }
 }
 
-/// Adds what all versions have, with their types of parameters, results and errors.
+/// Adds the functions that all versions share, for the given types of parameters, results and errors.
 fn add_version<P, R, E>(postgres: &mut Interface<'_>, abi: Abi) -> wasmtime::Result<()>
 where
     P: Lift + HeapLen + Into<ParameterValue> + 'static,
@@ -96,7 +96,7 @@ where
     )
 }
 
-/// Adds what 4.1 and 4.2 have in addition.
+/// Adds the functions that are new in 4.1 and 4.2.
 fn add_newest(postgres: &mut Interface<'_>, abi: Abi) -> wasmtime::Result<()> {
     resource::<Builder>(postgres, "connection-builder")?;
     postgres.func_wrap(

@@ -161,7 +161,7 @@ async fn open(call: &Call, text: &str) -> Result<Connection, Error> {
     }))
 }
 
-/// An error, of which traces get only the first word: a server repeats the arguments of a command that it refuses.
+/// A server's error. Traces get only its first word, because a server repeats the arguments of a rejected command.
 #[derive(Debug, thiserror::Error)]
 #[error("the command failed: {}", .0.split_whitespace().next().unwrap_or_default())]
 struct Refusal(String);

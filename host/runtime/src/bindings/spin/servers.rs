@@ -1,7 +1,7 @@
-//! The servers that an actor names by address: whether it may reach them.
+//! Checks whether an actor may connect to a server that it names by address.
 //!
-//! A pool connects only to addresses that were checked, and is found by them. So neither a changed link nor a changed
-//! name leads to a connection that is not allowed. Actors share no pool.
+//! A pool connects only to addresses that were checked, and these addresses are part of its key. A changed link or DNS
+//! record therefore cannot lead to a connection that is not allowed. Actors never share a pool.
 
 use std::net::SocketAddr;
 

@@ -1,7 +1,7 @@
-//! Spin's `sqlite`, over the database that a label is linked to.
+//! Implements Spin's `sqlite` on the database that a label is linked to.
 //!
-//! Guests expect a connection of their own, and providers share theirs. So a handle has what SQLite would remember: the
-//! open transaction, and the counters, which are read in the transaction of each write.
+//! Guests expect their own connection, but providers share connections. A handle therefore stores the per-connection
+//! state of SQLite: the open transaction, and the counters, which are read inside the transaction of each write.
 
 use std::sync::Arc;
 

@@ -10,7 +10,8 @@ pub(crate) enum Control {
 }
 
 impl Control {
-    /// `None` also for forms that ask for more, such as `ROLLBACK TO` and `BEGIN READ ONLY`: backends refuse them.
+    /// Recognizes a plain statement that begins or ends a transaction. Returns `None` for extended forms such as
+    /// `ROLLBACK TO` and `BEGIN READ ONLY`, which the backends reject.
     pub(crate) fn of(statement: &str) -> Option<Self> {
         let word = first_word(statement);
         let control = match word.to_ascii_uppercase().as_str() {

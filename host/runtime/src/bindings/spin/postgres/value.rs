@@ -11,7 +11,7 @@ use weft_postgres::direct::{Output, Type, elements, text_of};
 use super::v4::{Column, DbDataType, DbValue, Error, Interval, ParameterValue, RangeBoundKind, RowSet};
 use crate::bindings::function::HeapLen;
 
-/// From when the server counts.
+/// The epoch of Postgres's binary dates and timestamps.
 const EPOCH: DateTime = date(2000, 1, 1).at(0, 0, 0, 0);
 const MICROS_PER_DAY: i64 = 86_400_000_000;
 
@@ -175,7 +175,8 @@ fn text(raw: &[u8]) -> Option<String> {
     text_of(&Type::TEXT, raw)
 }
 
-/// Ten bytes can stand for 100,000 digits, which the limit on results has not counted. Spin's own decimals have 29.
+/// Decodes a decimal, unless its text is far longer than its binary form. Ten bytes can encode 100,000 digits, which
+/// would bypass the size limit on results. Spin's own decimals have at most 29 digits.
 fn decimal(raw: &[u8]) -> Option<String> {
     text_of(&Type::NUMERIC, raw).filter(|text| text.len() <= 8 * raw.len())
 }
@@ -195,7 +196,7 @@ fn parts(micros: i64) -> Option<(i32, u8, u8, u8, u8, u8, u32)> {
     ))
 }
 
-/// `None` also for the empty range, which would look like the unbounded one.
+/// Decodes a range. Also returns `None` for the empty range, which would look like the unbounded range.
 fn range<T>(raw: &[u8], decode: Decode<T>) -> Option<Bounds<T>> {
     let Range::Nonempty(lower, upper) = range_from_sql(raw).ok()? else {
         return None;
