@@ -141,7 +141,7 @@ impl Reader {
     pub(crate) fn backup(&mut self, backend: &str, entry: &Entry) -> Option<Spanned<BackupPolicy>> {
         if !has_files(backend) {
             let text = "only the backends `redb`, `sqlite` and `fs` are backed up by Weft: remove this key, and use the \
-                        backups of the server itself";
+                        backend's own backup tools";
             return self.checked("backup", &entry.node, Err(text.to_owned()));
         }
         let fields = self.object(entry.key_span, &entry.node, &KEYS)?;

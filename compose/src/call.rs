@@ -45,7 +45,7 @@ impl FromStr for ActorCall {
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
         if text.len() > LEN_MAX {
-            return Err(format!("a call has at most {LEN_MAX} bytes: shorten it"));
+            return Err(format!("a call is limited to {LEN_MAX} bytes: shorten it"));
         }
         if let Some((interface, function)) = text.rsplit_once('.').filter(|_| is_function(text)) {
             let (interface, function) = (interface.to_owned(), function.to_owned());
@@ -58,7 +58,7 @@ impl FromStr for ActorCall {
             return Ok(Self::Http { method, path });
         }
         Err(format!(
-            "`{}` is no call: expected a method and a percent-encoded path, such as `GET /health`, or a function, such \
+            "`{}` is not a valid call: expected a method and a percent-encoded path, such as `GET /health`, or a function, such \
              as `shop:api/reports.send`",
             excerpt(text)
         ))

@@ -150,17 +150,17 @@ const REDIS: &[BackendOption] = &[
     ),
     option(
         "service",
-        "Name of the service at the sentinels. Required if `deployment` is `sentinel`.",
+        "Name of the service that the sentinels monitor. Required if `deployment` is `sentinel`.",
         OptionValue::Text,
     ),
     operational(
         "sentinelUser",
-        "User at the sentinels. Default: `default`.",
+        "User name for the sentinels. Default: `default`.",
         OptionValue::Text,
     ),
     operational(
         "sentinelPassword",
-        "Password at the sentinels. Default: none.",
+        "Password for the sentinels. Default: none.",
         OptionValue::Text,
     ),
     CONNECTIONS,
@@ -173,7 +173,7 @@ const REDIS: &[BackendOption] = &[
     ),
     operational(
         "certKeyFile",
-        "Path of a PEM file on each host with the key of `certFile`. Default: `certFile` has it.",
+        "Path of a PEM file on each host with the key of `certFile`. Default: the key is read from `certFile`.",
         OptionValue::Text,
     ),
     TIMEOUT_MS,
@@ -209,13 +209,14 @@ const STORAGE: BackendOption = operational(
 
 const DOMAIN: BackendOption = option(
     "domain",
-    "JetStream domain with the data, such as that of the hub of a leaf node. Default: the server's own.",
+    "JetStream domain that stores the data, such as the hub's domain when connecting to a leaf node. Default: the \
+     server's domain.",
     OptionValue::Text,
 );
 
 const API_PREFIX: BackendOption = option(
     "apiPrefix",
-    "Subject under which the account imports the JetStream API of another one. Default: `$JS.API`.",
+    "Subject under which the account imports the JetStream API of another account. Default: `$JS.API`.",
     OptionValue::Text,
 );
 
@@ -330,13 +331,13 @@ const POSTGRES: &[BackendOption] = &[
 
 const BUCKET: BackendOption = option(
     "bucket",
-    "Name of the bucket, for Azure of the container. It must exist.",
+    "Name of the bucket, or of the container on Azure. It must exist.",
     OptionValue::Text,
 );
 
 const ENDPOINT: BackendOption = option(
     "endpoint",
-    "Address of the server, as `https://HOST:PORT`. Default: the cloud's own.",
+    "Address of the server, as `https://HOST:PORT`. Default: the cloud provider's public endpoint.",
     OptionValue::Text,
 );
 
@@ -344,7 +345,8 @@ const PREFIX: BackendOption = option("prefix", "Prefix of all keys. Default: non
 
 const LAYOUT: BackendOption = option(
     "layout",
-    "`plain` for objects that other programs write and read: containers of `shared` links are the folders below `prefix`, and names are keys. Default: `weft`.",
+    "Layout of the objects. Use `plain` if other programs read or write them: the containers of `shared` links are \
+     then the folders below `prefix`, and object names are used as keys. Default: `weft`.",
     OptionValue::Text,
 );
 
@@ -373,7 +375,7 @@ const S3: &[BackendOption] = &[
     ),
     operational(
         "addressing",
-        "Where requests name the bucket: `path` or `virtual-host`. Default: `path`.",
+        "Addressing style of requests: `path` or `virtual-host`. Default: `path`.",
         OptionValue::Text,
     ),
     PREFIX,

@@ -631,14 +631,15 @@ fn unmigrated_data_warnings(manifest: &Manifest, current: &CurrentApp) -> Vec<St
         let stores = was.capability == wanted.capability && was.capability != Capability::Messaging;
         let remedy = match was.backend.as_str() {
             OUTSIDE => "copy it with the provider's own tools",
-            "memory" => "data in memory is gone with its provider",
-            _ => "to migrate it, deploy the previous manifest, and then this one with `weft deploy --copy`",
+            "memory" => "the data of the `memory` backend is lost when the backend changes",
+            _ => "if the new store needs that data, deploy the previous manifest, and then this one with \
+                 `weft deploy --copy`",
         };
         if stores && !BackendConfig::of(was).has_same_data(&to) {
             if was.backend == to.backend {
                 return Some(format!(
-                    "the settings of {name} changed, and its data was not copied: if they name the same store, as after a \
-                     change of the password, all is well; otherwise, {remedy}"
+                    "the settings of {name} changed, and its data was not copied: if they still refer to the same store, \
+                     as after a password change, no action is needed; otherwise, {remedy}"
                 ));
             }
             return Some(format!(

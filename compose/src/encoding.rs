@@ -28,7 +28,7 @@ pub fn decode<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, RecordE
 
 /// Encodes a record. Equal records produce identical bytes.
 pub fn encode<T: Serialize>(record: &T) -> Vec<u8> {
-    serde_json::to_vec(record).expect("a record's maps have texts as keys, and nothing else can fail")
+    serde_json::to_vec(record).expect("a record's maps have string keys, and nothing else can fail")
 }
 
 /// Refuses records of a version that this build does not know.

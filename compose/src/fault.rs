@@ -108,7 +108,7 @@ pub enum FaultKind {
     #[error("the manifest is empty: start with `apiVersion: {expected}`")]
     Empty { expected: &'static str },
     #[error(
-        "a second document starts here: a manifest is one document, so put this one into a file of its own"
+        "a second document starts here: a manifest is one YAML document, so move this document to a separate file"
     )]
     SeveralDocuments,
     #[error("this is nested deeper than {max} levels")]
@@ -119,7 +119,7 @@ pub enum FaultKind {
     RecursiveAlias,
     #[error("the tag `{0}` is not supported: remove it")]
     Tag(String),
-    #[error("a key must be a text, not a list or a map")]
+    #[error("a key must be a string, not a list or a map")]
     KeyNotText,
     #[error("`{key}` is defined twice, first in line {first}: remove one")]
     DuplicateKey { key: String, first: u32 },
@@ -254,11 +254,13 @@ pub enum FaultKind {
 
     // Routes.
     #[error(
-        "`{text}` is not the host of a route: expected a host name without scheme and port, such as shop.example, or *.example for all names below a domain"
+        "`{text}` is not a valid route host: expected a host name without scheme and port, such as shop.example, or \
+         *.example for all names below a domain"
     )]
     Host { text: String },
     #[error(
-        "`{text}` is not the path of a route: expected one such as /shop, without query, empty segments, `.` and `..`{near}"
+        "`{text}` is not a valid route path: expected a path such as /shop, without a query, empty segments, `.` or \
+         `..`{near}"
     )]
     Path { text: String, near: Suggestion },
     #[error("unknown method `{method}`: expected {expected}{near}")]
@@ -268,7 +270,8 @@ pub enum FaultKind {
         near: Suggestion,
     },
     #[error(
-        "`{text}` can't be the name or value of a header: names are letters, digits and hyphens, values visible ASCII characters"
+        "`{text}` can't be the name or value of a header: a name consists of letters, digits and hyphens, and a value \
+         consists of visible ASCII characters"
     )]
     Header { text: String },
     #[error(
@@ -333,7 +336,8 @@ pub enum FaultKind {
     #[error("there is no secret {0}: `weft secret list` lists them")]
     UnknownSecret(String),
     #[error(
-        "the next version of the secret {name} is {expected}, not {version}: another value was put in the meantime, so put yours again"
+        "the next version of the secret {name} is {expected}, not {version}: the secret was changed concurrently, so \
+         run `weft secret put` again"
     )]
     SecretVersion {
         name: String,

@@ -190,12 +190,12 @@ pub enum Action {
 pub fn next(record: &MigrationRecord, seen: &Observed) -> Action {
     let is_switched = seen.provider.as_ref() == Some(&record.to);
     match record.step {
-        Step::Failed => return Action::Wait("it was given up".to_owned()),
+        Step::Failed => return Action::Wait("the migration failed or was cancelled".to_owned()),
         Step::Switched => {
             // A host that has not applied the switch still pauses its writes: only its reads are stale.
             return match !is_switched || seen.applied || seen.paused_too_long {
                 true => Action::End,
-                false => Action::Wait("hosts switch to the new backend".to_owned()),
+                false => Action::Wait("hosts are switching to the new backend".to_owned()),
             };
         }
         // Somebody else changed or deleted the provider, which takes precedence.
@@ -220,14 +220,14 @@ pub fn next(record: &MigrationRecord, seen: &Observed) -> Action {
     }
     match record.step {
         Step::Copying if is_missing => Action::Wait(missing(&seen.missing, has_one_host)),
-        Step::Copying if !seen.applied => Action::Wait("hosts start to track writes".to_owned()),
+        Step::Copying if !seen.applied => Action::Wait("hosts are starting to track writes".to_owned()),
         Step::Copying if !seen.copied => Action::Copy,
         Step::Copying => Action::Put(record.at(Step::Holding)),
         _ if seen.applied && record.step == Step::Holding => Action::Put(record.at(Step::Draining)),
         _ if seen.applied && seen.drained => Action::Switch(record.at(Step::Switched)),
         _ if seen.paused_too_long => Action::Put(record.again()),
         _ if seen.applied => Action::Drain,
-        _ => Action::Wait("running writes finish".to_owned()),
+        _ => Action::Wait("running writes are finishing".to_owned()),
     }
 }
 
@@ -235,13 +235,13 @@ fn missing(hosts: &[HostName], has_one_host: bool) -> String {
     let names: Vec<_> = hosts.iter().map(HostName::as_str).collect();
     if has_one_host {
         return format!(
-            "{}, which has the data, can't be reached: start it, or stop the migration by `weft provider cancel`",
+            "{}, which has the data, can't be reached: start it, or stop the migration with `weft provider cancel`",
             names.join(", ")
         );
     }
     format!(
-        "{} took part and can't be reached: writes that it acknowledges on the old backend would be lost; start it or \
-         shut it down regularly, or use --force, which loses them",
+        "{} uses the old backend and can't be reached: writes that it acknowledges there would be lost; start it, \
+         shut it down gracefully, or use --force and accept the loss of those writes",
         names.join(", ")
     )
 }

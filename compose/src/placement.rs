@@ -80,12 +80,12 @@ pub(crate) static KEYS: Object = Object {
     keys: &[
         optional(
             "hosts",
-            "Number of hosts that run the actor. Default: all that have its `hostLabels`.",
+            "Number of hosts that run the actor. Default: all hosts that match `hostLabels`.",
             Shape::Count(HOSTS),
         ),
         optional(
             "spread",
-            "Label of hosts, such as `zone`, over whose values the hosts are spread evenly.",
+            "Host label, such as `zone`. The actor's hosts are spread evenly over the values of this label.",
             Shape::Text {
                 len_max: HOST_LABEL_LEN_MAX,
             },

@@ -66,7 +66,8 @@ impl FromStr for Percent {
         });
         hundredths.map(Self).filter(|share| *share <= Self::ALL).ok_or_else(|| {
             format!(
-                "`{}` is no percentage: expected 0% to 100% with the sign and at most two decimals, such as `10%` or `0.5%`",
+                "`{}` is not a percentage: expected 0% to 100% with the sign and at most two decimals, such as `10%` \
+                 or `0.5%`",
                 excerpt(text)
             )
         })
@@ -167,17 +168,20 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "maxErrors",
-            "Share of the new revision's calls that may fail; above it the rollout is undone. Default: 1%.",
+            "Share of the new revision's calls that may fail. If more calls fail, the rollout is rolled back. \
+             Default: 1%.",
             PERCENT,
         ),
         optional(
             "maxP99",
-            "Time within which the new revision must answer 99% of its calls; above it the rollout is undone. Default: no limit.",
+            "Time within which the new revision must answer 99% of its calls. If it is slower, the rollout is rolled \
+             back. Default: no limit.",
             Shape::Duration(P99),
         ),
         optional(
             "affinity",
-            "What keeps an HTTP client with one revision: `cookie`, `address` or `header:NAME`. Default: `cookie`.",
+            "Mechanism that keeps an HTTP client on one revision: `cookie`, `address` or `header:NAME`. Default: \
+             `cookie`.",
             Shape::Text { len_max: 80 },
         ),
     ],
@@ -192,7 +196,8 @@ impl Strategy {
                 continue;
             };
             if steps.len() == STEPS_MAX || steps.last().is_some_and(|last| *last >= step) {
-                let text = format!("`steps` must rise and be at most {STEPS_MAX}, such as [1%, 10%, 50%]");
+                let text = format!("`steps` must be a list of at most {STEPS_MAX} increasing percentages, such as \
+                    [1%, 10%, 50%]");
                 reader.faults.push(node.span, || FaultKind::Found(text));
                 break;
             }

@@ -85,7 +85,7 @@ pub enum SourceError {
     #[error("`{0}` is not a file in a host's folder of secrets: use a relative path without `..`")]
     File(String),
     /// The closing brace is missing.
-    #[error("`${{` has no `}}`: write ${{secret:NAME}}, or $${{ for these two characters themselves")]
+    #[error("`${{` has no `}}`: write ${{secret:NAME}}, or $${{ to escape these two characters")]
     Open,
     /// The reference is embedded in a string that is not a URL.
     #[error(

@@ -48,7 +48,7 @@ pub fn parse(
             let Some(values) = values(entry) else {
                 faults.push(entry.node.span, || {
                     let key = excerpt(&entry.key);
-                    FaultKind::Found(format!("{key}: expected a text, or a list or map of texts"))
+                    FaultKind::Found(format!("{key}: expected a string, or a list or map of strings"))
                 });
                 continue;
             };
@@ -138,8 +138,8 @@ mod tests {
             [
                 "host.yaml:1:1: unknown key `nat` in the settings: expected nats, label or http; did you mean `nats`?",
                 "host.yaml:2:7: `nowhere` is no address",
-                "host.yaml:3:8: label: expected a text, or a list or map of texts",
-                "host.yaml:4:5: nats: expected a text, or a list or map of texts",
+                "host.yaml:3:8: label: expected a string, or a list or map of strings",
+                "host.yaml:4:5: nats: expected a string, or a list or map of strings",
             ]
         );
         assert!(read("- nats\n").unwrap_err().contains("expected a map"));

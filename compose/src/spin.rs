@@ -56,10 +56,10 @@ pub fn convert(file: &str, text: &str) -> Result<(Manifest, Vec<Note>), Faults> 
         Some(Ok(app)) => converter.application(app),
         Some(Err(error)) => {
             converter.go_to(error.span().unwrap_or_default().start);
-            converter.fault(format!("this is no manifest of Spin: {}", error.message()))
+            converter.fault(format!("this is not a Spin manifest: {}", error.message()))
         }
         None => converter.fault(format!(
-            "a manifest has at most {TEXT_LEN_MAX} bytes: split the app"
+            "a manifest is limited to {TEXT_LEN_MAX} bytes: split the app"
         )),
     };
     let mut notes: Vec<_> = converter.notes.into_values().collect();
@@ -155,14 +155,14 @@ impl Converter {
             == Some("wagi")
         {
             self.task(format!(
-                "the route {route} is left out, as WAGI is not served: build its component as an HTTP handler"
+                "the route {route} is left out, because WAGI is not supported: build its component as an HTTP handler"
             ));
             return Some(());
         }
         // An unknown key may be a middleware that protects the route, so the route is not served without it.
         if let Some(key) = trigger.others.keys().find(|key| *key != "id") {
             self.task(format!(
-                "the route {route} is left out, as `{key}` has no counterpart: do that in a component"
+                "the route {route} is left out, because `{key}` has no counterpart: implement it in a component"
             ));
             return Some(());
         }

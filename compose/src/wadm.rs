@@ -83,7 +83,7 @@ impl<'a> Converter<'a> {
         if text.is_none() {
             self.fault(
                 of.get(key),
-                format!("expected a text for `{key}`, as manifests of wadm have it"),
+                format!("expected a string for `{key}`, which a wadm manifest requires"),
             );
         }
         text
@@ -220,7 +220,8 @@ impl<'a> Converter<'a> {
         for one in component.get("traits").items() {
             match one.get("type").text().unwrap_or_default() {
                 "link" => drop(self.link(component, one.get("properties"))),
-                "linkdef" => self.task(one, "`linkdef` is for actors of wasmCloud before 1.0, which are no components: build for WASI 0.2, and add routes and links"),
+                "linkdef" => self.task(one, "`linkdef` is for actors of wasmCloud before 1.0, which are not \
+                 components: build for WASI 0.2, and add routes and links"),
                 kind @ ("spreadscaler" | "daemonscaler") if is_own => self.scaler(&name_of(component), kind, one.get("properties")),
                 // Providers need no scaler, because they are available on every host.
                 "spreadscaler" | "daemonscaler" => {}
@@ -230,7 +231,8 @@ impl<'a> Converter<'a> {
     }
 
     fn scaler(&mut self, actor: &str, kind: &str, scaler: Item<'a>) {
-        self.note(scaler, "`instances` is left out, as each call gets an instance: `limits.concurrency` bounds them on each host, by default to 1000");
+        self.note(scaler, "`instances` is left out, because each call gets an instance: `limits.concurrency` limits \
+            the instances on each host (default: 1000)");
         let spreads: Vec<BTreeMap<_, _>> = scaler
             .get("spread")
             .items()

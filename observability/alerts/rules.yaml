@@ -7,14 +7,14 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "No controller leads, so nothing can be changed."
+          summary: "The controllers have no leader, so deploys and other changes are blocked."
           runbook: docs/operations.md#weftnoleader
       - alert: WeftQuorumAtRisk
         expr: min by (job) (weft_controller_failure_tolerance and weft_controller_voters > 1) == 0
         for: 3m
         labels: { severity: warning }
         annotations:
-          summary: "The loss of one more controller ends all changes."
+          summary: "If one more controller fails, deploys and other changes will be blocked."
           runbook: docs/operations.md#weftquorumatrisk
       - alert: WeftLeaderChangesOften
         expr: max by (job) (weft_controller_term) - min_over_time(max by (job) (weft_controller_term)[15m:30s]) >= 4
@@ -58,7 +58,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The scheduled backup of {{ $labels.weft_subject }} fails or is overdue."
+          summary: "The scheduled backup of {{ $labels.weft_subject }} is failing or overdue."
           runbook: docs/operations.md#weftbackupfailing
       - alert: WeftBuildsMixed
         expr: max by (job) (weft_lattice_builds) > 1
@@ -81,20 +81,20 @@ groups:
           / sum by (job, weft_actor) (increase(weft_http_route_duration_seconds_count[10m])) > 0.05
         labels: { severity: critical }
         annotations:
-          summary: "Over 5 % of the requests to {{ $labels.weft_actor }} got a status from 500."
+          summary: "Over 5 % of the requests to {{ $labels.weft_actor }} got a 5xx response."
           runbook: docs/operations.md#weftroutefailing
       - alert: WeftAppBelowMinimum
         expr: min by (job, weft_app) (weft_app_below_minimum) > 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.weft_app }} has actors on fewer hosts than wanted."
+          summary: "{{ $labels.weft_app }} has actors on fewer hosts than their placement requests."
           runbook: docs/operations.md#weftappbelowminimum
       - alert: WeftCertificateEnds
         expr: min by (job, weft_tls_server_name) (weft_tls_certificate_expiry_seconds) - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
-          summary: "The certificate of {{ $labels.weft_tls_server_name }} ends within 14 days."
+          summary: "The certificate of {{ $labels.weft_tls_server_name }} expires within 14 days."
           runbook: docs/operations.md#weftcertificateends
       - alert: WeftHostIdle
         expr: |
@@ -111,5 +111,5 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} gets no calls while its region does."
+          summary: "{{ $labels.instance }} receives no calls, although other hosts in its region do."
           runbook: docs/operations.md#wefthostidle

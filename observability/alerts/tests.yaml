@@ -15,11 +15,11 @@ tests:
         exp_alerts:
           - exp_labels: { job: bad, severity: critical }
             exp_annotations:
-              summary: "No controller leads, so nothing can be changed."
+              summary: "The controllers have no leader, so deploys and other changes are blocked."
               runbook: docs/operations.md#weftnoleader
           - exp_labels: { job: gone, severity: critical }
             exp_annotations:
-              summary: "No controller leads, so nothing can be changed."
+              summary: "The controllers have no leader, so deploys and other changes are blocked."
               runbook: docs/operations.md#weftnoleader
   - input_series:
       - { series: 'weft_controller_failure_tolerance{job="bad"}', values: 0x9 }
@@ -36,7 +36,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: bad, severity: warning }
             exp_annotations:
-              summary: "The loss of one more controller ends all changes."
+              summary: "If one more controller fails, deploys and other changes will be blocked."
               runbook: docs/operations.md#weftquorumatrisk
   - input_series:
       - { series: 'weft_controller_term{job="bad"}', values: 7x9 8 9 10 11x9 }
@@ -121,7 +121,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: bad, severity: warning, weft_subject: p }
             exp_annotations:
-              summary: "The scheduled backup of p fails or is overdue."
+              summary: "The scheduled backup of p is failing or overdue."
               runbook: docs/operations.md#weftbackupfailing
   - input_series:
       - { series: 'weft_lattice_builds{job="bad"}', values: 2x40 }
@@ -164,7 +164,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: bad, severity: critical, weft_actor: a }
             exp_annotations:
-              summary: "Over 5 % of the requests to a got a status from 500."
+              summary: "Over 5 % of the requests to a got a 5xx response."
               runbook: docs/operations.md#weftroutefailing
   - input_series:
       - { series: 'weft_app_below_minimum{weft_app="a", job="bad"}', values: 1x9 }
@@ -176,7 +176,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: bad, severity: warning, weft_app: a }
             exp_annotations:
-              summary: "a has actors on fewer hosts than wanted."
+              summary: "a has actors on fewer hosts than their placement requests."
               runbook: docs/operations.md#weftappbelowminimum
   - input_series:
       - { series: 'weft_tls_certificate_expiry_seconds{weft_tls_server_name="shop", job="bad"}', values: 1200000x9 }
@@ -187,7 +187,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: bad, severity: warning, weft_tls_server_name: shop }
             exp_annotations:
-              summary: "The certificate of shop ends within 14 days."
+              summary: "The certificate of shop expires within 14 days."
               runbook: docs/operations.md#weftcertificateends
   - input_series:
       - { series: 'weft_build_info{instance="h1", weft_region="eu", job="bad"}', values: 1x30 }
@@ -213,5 +213,5 @@ tests:
         exp_alerts:
           - exp_labels: { job: bad, severity: warning, instance: h1 }
             exp_annotations:
-              summary: "h1 gets no calls while its region does."
+              summary: "h1 receives no calls, although other hosts in its region do."
               runbook: docs/operations.md#wefthostidle

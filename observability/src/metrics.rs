@@ -406,8 +406,8 @@ mod tests {
             "# HELP target_info Target metadata\n\
              # TYPE target_info gauge\n\
              target_info{service_name=\"weft\"} 1\n",
-            "# HELP http_server_request_duration_seconds Time from the head of a request to the head of its response. \
-             Methods that are not registered are `_OTHER`.\n\
+            "# HELP http_server_request_duration_seconds Time from receiving the request headers to sending the \
+             response headers. Nonstandard methods are reported as `_OTHER`.\n\
              # TYPE http_server_request_duration_seconds histogram\n",
             "http_server_request_duration_seconds_bucket{http_request_method=\"GET\",\
              http_response_status_code=\"404\",weft_actor=\"default/he\\\"llo\\\\/\\n\",le=\"0.00005\"} 1\n",

@@ -110,7 +110,8 @@ pub fn begin(
                 change.puts.push((key, value));
             }
             Some(Key::Provider(name)) => change.warnings.push(format!(
-                "{name} changes at the end of the rollout, as both revisions share it: `--immediate` changes it at once"
+                "{name} changes at the end of the rollout, because both revisions share it: use `--immediate` to \
+                 change it now"
             )),
             _ => {}
         }
@@ -152,7 +153,7 @@ pub fn begin(
         at: next.at,
     };
     let what = match current.active_rollout() {
-        Some(active) => format!("begins, in the place of revision {}", active.revision),
+        Some(active) => format!("begins, replacing revision {}", active.revision),
         None => "begins".to_owned(),
     };
     write(current, &record, what, &mut change);

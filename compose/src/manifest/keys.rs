@@ -28,7 +28,7 @@ pub(crate) static MANIFEST: Object = Object {
         required("apiVersion", "Version of the manifest format.", Shape::ApiVersion),
         optional(
             "namespace",
-            "Namespace of the app, which scopes its name, quotas and access rights. Default: `default`.",
+            "Namespace of the app, which scopes its name, quotas and permissions. Default: `default`.",
             Shape::Label,
         ),
         required(
@@ -83,7 +83,7 @@ pub(crate) static MANIFEST: Object = Object {
         ),
         optional(
             "rollout",
-            "How a new revision takes over from the current one. Default: at once, after its probes.",
+            "Strategy for shifting calls to a new revision. Default: all calls at once, after its probes succeed.",
             Shape::Object(&rollout::KEYS),
         ),
     ],
@@ -106,7 +106,8 @@ pub(crate) static ACTOR: Object = Object {
         ),
         optional(
             "sources",
-            "Files and folders that `build` reads, relative to the manifest: it runs when one has changed. Default: all in the manifest's folder that `.gitignore` does not name.",
+            "Files and folders that `build` reads, relative to the manifest. The build runs when any of them has \
+             changed. Default: all files in the manifest's folder that `.gitignore` does not exclude.",
             Shape::List(&PATH),
         ),
         optional(
@@ -159,7 +160,9 @@ pub(crate) static ACTOR: Object = Object {
         ),
         optional(
             "probe",
-            "What a new revision must answer on each of its hosts before it gets calls: `METHOD /PATH`, or a function without parameters as `INTERFACE.FUNCTION`. Default: it must be possible to instantiate it.",
+            "Health check that a new revision must pass on each of its hosts before it receives calls: `METHOD \
+             /PATH`, or a function without parameters as `INTERFACE.FUNCTION`. Default: the host only checks that the \
+             component can be instantiated.",
             call::SHAPE,
         ),
     ],
@@ -196,7 +199,8 @@ pub(crate) static LIMITS: Object = Object {
         ),
         optional(
             "timeout",
-            "Maximum time from the arrival of a call to its result, for HTTP to the response's headers.",
+            "Maximum time from the arrival of a call to its result. For HTTP, the time ends when the response headers \
+             are ready.",
             Shape::Duration(range::TIMEOUT),
         ),
         optional(
@@ -226,7 +230,8 @@ pub(crate) static LIMITS: Object = Object {
         ),
         optional(
             "reuse",
-            "Maximum number of invocations that one instance serves, one after the other. If it is more than 1, each sees what earlier ones left in the instance's memory.",
+            "Maximum number of invocations that one instance serves, one after the other. If it is more than 1, an \
+             invocation can see data that earlier invocations left in the instance's memory.",
             Shape::Count(range::REUSE),
         ),
         optional(
@@ -267,24 +272,26 @@ pub(crate) static HTTP_LINK: Object = Object {
 
 const TO_PROVIDER: Key = required(
     "provider",
-    "Provider to link to: the name of one in this app, or `NAMESPACE/APP/NAME`.",
+    "Provider to link to: the name of a provider in this app, or `NAMESPACE/APP/NAME`.",
     Shape::Name,
 );
 const BUCKET: Key = optional(
     "bucket",
-    "Bucket or container that the actor gets, whichever name it opens. Default: the one that it opens.",
+    "Bucket or container that the actor gets, regardless of the name that it opens. Default: the name that the actor \
+     opens.",
     Shape::Text {
         len_max: BUCKET_LEN_MAX,
     },
 );
 const SHARED: Key = optional(
     "shared",
-    "Share keys, containers and subjects with other apps on the same provider. Default: false, each app has its own.",
+    "Share keys, containers and subjects with other apps on the same provider. Default: false, which isolates each \
+     app's data.",
     Shape::Bool,
 );
 const TO_ACTOR: Key = required(
     "actor",
-    "Actor to link to: the name of one in this app, or `NAMESPACE/APP/NAME`.",
+    "Actor to link to: the name of an actor in this app, or `NAMESPACE/APP/NAME`.",
     Shape::Name,
 );
 const TO_HTTP: Key = required(
@@ -332,12 +339,15 @@ pub(crate) static PROVIDER: Object = Object {
         ),
         optional(
             "host",
-            "Name of the host that starts the provider's process, or that stores the data of a new provider whose backend stores it on one host. Default for data: the first controller, or another one while it is away.",
+            "Name of the host that starts the provider's process, or that stores the data of a new provider with an \
+             embedded backend. Default for data: the first controller, or another controller if the first is \
+             unavailable.",
             Shape::Label,
         ),
         optional(
             "hostLabels",
-            "Labels of the hosts that start the provider's process, instead of `host`: each host that has all of them starts one. With a backend that stores data on one host, one of them stores it.",
+            "Labels of the hosts that start the provider's process, instead of `host`: each host with all of these \
+             labels starts a process. For an embedded backend, one matching host stores the data.",
             Shape::Config,
         ),
     ],

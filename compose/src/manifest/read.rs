@@ -348,7 +348,8 @@ impl Reader {
             .get("instanceConcurrency")
             .filter(|_| limits.instance_concurrency > limits.reuse)
         {
-            let text = "an instance serves no more than `reuse` requests in all: raise that".to_owned();
+            let text = "the value must not exceed `reuse`, the total number of requests that an instance serves: \
+                raise `reuse`".to_owned();
             self.checked::<()>(&entry.key, &entry.node, Err(text));
         }
         limits
@@ -541,7 +542,7 @@ impl Reader {
         let [command, env, host, labels] = given;
         if backend != OUTSIDE && command.is_none() && env.is_none() {
             self.faults.push(first.key_span, || FaultKind::Command {
-                reason: "this backend is reached from all hosts: remove `host` and `hostLabels`",
+                reason: "every host connects to this backend directly: remove `host` and `hostLabels`",
             });
             return None;
         }
@@ -570,7 +571,8 @@ impl Reader {
             |name: &String| !name.is_empty() && !name.starts_with('.') && !name.contains(['/', '\0']);
         if !args.first().is_some_and(is_file) || args.len() > keys::ARGUMENTS_MAX {
             self.faults.push(command.node.span, || FaultKind::Command {
-                reason: "expected a list of at most 64 texts: the name of a file in the host's folder of programs, without a slash, and its arguments",
+                reason: "expected a list of at most 64 strings: the name of a file in the host's folder of programs, \
+                    without a slash, and its arguments",
             });
             return None;
         }

@@ -196,7 +196,7 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "exact",
-            "Match no paths below `path`. Default: false.",
+            "Match only `path` itself, and not the paths below it. Default: false.",
             Shape::Bool,
         ),
         optional(
@@ -216,7 +216,7 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "spinHeaders",
-            "Add the `spin-*` headers, by which components of Spin learn their route and its parameters. Default: false.",
+            "Add the `spin-*` headers, from which Spin components read their route and its parameters. Default: false.",
             Shape::Bool,
         ),
     ],

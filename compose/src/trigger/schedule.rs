@@ -165,11 +165,12 @@ fn cron(text: &str) -> Result<Cron, String> {
         .build();
     let parsed = match text.is_ascii() {
         true => parser.parse(text).map_err(|error| error.to_string()),
-        false => Err("it has characters beyond ASCII".to_owned()),
+        false => Err("it contains non-ASCII characters".to_owned()),
     };
     let cron = parsed.map_err(|error| {
         format!(
-            "`{}` is no cron expression ({}): expected minute, hour, day, month and weekday, such as \"0 7 * * 1-5\" or \
+            "`{}` is not a cron expression ({}): expected minute, hour, day, month and weekday, such as \"0 7 * * \
+             1-5\" or \
              \"*/5 * * * *\"",
             excerpt(text),
             error.trim_end_matches('.')
@@ -188,7 +189,7 @@ fn zone(name: &str) -> Result<TimeZone, String> {
     let known = TimeZone::get(name).or_else(|_| jiff::tz::TimeZoneDatabase::bundled().get(name));
     known.map_err(|_| {
         format!(
-            "`{}` is no time zone: expected an IANA name, such as `Europe/Oslo` or `UTC`",
+            "`{}` is not a time zone: expected an IANA name, such as `Europe/Oslo` or `UTC`",
             excerpt(name)
         )
     })
@@ -206,14 +207,15 @@ pub(crate) static KEYS: Object = Object {
         required("actor", "Actor of this app that is called.", Shape::Label),
         required(
             "every",
-            "Cron expression: minute, hour, day, month and weekday, optionally after a second; or `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`.",
+            "Cron expression: minute, hour, day, month and weekday, optionally preceded by a field for seconds; or \
+             `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`.",
             Shape::Text {
                 len_max: EVERY_LEN_MAX,
             },
         ),
         required(
             "call",
-            "What is called: `METHOD /PATH`, or a function without parameters as `INTERFACE.FUNCTION`.",
+            "Call to make: `METHOD /PATH`, or a function without parameters as `INTERFACE.FUNCTION`.",
             call::SHAPE,
         ),
         optional(
@@ -230,7 +232,8 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "missed",
-            "What becomes of ticks that are more than a minute late: `run` the last one, or `skip` all. Default: `skip`.",
+            "Policy for runs that are more than a minute late: `run` makes up for the latest missed run, and `skip` \
+             skips them all. Default: `skip`.",
             Shape::Text { len_max: 4 },
         ),
     ],
@@ -322,7 +325,7 @@ impl TriggerRecord for ScheduleRecord {
 
     fn duplicate(first: u32, _: &str) -> FaultKind {
         FaultKind::Found(format!(
-            "the schedule in line {first} has the same name: give each a `name` of its own"
+            "the schedule in line {first} has the same name: give each schedule a unique `name`"
         ))
     }
 }

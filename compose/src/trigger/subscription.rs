@@ -65,7 +65,7 @@ pub(crate) static KEYS: Object = Object {
     keys: &[
         required(
             "provider",
-            "Messaging provider: the name of one in this app, or `NAMESPACE/APP/NAME`.",
+            "Messaging provider: the name of a provider in this app, or `NAMESPACE/APP/NAME`.",
             Shape::Name,
         ),
         required(

@@ -66,7 +66,7 @@ pub(crate) static KEYS: Object = Object {
     keys: &[
         required(
             "provider",
-            "Key-value provider: the name of one in this app, or `NAMESPACE/APP/NAME`.",
+            "Key-value provider: the name of a provider in this app, or `NAMESPACE/APP/NAME`.",
             Shape::Name,
         ),
         required(

@@ -43,7 +43,8 @@ impl<'a> Converter<'a> {
             .text()
             .or_else(|| self.required(at, "target.name"))?;
         let Some(&target) = self.components.get(target) else {
-            self.task(at, format!("the link to {target} is left out, as the file has no such component: link {package} by hand"));
+            self.task(at, format!("the link to {target} is left out, because the file has no such component: link \
+                {package} by hand"));
             return None;
         };
         let (actor, other, end) = if is_actor(source) {
@@ -52,7 +53,8 @@ impl<'a> Converter<'a> {
             (target, source, "source")
         };
         if !is_actor(actor) || shared_name(actor).is_some() {
-            self.task(at, format!("the link of {package} is left out, as {} is no actor of this app: declare it where the actor is", name_of(actor)));
+            self.task(at, format!("the link of {package} is left out, because {} is not an actor of this app: declare \
+                the link in that actor's app", name_of(actor)));
             return None;
         }
         if is_actor(other) {
@@ -194,7 +196,7 @@ impl<'a> Converter<'a> {
             settings.take("host"),
         ) {
             (Some("path") | None, Some(path), _) => {
-                self.note(*at, "a route also takes the paths below its own");
+                self.note(*at, "a route also matches the paths below its `path`");
                 route["path"] = path.split(['{', '*']).next().into();
             }
             (Some("host") | None, _, Some(host)) => match settings
@@ -216,7 +218,8 @@ impl<'a> Converter<'a> {
             .as_array()
             .is_some_and(|routes| routes.iter().any(is_taken))
         {
-            self.task(*at, format!("{actor} is served at /{actor} instead of a port of its own: change its clients, or give its route a `host`"));
+            self.task(*at, format!("{actor} is served at /{actor} instead of on a separate port: change its clients, \
+                or give its route a `host`"));
             route = json!({ "path": format!("/{actor}"), "actor": actor, "stripPrefix": true });
         }
         self.put_trigger("routes", route);

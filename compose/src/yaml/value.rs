@@ -105,7 +105,7 @@ impl Reader {
         match &node.value {
             Value::Scalar { text, .. } if !node.is_null() => Some(text),
             _ => {
-                self.wrong_type(what, "a text", node);
+                self.wrong_type(what, "a string", node);
                 None
             }
         }
@@ -317,8 +317,8 @@ impl Reader {
             Value::List(_) => "a list",
             Value::Map(_) => "a map",
             Value::Scalar { .. } if node.is_null() => "empty",
-            Value::Scalar { plain: true, .. } => "a plain text",
-            Value::Scalar { .. } => "a text in quotes",
+            Value::Scalar { plain: true, .. } => "an unquoted string",
+            Value::Scalar { .. } => "a quoted string",
         };
         let what = what.to_owned();
         self.faults.push(node.span, || FaultKind::WrongType {

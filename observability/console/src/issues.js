@@ -94,8 +94,8 @@ function* ofHosts(hosts, silent) {
       page,
       hosts: names,
       title: names.length > 1 ? `${names.length} hosts are gone` : `Host ${names[0]} is gone`,
-      reason: `No heartbeats arrive.${actors.size ? ` Placed there: ${some([...actors])}.` : ""}`,
-      remedy: `Start it again, or forget it with \`weft delete host ${names[0]}\`.`,
+      reason: `Heartbeats have stopped.${actors.size ? ` Actors placed there: ${some([...actors])}.` : ""}`,
+      remedy: `Restart the host. If it is permanently lost, remove it with \`weft delete host ${names[0]}\`.`,
       since: Math.min(...gone.map((host) => host.since)),
     };
   }
@@ -107,7 +107,7 @@ function* ofHosts(hosts, silent) {
       page,
       title,
       hosts: names,
-      reason: "It is dead, cut off, overloaded, or runs an older version.",
+      reason: "The host is down, disconnected or overloaded, or it runs an older version.",
       remedy: "Check its process and its connection to NATS.",
     };
   }
@@ -150,7 +150,7 @@ function* ofConditions(conditions) {
         (links.length ? `. Affected: ${some(affected)}.` : ""),
       // Other reasons already end with a remedy.
       remedy: reason.includes("does not answer")
-        ? "Check its server and address, or link its actors to another one with `weft link put`."
+        ? "Check its server and address, or link its actors to another provider with `weft link put`."
         : undefined,
       since,
       attempts,
@@ -173,9 +173,9 @@ function* ofProviders(find, providers, conditions) {
       yield {
         kind: "store",
         page,
-        title: `${title} fails`,
+        title: `${title} is failing`,
         reason: `${percent(failed)} of its operations failed.${users}`,
-        remedy: "`weft logs` has the reason that its backend gave.",
+        remedy: "Run `weft logs` to see the error from its backend.",
       };
     } else if (late) {
       const reason = `One in twenty operations takes ${duration(late.p95_ms)} or more.${users}`;
@@ -189,11 +189,11 @@ function* ofProviders(find, providers, conditions) {
     }
     const obstacle = moving?.reason ?? moving?.waiting;
     if (moving && obstacle) {
-      const remedy = `It goes on by itself, unless you run \`weft provider cancel ${short(name)}\`.`;
+      const remedy = `The migration continues automatically. To stop it, run \`weft provider cancel ${short(name)}\`.`;
       yield {
         kind: "waiting",
         page,
-        title: `Migration of ${short(name)} waits`,
+        title: `Migration of ${short(name)} is waiting`,
         reason: obstacle,
         since: seconds(moving.at),
         remedy,
@@ -209,7 +209,7 @@ function ofSaturation(find) {
       kind: "saturated",
       title: `${short(name)} is saturated`,
       reason: `Refused: ${count(shed, "call")}. In flight: ${load?.in_flight}. Waiting for a slot: ${load?.queued}.`,
-      remedy: "Unless it waits for something slow, raise its `concurrency` or give it more hosts.",
+      remedy: "Check whether the actor waits for a slow dependency. If not, raise its `concurrency` or add hosts.",
       page: { view: "actor", name },
     }),
   );
@@ -252,8 +252,8 @@ function ofFailures(reader, find, apps, rollouts) {
         title: target
           ? `${short(name)} answers ${percent(row)} of its requests with an error`
           : `${short(name)} fails ${percent(row)} of its calls`,
-        reason: `${row.errors} of ${count(row.calls, "call")}${target ? ` of the route \`${target}\`` : ""} failed.${last ? ` The last one: ${last.cause ?? last.outcome}.` : ""}`,
-        remedy: "Its failed traces and its log have the cause.",
+        reason: `${row.errors} of ${count(row.calls, "call")}${target ? ` of the route \`${target}\`` : ""} failed.${last ? ` Latest error: ${last.cause ?? last.outcome}.` : ""}`,
+        remedy: "Look for the cause in the actor's failed traces and its log.",
         since: began?.start,
         page: { view: "actor", name },
       };
@@ -302,9 +302,9 @@ function ofRollout({ app, revision, phase, reason, at, hosts, paused }) {
       {
         ...common,
         kind: "rollout",
-        title: `${title} was undone`,
+        title: `${title} was rolled back`,
         reason: reason ?? "",
-        remedy: "The previous one serves. Fix it, and deploy again.",
+        remedy: "Calls went back to the previous revision. Fix the cause, and deploy again.",
       },
     ];
   }
@@ -314,7 +314,7 @@ function ofRollout({ app, revision, phase, reason, at, hosts, paused }) {
     {
       ...common,
       kind: "waiting",
-      title: `${title} waits`,
+      title: `${title} is waiting`,
       reason: waiting[0]?.waiting ?? "Its rollout is paused.",
       hosts: waiting.map((host) => host.host),
       remedy: "Wait, or resume or abort its rollout.",

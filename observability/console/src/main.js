@@ -26,7 +26,7 @@ async function refresh() {
   const [own, wanted] = [++latest, params()];
   const reader = new Reader(Boolean(wanted.paused));
   const stale = (/** @type {string} */ why) => [
-    page.updated ? `${why}. This is the state of ${clock(page.updated)}.` : why,
+    page.updated ? `${why}. Showing data from ${clock(page.updated)}.` : why,
   ];
   clearTimeout(timer);
   timer = window.setTimeout(() => draw({ warnings: stale("Waiting for the lattice") }), LATE_MS);

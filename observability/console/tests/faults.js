@@ -73,7 +73,7 @@ const SCENARIOS = {
     const hosts = await threeHosts();
     load(3, await shop(hosts[0].http));
     const card = await expectNamed(/Host us-1 (is gone|does not answer)/, () => hosts[2].child.kill("SIGKILL"));
-    await card.getByText(/Placed there: .*shop\/pricing/).waitFor();
+    await card.getByText(/Actors placed there: .*shop\/pricing/).waitFor();
   },
 
   // Like a machine that loses power, the host closes no connections.

@@ -94,7 +94,7 @@ const SCENARIOS = {
     await page.getByText("mailer/api").waitFor();
 
     child.kill("SIGKILL");
-    await page.getByText(/no host answers.*This is the state of/).waitFor();
+    await page.getByText(/no host answers.*Showing data from/).waitFor();
     assert(await page.getByText("mailer/api").isVisible());
   },
 
@@ -135,7 +135,7 @@ const SCENARIOS = {
     await page.getByRole("button", { name: "Pause rollout" }).click();
     await page.getByText(": done").waitFor();
     await page.getByRole("link", { name: "Overview" }).click();
-    await page.getByRole("link", { name: "Revision 2 of search waits" }).click();
+    await page.getByRole("link", { name: "Revision 2 of search is waiting" }).click();
     const abort = page.getByRole("button", { name: "Abort rollout" });
     await abort.waitFor();
 

@@ -598,7 +598,7 @@ pub(super) mod tests {
                 PointValue::Number(_) => panic!("a number"),
             })
             .sum();
-        assert_eq!(total, 900, "what has no series of its own is in the overflow");
+        assert_eq!(total, 900, "pairs beyond the limit are counted in the overflow");
         let overflow = points.last().unwrap();
         assert!(
             overflow

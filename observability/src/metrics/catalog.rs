@@ -38,9 +38,11 @@ catalog! {
     "Requests" {
         HTTP_REQUEST_DURATION: Histogram, SECONDS, "http.server.request.duration",
             [WEFT_ACTOR, HTTP_REQUEST_METHOD, HTTP_RESPONSE_STATUS_CODE],
-            "Time from the head of a request to the head of its response. Methods that are not registered are `_OTHER`.";
+            "Time from receiving the request headers to sending the response headers. Nonstandard methods are \
+             reported as `_OTHER`.";
         HTTP_ROUTE_DURATION: Histogram, SECONDS, "weft.http.route.duration", [WEFT_ACTOR, HTTP_ROUTE, WEFT_OUTCOME],
-            "The same time by route: `ok`, or `failed` with a status from 500.";
+            "Time from the request headers to the response headers, by route. The outcome is `failed` for a status of \
+             500 or higher, and otherwise `ok`.";
         HTTP_ACTIVE_REQUESTS: UpDownCounter, count("{request}"), "http.server.active_requests", [],
             "Requests in progress.";
         HTTP_REQUESTS_REJECTED: Counter, count("{request}"), "weft.http.requests.rejected", [WEFT_REASON],
@@ -56,19 +58,22 @@ catalog! {
     }
     "Invocations" {
         INVOCATION_QUEUE_DURATION: Histogram, SECONDS, "weft.invocation.queue.duration", [WEFT_ACTOR],
-            "Time from arrival until admission admits or refuses the invocation. It rises first when an actor's concurrency limit is too low.";
+            "Time from arrival until the invocation gets a slot or is rejected. It rises first when an actor's \
+             concurrency limit is too low.";
         INVOCATION_DURATION: Histogram, SECONDS, "weft.invocation.duration", [WEFT_ACTOR, WEFT_OUTCOME],
             "Time from arrival to the end of the invocation. Outcomes: `ok`, `trap`, `deadline`, `cpu`, `memory`, `overloaded`, `refused-by-guest`, `cancelled`, `unavailable`, `not-found`, `denied`.";
         INVOCATION_CPU_TIME: Histogram, SECONDS, "weft.invocation.cpu.time", [WEFT_ACTOR],
             "CPU time of the guest for each invocation. The rate of its `_sum` is the number of processors that the actor keeps busy.";
         INVOCATION_SHED: Counter, count("{invocation}"), "weft.invocation.shed", [WEFT_ACTOR, WEFT_REASON],
-            "Invocations that admission refused: `queue-full`, `queue-timeout`, `pool-full`, `memory-full`.";
+            "Invocations that were rejected because of overload: `queue-full`, `queue-timeout`, `pool-full`, \
+             `memory-full`.";
         INVOCATION_COUNT: Counter, count("{invocation}"), "weft.invocation.count", [WEFT_ACTOR, WEFT_OUTCOME],
-            "Invocations that ended, by outcome. Counted for each actor, also where its durations are in the shared series.";
+            "Invocations that ended, by outcome. Counted for every actor, even if its histograms are in the overflow \
+             series.";
         CALL_COUNT: Counter, count("{call}"), "weft.call.count", [WEFT_ACTOR, WEFT_CALL_PATH, WEFT_OUTCOME],
             "Calls from this actor to other actors, by distance: `local` (same host), `zone`, `region`, `far`. Outcomes as for invocations.";
         CALL_DURATION: Histogram, SECONDS, "weft.call.duration", [WEFT_ACTOR, WEFT_CALLEE, WEFT_OUTCOME],
-            "Time that an actor waited for another one, the network included: `ok`, `failed`.";
+            "Time that an actor waited for another actor, including network time: `ok`, `failed`.";
         MESSAGE_COUNT: Counter, count("{message}"), "weft.message.count", [WEFT_ACTOR, WEFT_OUTCOME],
             "Messages of the actor's subscriptions: `handled`; `returned` to a backend that stores messages, for redelivery; `lost` because the handler failed or got no slot and the backend stores none; `dropped` because the subscription's queue was full.";
         CHANGE_COUNT: Counter, count("{change}"), "weft.change.count", [WEFT_ACTOR, WEFT_OUTCOME],
@@ -76,9 +81,11 @@ catalog! {
         GUEST_LOG_LINES: Counter, count("{line}"), "weft.guest.log.lines", [WEFT_ACTOR, WEFT_LOG_DROPPED],
             "Lines that guests logged. Dropped lines exceeded the rate limit.";
         GUEST_SPANS: Counter, count("{span}"), "weft.guest.spans", [WEFT_ACTOR, WEFT_OUTCOME],
-            "Spans that guests ended through `wasi:otel`: `ok`, or `dropped` because it was invalid or its invocation had too many.";
+            "Spans that guests ended through `wasi:otel`: `ok`, or `dropped` because the span was invalid or its \
+             invocation had too many spans.";
         GUEST_POINTS: Counter, count("{point}"), "weft.guest.points", [WEFT_ACTOR, WEFT_OUTCOME],
-            "Data points that guests exported through `wasi:otel`: `ok`, or `dropped` because it was invalid or its actor had too many series.";
+            "Data points that guests exported through `wasi:otel`: `ok`, or `dropped` because the point was invalid \
+             or its actor had too many series.";
     }
     "Rollouts, placements and schedules" {
         ROLLOUT_STEP: Gauge, count("{step}"), "weft.rollout.step", [WEFT_APP],
@@ -86,15 +93,16 @@ catalog! {
         ROLLOUT_CALLS: Counter, count("{call}"), "weft.rollout.calls", [WEFT_APP, WEFT_OUTCOME],
             "Calls that this host gave to the new revision of a rollout in progress: `ok`, `failed`.";
         PLACEMENT_UNMET: Gauge, count("{actor}"), "weft.placement.unmet", [],
-            "Actors with fewer hosts than their placement wants. Each host reports the same number.";
+            "Actors with fewer hosts than their placement requests. Each host reports the same number.";
         PLACEMENT_HOSTS: Gauge, count("{host}"), "weft.placement.hosts", [WEFT_ACTOR, WEFT_STATE],
             "Hosts of an actor that has a placement: `wanted`, `running`. Each host reports all such actors, and none while it is cut off.";
         APP_BELOW_MINIMUM: Gauge, count("{actor}"), "weft.app.below_minimum", [WEFT_APP],
-            "Actors of the app that run on fewer hosts than their placement wants.";
+            "Actors of the app that run on fewer hosts than their placement requests.";
         APP_REVISION: Gauge, count("{revision}"), "weft.app.revision", [WEFT_APP],
             "The current revision of the app.";
         EVENT_TIME: Gauge, Unit::Seconds, "weft.event.time", [WEFT_KIND, WEFT_APP],
-            "Unix time of the last event of a kind within the last hour, for marks in graphs. On controllers only.";
+            "Unix time of the last event of a kind within the last hour, for annotations in graphs. On controllers \
+             only.";
         SCHEDULE_RUNS: Counter, count("{run}"), "weft.schedule.runs", [WEFT_OUTCOME],
             "Runs of schedules while this host led the controllers: `ok`, `failed`, `missed`.";
         CAPACITY_HOSTS_WANTED: Gauge, count("{host}"), "weft.capacity.hosts.wanted", [WEFT_REGION],
@@ -111,17 +119,21 @@ catalog! {
         PROVIDER_UP: Gauge, count("{provider}"), "weft.provider.up", [WEFT_PROVIDER],
             "1 while the provider answers this host, else 0. At most 1,024 providers have series.";
         PROVIDER_DURATION: Histogram, SECONDS, "weft.provider.duration", [WEFT_PROVIDER, WEFT_OUTCOME],
-            "Time of an operation of the provider: `ok`, or `failed` by the fault of its backend. One on another host's store is measured on both hosts.";
+            "Time of an operation of the provider: `ok`, or `failed` because of a backend error. An operation on \
+             another host's store is measured on both hosts.";
         PROVIDER_USAGE: Gauge, Unit::Bytes, "weft.provider.usage", [WEFT_PROVIDER],
-            "Size of a store in memory, in a file, in Redis, or in a JetStream bucket or message stream, measured once a minute. For `fs`, what is used of its disk.";
+            "Size of a store in memory, in a file, in Redis, or in a JetStream bucket or message stream, measured \
+             once a minute. For `fs`, the used space of its disk.";
         PROVIDER_LIMIT: Gauge, Unit::Bytes, "weft.provider.limit", [WEFT_PROVIDER],
-            "Size at which that store is full, if it has a limit. On a disk, its size and what is available.";
+            "Size at which the provider's store is full, if it has a limit. For a store on disk, its current size \
+             plus the available space.";
         BACKUP_AGE: Gauge, SECONDS, "weft.backup.age", [WEFT_PROVIDER],
             "Time since the last successful scheduled backup of the provider began.";
         BACKUP_SIZE: Gauge, Unit::Bytes, "weft.backup.size", [WEFT_PROVIDER],
             "Size of the last successful scheduled backup of the provider.";
         PROVIDER_CIRCUIT_OPEN: Gauge, count("{provider}"), "weft.provider.circuit.open", [WEFT_PROVIDER],
-            "1 while calls of the provider fail at once and only the host's health check tries it.";
+            "1 while the provider's circuit breaker is open: calls fail immediately, and only the host's health check \
+             contacts the provider.";
         PROVIDER_DOWNS: Counter, count("{event}"), "weft.provider.downs", [WEFT_PROVIDER],
             "Times that the provider stopped answering.";
         PROVIDER_REFUSED: Counter, count("{call}"), "weft.provider.refused", [WEFT_PROVIDER],
@@ -131,9 +143,10 @@ catalog! {
         MOVE_KEYS: Gauge, count("{key}"), "weft.move.keys", [],
             "Keys, rows and objects that the migrations in progress have read. On the controller only.";
         PROVIDER_PROCESS_UP: Gauge, count("{process}"), "weft.provider.process.up", [WEFT_PROVIDER],
-            "1 while the process of an external provider runs that this host has to start. At most 1,024 have series.";
+            "1 while the process of an external provider is running. Reported by the hosts that start the process. At \
+             most 1,024 providers have series.";
         PROVIDER_PROCESS_ENDS: Counter, count("{process}"), "weft.provider.process.ends", [WEFT_PROVIDER],
-            "Times that this process ended since it was assigned to this host.";
+            "Times that the process of an external provider ended since it was assigned to this host.";
         QUOTA_REFUSED: Counter, count("{operation}"), "weft.quota.refused", [WEFT_NAMESPACE, WEFT_QUOTA],
             "Operations refused by the quota of their namespace, since it was set: `messages` published, `object-bytes` written. At most 1,024 namespaces have series.";
     }
@@ -145,7 +158,8 @@ catalog! {
         INSTANCE_START_DURATION: Histogram, SECONDS, "weft.instance.start.duration", [WEFT_ACTOR],
             "Time to instantiate the component.";
         INSTANCE_MEMORY_PEAK: Histogram, Unit::Bytes, "weft.instance.memory.peak", [WEFT_ACTOR],
-            "Largest linear memory of an instance, over all its memories. Growth within its reserve counts only if it is restored afterwards.";
+            "Largest linear memory of an instance, over all its memories. Growth within the instance's reserve is \
+             counted only if the instance is restored afterwards.";
         INSTANCE_REUSED: Counter, count("{invocation}"), "weft.instance.reused", [WEFT_ACTOR],
             "Invocations served by an instance that had served others before. Only for actors that enable reuse.";
         INSTANCE_RESTORED: Counter, count("{invocation}"), "weft.instance.restored", [WEFT_ACTOR],
@@ -155,7 +169,8 @@ catalog! {
         MEMORIES_WARM: Gauge, count("{memory}"), "weft.pool.memories.warm", [],
             "Linear memories that stay resident for the next instance.";
         MEMORIES_WARM_SIZE: Gauge, Unit::Bytes, "weft.pool.memories.warm.size", [],
-            "Bytes of those memories. What exceeds 35 MiB and recent use is released some seconds after a peak.";
+            "Size of the linear memories that stay resident for the next instance. Memory beyond 35 MiB and beyond \
+             recent use is released a few seconds after a peak.";
         COMPONENT_COMPILE_DURATION: Histogram, SECONDS, "weft.component.compile.duration", [WEFT_OUTCOME],
             "Time to compile a component: `ok`, `invalid`, `timeout`, `memory`, `failed`.";
         COMPONENT_LOAD_DURATION: Histogram, SECONDS, "weft.component.load.duration", [],
@@ -165,7 +180,9 @@ catalog! {
         COMPONENT_LOADS: Counter, count("{load}"), "weft.component.loads", [WEFT_OUTCOME],
             "Loads of components: `ok`, `failed`.";
         COMPONENT_EVICTIONS: Counter, count("{eviction}"), "weft.component.evictions", [WEFT_REASON],
-            "Components whose machine code was unloaded: `idle` (not called for long), `bound` (too many were loaded), `memory` (released after a peak). A steady rate of `bound` means that the bound is too low for the actors that are called.";
+            "Components whose machine code was unloaded: `idle` (not called for long), `bound` (too many were \
+             loaded), `memory` (released after a peak). A steady rate of `bound` means that the limit on loaded \
+             components is too low for the actors in use.";
         ARTIFACT_CACHE: Counter, count("{lookup}"), "weft.artifact.cache", [WEFT_CACHE_RESULT],
             "Look-ups in the cache of machine code: `hit`, `miss`, `corrupt`, `stale` (compiled by another engine or with other settings).";
         ARTIFACT_KEPT: Gauge, count("{artifact}"), "weft.artifact.kept", [],
@@ -179,7 +196,8 @@ catalog! {
         ARTIFACT_SENT: Counter, Unit::Bytes, "weft.artifact.sent", [],
             "Bytes of components sent to other hosts.";
         ARTIFACT_SINGLE: Gauge, count("{artifact}"), "weft.artifact.single", [],
-            "Deployed components of which only the controller has a copy. More than 0 for minutes means that they are lost with this host's disk. On the controller only.";
+            "Deployed components of which only the controller has a copy. If the value stays above 0 for minutes, \
+             losing this host's disk would lose those components. On the controller only.";
     }
     "Desired state" {
         RECONCILE_DURATION: Histogram, SECONDS, "weft.reconcile.duration", [WEFT_OUTCOME],
@@ -189,13 +207,15 @@ catalog! {
         CONTROLLER_LEADER: Gauge, count("{host}"), "weft.controller.leader", [],
             "1 on the controller that leads, else 0. A sum of 0 over all hosts for longer than an election, some 3 s, means that nothing can be deployed.";
         CONTROLLER_VOTERS: Gauge, count("{host}"), "weft.controller.voters", [],
-            "Controllers that decide on changes, as this host knows them: a majority of them has to be reachable. On controllers only.";
+            "Voting controllers that this host knows. Changes require a majority of them to be reachable. On \
+             controllers only.";
         CONTROLLER_TERM: Gauge, count("{election}"), "weft.controller.term", [],
-            "Number of the last election of a leader. A steady rise means that the controllers often lose touch. On controllers only.";
+            "Current Raft term, which rises with each leader election. A steady rise means that the controllers often \
+             lose contact. On controllers only.";
         CONTROLLER_TOLERANCE: Gauge, count("{host}"), "weft.controller.failure_tolerance", [],
-            "Voters that may fail before nothing can be changed. On the leader only.";
+            "Number of voting controllers that can fail without blocking changes. On the leader only.";
         CONTROLLER_LAG: Gauge, count("{entry}"), "weft.controller.lag", [WEFT_CONTROLLER],
-            "Entries of the log that a controller is behind the leader. On the leader only.";
+            "Number of Raft log entries by which a controller lags behind the leader. On the leader only.";
         CONTROLLER_SYNC_DURATION: Histogram, SECONDS, "weft.controller.sync.duration", [],
             "Time to make a write of the control store durable on this host's disk.";
         CONTROL_INDEX: Gauge, count("{transaction}"), "weft.control.index", [WEFT_STATE],
@@ -209,7 +229,7 @@ catalog! {
         CONDITION_COUNT: Gauge, count("{condition}"), "weft.condition.count", [],
             "Conditions of this host: parts of the desired state that it could not apply and retries.";
         CONDITION_ACTIVE: Gauge, count("{condition}"), "weft.condition.active", [WEFT_KIND, WEFT_SUBJECT, WEFT_APP],
-            "Those conditions by what they are about. `weft get conditions` has the reasons.";
+            "Conditions of this host, by kind, subject and app. `weft get conditions` shows the reasons.";
     }
     "Host" {
         BUILD_INFO: Gauge, count("{host}"), "weft.build.info", [WEFT_HOST, WEFT_REGION, WEFT_VERSION, WEFT_FEATURE_LEVEL],
@@ -227,11 +247,12 @@ catalog! {
         PROCESS_FILES_LIMIT: Gauge, count("{file_descriptor}"), "weft.process.file_descriptor.limit", [],
             "Files and connections that the process may have open.";
         DISK_SIZE: Gauge, Unit::Bytes, "weft.disk.size", [],
-            "Used and available bytes of the file system with the data folder.";
+            "Sum of the used and the available bytes of the file system with the data folder.";
         DISK_AVAILABLE: Gauge, Unit::Bytes, "weft.disk.available", [],
-            "Bytes that the host can still write there.";
+            "Bytes that the host can still write to the file system with the data folder.";
         TELEMETRY_ITEMS: Counter, count("{item}"), "weft.telemetry.items", [WEFT_SIGNAL, WEFT_OUTCOME],
-            "Spans (`traces`) and lines (`logs`) for the OTLP receiver: `exported`, or `dropped` because it is down, too slow or refuses them.";
+            "Spans (`traces`) and lines (`logs`) for the OTLP receiver: `exported`, or `dropped` because the receiver \
+             is down, is too slow or rejects them.";
         TRACE_RETENTION: Counter, count("{request}"), "weft.trace.retention", [WEFT_OUTCOME],
             "Failed and slow requests whose trace was `retained`, or `skipped` because their actor had more than 10 in a second.";
         TASK_COUNT: Gauge, count("{task}"), "weft.task.count", [],
@@ -257,7 +278,8 @@ catalog! {
         LATTICE_BATCHES: Counter, count("{message}"), "weft.lattice.batches", [WEFT_LATTICE_CONNECTION],
             "Messages sent that carry several calls or replies to one host.";
         LATTICE_BATCHED: Counter, count("{message}"), "weft.lattice.batched", [WEFT_LATTICE_CONNECTION],
-            "Calls and replies in those messages. Divided by `weft.lattice.batches`, the mean size of a batch.";
+            "Calls and replies that were sent in batches. Divide by `weft.lattice.batches` to get the mean size of a \
+             batch.";
         LATTICE_HOSTS: Gauge, count("{host}"), "weft.lattice.hosts", [WEFT_HOST_STANDING],
             "Hosts of the lattice as seen by this one: `alive`, `suspect`, `leaving`. Hosts that report different numbers for long are partitioned.";
         LATTICE_SERVERS: Gauge, count("{server}"), "weft.lattice.servers", [WEFT_STATE],
@@ -265,7 +287,8 @@ catalog! {
         LATTICE_BUILDS: Gauge, count("{build}"), "weft.lattice.builds", [],
             "Different versions and feature levels among the hosts.";
         CLOCK_SKEW: Gauge, SECONDS, "weft.clock.skew", [],
-            "Least difference between this host's clock and that of the first controller by name, measured once a minute.";
+            "Lower bound of the difference between this host's clock and the clock of the first controller by name, \
+             measured once a minute.";
         LATTICE_BLIND: Gauge, count("{host}"), "weft.lattice.blind", [],
             "1 while this host is isolated: it receives neither its own heartbeats nor membership digests, and marks no host as failed.";
         RPC_CALLS: Counter, count("{call}"), "weft.rpc.calls", [],
@@ -273,7 +296,7 @@ catalog! {
         RPC_RETRIES: Counter, count("{call}"), "weft.rpc.retries", [],
             "Calls that were retried, at another host or after a comparison of clocks.";
         RPC_EJECTIONS: Counter, count("{host}"), "weft.rpc.ejections", [],
-            "Times that a host got no calls for a while because it did not answer.";
+            "Times that this host temporarily stopped calling another host because that host did not answer.";
         RPC_SERVED: Counter, count("{call}"), "weft.rpc.served", [WEFT_OUTCOME],
             "Calls received from other hosts: `started`; dropped as `repeated` or `late`; refused as `shed`, `malformed` or `draining`; `cancelled` by the caller.";
         RPC_RUNNING: Gauge, count("{call}"), "weft.rpc.running", [],
@@ -289,6 +312,7 @@ catalog! {
         FRONT_REQUESTS: Counter, count("{request}"), "weft.front.requests", [WEFT_OUTCOME],
             "Admin requests over NATS by clients that are restricted to a namespace: `ok`, or `failed` if the admin API gave no answer.";
         FRONT_ANSWERS_KEPT: Gauge, count("{answer}"), "weft.front.answers_kept", [],
-            "Answers to those clients that are longer than a message, of which this host holds the rest until it is requested.";
+            "Responses to admin requests over NATS that exceed one message. This host holds the remainder until the \
+             client requests it.";
     }
 }

@@ -72,7 +72,7 @@ impl SeriesKey {
                 .sum::<usize>()
             > KEY_LEN_MAX
         {
-            return Err("the name and the attributes of a series have at most 512 bytes");
+            return Err("the name and the attributes of a series are limited to 512 bytes");
         }
         let is_free = |key: &String| {
             key.starts_with(|c: char| c.is_ascii_alphabetic()) && key != "le" && !key.starts_with("weft_")
@@ -83,7 +83,7 @@ impl SeriesKey {
                 attributes,
                 unit: Unit(unit.to_owned()),
             }),
-            false => Err("the name of an attribute begins with a letter, and is neither `le` nor `weft.*`"),
+            false => Err("the name of an attribute must begin with a letter, and must not be `le` or `weft.*`"),
         }
     }
 }
@@ -168,7 +168,7 @@ impl GuestMetrics {
     pub fn record(&self, key: &SeriesKey, added: Measurement) -> Result<(), &'static str> {
         if !added.is_valid() {
             return Err(
-                "values are finite, counters only rise, and a histogram has at most 32 ascending bounds",
+                "values must be finite, counters must not decrease, and a histogram is limited to 32 ascending bounds",
             );
         }
         let mut all = self.0.lock();

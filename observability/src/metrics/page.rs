@@ -11,7 +11,8 @@ const START: &str = "\
 # Metrics
 
 Every host serves these at `/metrics` for Prometheus, and exports them over OTLP ([monitoring](monitoring.md)). Names
-follow OpenTelemetry's semantic conventions; what those don't cover begins with `weft.`. In Prometheus, attributes have
+follow OpenTelemetry's semantic conventions; names that the conventions do not cover begin with `weft.`. In \
+Prometheus, attributes have
 underscores for dots, and a histogram has `_bucket`, `_sum` and `_count`. Counters start at zero with the process.
 
 This page is generated from `observability/src/metrics/catalog.rs`.
@@ -23,7 +24,7 @@ series only for the operations and calls that it made.
 
 ## Limits on series
 
-| What | Has series of its own | Beyond that |
+| Source of series | Limit | Beyond the limit |
 | --- | --- | --- |
 | actors of a host | 4,096 | one series with `otel.metric.overflow=\"true\"` |
 | histograms of actors | the first 256 actors that are called | one series with `otel.metric.overflow=\"true\"`; counters stay by actor |

@@ -143,7 +143,8 @@ impl Client {
             _ => return None,
         };
         Some(format!(
-            "port {port} is that of OTLP over {protocol}: if nothing arrives, set OTEL_EXPORTER_OTLP_PROTOCOL={protocol}"
+            "port {port} is the standard port for OTLP over {protocol}: if nothing arrives, set \
+             OTEL_EXPORTER_OTLP_PROTOCOL={protocol}"
         ))
     }
 
@@ -167,7 +168,8 @@ impl Client {
         match (&sent, std::mem::replace(&mut self.is_failing, sent.is_err())) {
             (Err(error), false) => tracing::warn!(
                 error = truncated(&error.reason, REASON_LEN_MAX),
-                "failed to export {signal}: check the receiver, or set OTEL_{}_EXPORTER=none if it takes none",
+                "failed to export {signal}: check the receiver, or set OTEL_{}_EXPORTER=none if it does not accept \
+                 {signal}",
                 signal.to_ascii_uppercase()
             ),
             (Ok(_), true) => tracing::info!("{signal} are exported again"),

@@ -39,7 +39,8 @@ impl Reader {
                 .then_some(())?;
             let mount = match text.parse() {
                 Ok(Mount::Stored(_)) if items.len() > 1 => {
-                    Err("a digest stands for all files of an actor: remove the other entries".to_owned())
+                    Err("a digest specifies all files of an actor, so it must be the only entry: remove the other \
+                        entries".to_owned())
                 }
                 mount => mount,
             };
