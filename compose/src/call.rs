@@ -58,8 +58,8 @@ impl FromStr for ActorCall {
             return Ok(Self::Http { method, path });
         }
         Err(format!(
-            "`{}` is not a valid call: expected a method and a percent-encoded path, such as `GET /health`, or a function, such \
-             as `shop:api/reports.send`",
+            "`{}` is not a valid call: expected a method and a percent-encoded path, such as `GET /health`, or a \
+             function, such as `shop:api/reports.send`",
             excerpt(text)
         ))
     }

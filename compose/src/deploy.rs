@@ -638,8 +638,8 @@ fn unmigrated_data_warnings(manifest: &Manifest, current: &CurrentApp) -> Vec<St
         if stores && !BackendConfig::of(was).has_same_data(&to) {
             if was.backend == to.backend {
                 return Some(format!(
-                    "the settings of {name} changed, and its data was not copied: if they still refer to the same store, \
-                     as after a password change, no action is needed; otherwise, {remedy}"
+                    "the settings of {name} changed, and its data was not copied: if they still refer to the \
+                     same store, as after a password change, no action is needed; otherwise, {remedy}"
                 ));
             }
             return Some(format!(
