@@ -133,7 +133,8 @@ type Slot = tokio::sync::Mutex<Weak<LazyComponent>>;
 #[derive(Debug, thiserror::Error)]
 pub enum ArtifactError {
     /// The folder can't be written.
-    #[error("failed to store the component {digest} in {}; is there space, and may this user write there?", path.display())]
+    #[error("failed to store the component {digest} in {}; \
+             check the free disk space and the folder's permissions", path.display())]
     Write {
         /// The component.
         digest: Digest,

@@ -186,7 +186,7 @@ impl Step for RemoteStep {
     }
 }
 
-/// Converts values to those of the lattice's codec.
+/// Converts wasmtime values to values of the lattice's codec.
 ///
 /// # Errors
 /// If they are not of these types.
@@ -394,7 +394,7 @@ fn choose_revision(
         _ => {
             counted.end(true);
             let cause = wasmtime::format_err!(
-                "the new revision of {name} does not export `{}` as it is imported",
+                "the new revision of {name} does not export `{}` with the type that the caller imports",
                 function.name
             );
             Err(CallError::refused(ErrorKind::NotFound, Some(cause)))

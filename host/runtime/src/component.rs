@@ -44,7 +44,8 @@ pub enum ComponentError {
         source: std::io::Error,
     },
     /// The file is larger than [`COMPONENT_LEN_MAX`].
-    #[error("{} has {len} bytes or more, and a component may have {COMPONENT_LEN_MAX}; strip its debug information, for example with `wasm-tools strip`", path.display())]
+    #[error("{} has {len} bytes or more, but a component is limited to {COMPONENT_LEN_MAX} bytes; \
+             strip its debug information, for example with `wasm-tools strip`", path.display())]
     TooLarge {
         /// The file.
         path: PathBuf,
@@ -76,7 +77,8 @@ pub enum ComponentError {
         offset: usize,
     },
     /// It uses a feature of WebAssembly that is disabled.
-    #[error("{} uses a feature of WebAssembly that is disabled here: {reason}; build it without", path.display())]
+    #[error("{} uses a feature of WebAssembly that is disabled here: {reason}; \
+             build it without that feature", path.display())]
     Feature {
         /// The file.
         path: PathBuf,
@@ -84,7 +86,8 @@ pub enum ComponentError {
         reason: String,
     },
     /// The component has imports that this host does not provide.
-    #[error("{} imports what nothing here provides: {}; `weft inspect` lists all that it needs", path.display(), unlinked_list(.imports))]
+    #[error("{} has imports that this host does not provide: {}; \
+             `weft inspect` lists all of its imports", path.display(), unlinked_list(.imports))]
     Unlinked {
         /// The file.
         path: PathBuf,

@@ -41,8 +41,8 @@ const OPEN_FILES_WANTED: u64 = 12_000;
 const SLOTS_FALLBACK: u32 = 1_000;
 /// The smallest useful pool. Below this size, instances are allocated on demand.
 const SLOTS_MIN: u32 = 16;
-/// Core instances of one component: main module, shims, fix-ups, adapters and the one that resets them. Only a counter in
-/// the pool.
+/// The typical number of core instances in a component: the main module, shims, fix-ups, adapters and the instance that
+/// resets them. In the pool, this is only a counter.
 const CORE_INSTANCES_PER_SLOT: u32 = 7;
 /// The most core instances in one component.
 pub(crate) const CORE_INSTANCES_MAX: u32 = 30;
@@ -426,15 +426,16 @@ fn resource_advice(slots: u32, facts: &SystemFacts) -> Vec<String> {
     {
         advice.push(format!(
             "{} MiB of memory are enough for {} live instances of a small actor, and the pool has {slots} slots; \
-             more memory would allow them, `--instances` fewer slots",
+             add memory, or reduce the slots with `--instances`",
             memory >> 20,
             memory / BYTES_PER_INSTANCE
         ));
     }
     if let Some(files) = facts.open_files.filter(|files| *files < OPEN_FILES_WANTED) {
         advice.push(format!(
-            "this process may open {files} files, and each connection and each loaded component is one; \
-             `ulimit -Hn {OPEN_FILES_WANTED}` (LimitNOFILE={OPEN_FILES_WANTED} of the service) would allow as many as the host takes"
+            "this process may open {files} files, and each connection and each loaded component needs one; \
+             `ulimit -Hn {OPEN_FILES_WANTED}` (LimitNOFILE={OPEN_FILES_WANTED} of the service) \
+             is enough for the default connection limit"
         ));
     }
     advice

@@ -32,7 +32,7 @@ pub enum ErrorKind {
     CpuExhausted,
     /// The guest requested more memory than it may use, and failed because of it.
     MemoryExhausted,
-    /// The guest returned without an answer, or answered with an error of its own.
+    /// The guest returned without a response, or returned an error.
     RefusedByGuest,
     /// The actor, or an actor that it called, cannot run now.
     Unavailable,
@@ -52,7 +52,7 @@ impl fmt::Display for ErrorKind {
             Self::MemoryExhausted => "the actor used up its memory",
             Self::RefusedByGuest => "the actor gave no answer",
             Self::Unavailable => "the actor, or one that it needs, is not available",
-            Self::NotFound => "what was called is not linked",
+            Self::NotFound => "the called import is not linked",
             Self::Denied => "the call is not allowed",
         })
     }

@@ -300,7 +300,7 @@ thread_local! {
     pub static COMPUTED_LONG: Cell<bool> = const { Cell::new(false) };
 }
 
-/// What a guest must do at an epoch tick.
+/// The action that a guest must take at an epoch tick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CpuCheck {
     /// Continue, because the guest has not been computing for a whole tick yet.

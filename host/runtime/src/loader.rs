@@ -197,7 +197,7 @@ impl Loader {
         let loaded = match self.cache.get(&target.engine, component).await {
             Ok(loaded) => loaded,
             Err(source) => {
-                // The validator's error says more than that of a failed compilation.
+                // Prefer the validator's error, which is more informative than the compiler's error.
                 component.validate()?;
                 return Err(ComponentError::Aot {
                     path: component.path.clone(),

@@ -292,7 +292,9 @@ impl ProviderError {
         Self {
             name: record.name.clone(),
             backend: record.backend.clone(),
-            source: "an external provider is reached over a lattice, and this host is in none: start it with `weft host`".into(),
+            source: "an external provider requires a lattice, but this host has not joined one: \
+                     start it with `weft host`"
+                .into(),
         }
     }
 }
@@ -389,7 +391,7 @@ impl Provider {
                 return Err(ProviderError {
                     name: record.name.clone(),
                     backend: record.backend.clone(),
-                    source: "each host connects to messaging itself".into(),
+                    source: "a messaging provider cannot be remote or external".into(),
                 });
             }
         };

@@ -23,7 +23,7 @@ use weft_observability::metrics::QuotaReport;
 
 use crate::clock::unix_seconds;
 
-/// The burst size, as the time in which a rate accumulates it.
+/// The size of a burst: one second's worth of a rate can be used at once.
 const BURST: Duration = Duration::from_secs(1);
 /// How long a rejection is reported as a condition, so that an operator who looks a minute later still sees it.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(60);
@@ -174,8 +174,8 @@ impl Quota {
         let refusals = rates.into_iter().filter_map(|(rate, verb, what)| {
             let (since, per_s) = (rate.refused_since()?, rate.per_s?);
             let reason = format!(
-                "its actors may {verb} {per_s} {what} a second on each host, and more were refused within the last minute; \
-                 `weft quota put` gives more"
+                "its actors may {verb} {per_s} {what} a second on each host, and were refused for exceeding that \
+                 within the last minute; raise the quota with `weft quota put`"
             );
             Some((reason, since))
         });

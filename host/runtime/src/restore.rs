@@ -9,7 +9,7 @@
 //! Before a component is compiled, [`crate::component::rewrite`] adds an exported function that resets its globals.
 //! wasmtime has no public API for the memory or the handle tables of a component instance, but it exposes both to the
 //! code that lowers an argument (converts the argument to core WebAssembly values). The added function therefore takes
-//! an [`Argument`], whose [`Lower`] implementation does the host's share of the work.
+//! an [`Argument`], whose `Lower` implementation does the host's share of the work.
 //!
 //! The first instance of a component calls the function before its first invocation, to record an [`Image`] of the
 //! initial memory. After each successful invocation, [`Restorer::restore`] takes these steps:

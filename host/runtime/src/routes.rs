@@ -197,7 +197,7 @@ fn host(request: &Request<impl Sized>) -> Option<&str> {
     let named = || {
         let host = request.headers().get(HOST)?.to_str().ok()?;
         match host.rsplit_once(':') {
-            // An IPv6 address has colons of its own, within brackets.
+            // An IPv6 address also contains colons, inside brackets.
             Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => Some(name),
             _ => Some(host),
         }

@@ -37,7 +37,7 @@ pub type Answer = Result<http::Response<WasiBody>, ErrorCode>;
 /// A request, with the scheme by which it arrived.
 pub type Request = (Scheme, http::Request<WasiBody>);
 
-/// Serves a request in an instance of its own, until the guest has nothing left to do. `respond` gets the response's head.
+/// Serves a request in a dedicated instance, until the guest has no more work. `respond` gets the response's head.
 ///
 /// # Errors
 /// If the guest traps, or can't be instantiated.

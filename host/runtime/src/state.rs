@@ -25,7 +25,7 @@ pub struct ActorState {
     pub actor: Arc<Actor>,
     /// Its links.
     pub links: LinkTable,
-    /// The same actor on other hosts, for calls that find no free slot here.
+    /// This actor on other hosts, for calls that find no free slot here.
     pub elsewhere: Option<Arc<RemoteActor>>,
     /// Other apps that may call it.
     pub allow_from: Vec<AppPattern>,

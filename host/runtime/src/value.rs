@@ -22,11 +22,11 @@ pub enum ValueError {
     #[error(transparent)]
     Type(#[from] TypeError),
     /// A value does not have the type that was given with it.
-    #[error("a value is not of its type: was it made for another function?")]
+    #[error("a value does not match its type; it may be meant for another function")]
     Mismatch,
 }
 
-/// The types of a function's parameters, and that of its result.
+/// Returns the parameter types and the result type of a function.
 ///
 /// # Errors
 /// [`ValueError::Unsupported`] for the first type that has no form on the wire.

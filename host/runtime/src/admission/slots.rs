@@ -111,7 +111,7 @@ impl PoolSlots {
                     asked,
                     granted = now,
                     places = root_len,
-                    "fewer slots are reserved than requested: all apps together request more root calls than this host runs"
+                    "fewer slots are reserved than requested: the reservations of all apps exceed this host's pool"
                 );
             }
         }

@@ -76,7 +76,7 @@ impl Store for Components {
         let whole = self.path(digest.into(), "wasm");
         let path = whole.with_added_extension(format!("fetch-{number}.part"));
         let Some(components) = self.this.upgrade() else {
-            return future::err(io::Error::other("the host stops")).boxed();
+            return future::err(io::Error::other("the host is stopping")).boxed();
         };
         on_disk(move || {
             let file = Arc::new(File::create(&path)?);

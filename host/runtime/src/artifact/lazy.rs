@@ -160,7 +160,7 @@ impl LazyComponent {
             _ => {}
         }
         let Some(loader) = self.loader.upgrade() else {
-            return Err("the host stops".into());
+            return Err("the host is stopping".into());
         };
         let mut backoff = match &*loading {
             Loading::Failed { backoff, .. } => backoff.clone(),

@@ -133,7 +133,7 @@ impl Components {
             if !dry_run {
                 self.remove(artifact.digest);
                 self.metrics.artifact_dropped();
-                tracing::info!(component = %artifact.digest, bytes = artifact.bytes, "deleted a component that no record names");
+                tracing::info!(component = %artifact.digest, bytes = artifact.bytes, "deleted an unused component");
             }
             dropped.push(artifact);
         }

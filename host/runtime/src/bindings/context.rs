@@ -56,7 +56,8 @@ impl Wasi {
                 .preopened_dir(&files.folder, "/", FsPerms::ReadOnly)
             && call.actor.may_log_failure()
         {
-            tracing::error!(actor = call.actor.name.as_str(), %error, "failed to open the files of an actor: it sees none");
+            tracing::error!(actor = call.actor.name.as_str(), %error,
+                "failed to open the files of an actor: it runs without them");
         }
         Box::new(Self {
             context: builder.build(),

@@ -28,7 +28,7 @@ fn has_room(state: &InstanceState) -> bool {
         tracing::warn!(
             actor = actor.name.as_str(),
             limit,
-            "an actor was refused a file or socket, as too many are open; raise `ulimit -Hn`"
+            "an actor was refused a file or socket because too many are open; raise `ulimit -Hn`"
         );
     }
     has_room

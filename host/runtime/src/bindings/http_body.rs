@@ -211,7 +211,7 @@ impl Pipe {
             tracing::warn!(
                 actor = self.call.actor.name.as_str(),
                 invocation = %self.call.id,
-                "a response may lack its end: its actor ended without finishing the body"
+                "a response may be truncated: its actor ended without finishing the body"
             );
         }
     }

@@ -214,7 +214,8 @@ fn log_denial(call: &Call, to: &Uri, error: &HttpError) {
         actor = call.actor.name.as_str(),
         invocation = %call.id,
         "an outgoing request to {scheme}://{host}{port} was denied ({error}); allow it with a link of \
-         wasi:http/outgoing-handler: {{ allow: [{}] }}, beside what it allows already, or `weft up --allow-http {first}`",
+         wasi:http/outgoing-handler: {{ allow: [{}] }}, added to any existing entries, \
+         or `weft up --allow-http {first}`",
         listed.join(", ")
     );
 }

@@ -91,7 +91,8 @@ pub(super) fn log_denial(actor: &ActorInfo, destination: &str) {
         let destination = destination.escape_debug();
         tracing::warn!(
             actor = actor.name.as_str(),
-            "an outgoing connection was denied; allow it with a link of wasi:sockets: {{ allow: [\"{destination}\"] }}, beside what it allows already"
+            "an outgoing connection was denied; allow it with a link of \
+             wasi:sockets: {{ allow: [\"{destination}\"] }}, added to any existing entries"
         );
     }
 }

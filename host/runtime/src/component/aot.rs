@@ -117,7 +117,7 @@ impl AotCache {
             let path = path.to_owned();
             move |source| AotError::Io { act, path, source }
         };
-        fs::create_dir_all(&folder).map_err(failed("make", &folder))?;
+        fs::create_dir_all(&folder).map_err(failed("create", &folder))?;
         let beside = folder.join(format!(
             "{}.{}.new",
             component.digest.to_hex(),

@@ -29,7 +29,7 @@ const VERSION: u32 = 1;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
     v: u32,
-    /// The component's size in bytes, as wasm.
+    /// The size of the component's Wasm file, in bytes.
     pub len: usize,
     /// Whether it can answer HTTP requests.
     pub http: bool,

@@ -65,8 +65,8 @@ impl Provision {
     pub fn note(self) -> &'static str {
         match self {
             Self::Platform => "served by the platform",
-            Self::Empty => "empty, but for `env`, `args` and `files`",
-            Self::Denied => "denied, but for what `allow` lists",
+            Self::Empty => "empty, except for `env`, `args` and `files`",
+            Self::Denied => "denied, unless listed in `allow`",
             Self::Link => "by a link to a provider",
             Self::Actor => "by a link to an actor",
             Self::Missing => "not provided: it will not start here",
@@ -153,10 +153,8 @@ impl fmt::Display for Unlinked {
         let interface = self.name.split('@').next().unwrap_or_default();
         if let Some(served) = platform::interface(interface) {
             match served.versions {
-                Versions::Exact(versions) => {
-                    write!(f, " (known here in the versions {})", versions.join(", "))?
-                }
-                Versions::Wasi(lines) => write!(f, " (known here in the versions {}.x)", lines.join(".x, "))?,
+                Versions::Exact(versions) => write!(f, " (supported versions: {})", versions.join(", "))?,
+                Versions::Wasi(lines) => write!(f, " (supported versions: {}.x)", lines.join(".x, "))?,
             }
         } else if provision(&self.name) == Provision::Actor {
             f.write_str(" (its resources can't be passed between actors)")?;

@@ -114,7 +114,7 @@ impl SharedCode {
                 Err(error) => return Err(error.into()),
             }
             if !std::mem::replace(&mut is_told, true) {
-                tracing::info!(component = %digest, "another host compiles this component: waiting for it");
+                tracing::info!(component = %digest, "another host is compiling this component: waiting for it");
             }
             tokio::time::sleep(LOCK_RETRY_INTERVAL).await;
         }

@@ -16,7 +16,7 @@ pub(crate) const RESOURCE: &str = "a resource";
 /// Describes all other types that can't be passed between actors.
 pub const FOREIGN: &str = "a type that can't cross actors";
 
-/// A function's parameters and result, as WIT writes them, with the definitions of named types written out.
+/// A function's parameters and result in WIT syntax, with named types expanded.
 pub struct Signature {
     /// Names and types of its parameters.
     pub params: Vec<(String, String)>,

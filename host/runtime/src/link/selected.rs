@@ -86,9 +86,7 @@ impl SelectedLinks {
                 // The interface needs no link, or it only holds types and uses the links of other interfaces.
                 Need::Nothing | Need::Provider(_) | Need::Http if imports.is_empty() => {}
                 Need::Unknown | Need::Actor if imports.is_empty() => {
-                    return Err(format!(
-                        "this actor imports no {interface} that a link could be for"
-                    ));
+                    return Err(format!("this actor has no linkable import {interface}"));
                 }
                 _ => {
                     let name = links.select(name, interface)?;

@@ -132,7 +132,7 @@ impl GuestMemoryMonitor {
                 u64::MAX => tracing::info!("no cgroup limits the memory of guests"),
                 _ => tracing::info!(
                     mib = room >> 20,
-                    "all guests together may use this much memory, by the cgroup's limit"
+                    "set the total memory limit of guests from the cgroup's limit"
                 ),
             }
         }

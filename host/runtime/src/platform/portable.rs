@@ -54,7 +54,8 @@ pub fn short_path(_folder: &File, _name: &Path) -> io::Result<PathBuf> {
     Err(io::Error::new(
         io::ErrorKind::InvalidInput,
         format!(
-            "the path of a socket may have at most {SOCKET_LEN_MAX} bytes on this system; use a data folder with a shorter path"
+            "the path of a socket is limited to {SOCKET_LEN_MAX} bytes on this system; \
+             use a data folder with a shorter path"
         ),
     ))
 }

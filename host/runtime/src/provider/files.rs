@@ -39,7 +39,8 @@ impl Gate {
                     let (path, to, progress) = (path.clone(), to.clone(), progress.clone());
                     let check = move || match until {
                         Some(until) if Instant::now() > until => Err(io::Error::other(
-                            "the folder has too many objects to compare while writes wait: use an object store such as S3",
+                            "the folder has too many objects to finish the copy while writes are paused: \
+                             use an object store such as S3",
                         )),
                         _ => progress(0),
                     };

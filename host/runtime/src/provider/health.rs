@@ -70,7 +70,7 @@ pub trait BackendError {
 }
 
 /// The error text that guests get while a backend fails.
-pub(super) const BACKEND_FAILED: &str = "its server fails; the host's log has the reason";
+pub(super) const BACKEND_FAILED: &str = "the backend failed; the host's log has the reason";
 
 impl BackendError for KeyValueError {
     fn backend_status(&self) -> BackendStatus {
@@ -309,7 +309,7 @@ impl Health {
         self.open.load(Relaxed)
     }
 
-    /// Checks that have failed since the last one that passed.
+    /// The number of consecutive failed checks.
     pub fn failed_checks(&self) -> u64 {
         self.failed_checks.load(Relaxed)
     }

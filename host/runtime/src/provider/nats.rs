@@ -18,13 +18,13 @@ pub(super) fn options(record: &ProviderRecord) -> Result<NatsOptions, String> {
         [Some(path), None, None] => Auth::Credentials(PathBuf::from(path)),
         [None, Some(seed), None] => Auth::Nkey(seed.to_owned()),
         [None, None, Some(token)] => Auth::Token(token.to_owned()),
-        _ => return Err("creds, nkey and token are each a way to log in: set one of them".to_owned()),
+        _ => return Err("creds, nkey and token are mutually exclusive: set only one of them".to_owned()),
     };
     options.ca_file = text(record, "caFile").map(PathBuf::from);
     options.api_prefix = match ["domain", "apiPrefix"].map(|key| text(record, key)) {
         [Some(domain), None] => Some(format!("$JS.{domain}.API")),
         [None, prefix] => prefix.map(str::to_owned),
-        _ => return Err("domain and apiPrefix each say where JetStream is: set one of them".to_owned()),
+        _ => return Err("domain and apiPrefix are mutually exclusive: set only one of them".to_owned()),
     };
     if let Some(ms) = number(record, "timeoutMs")? {
         options.timeout = Duration::from_millis(ms);

@@ -28,7 +28,7 @@ const WRITE_LEN_MAX: usize = 256 << 10;
 /// The most bytes that a guest can read as one list, which the host must buffer. Equals the limit of a key-value batch.
 const LIST_LEN_MAX: u64 = 16 << 20;
 pub(super) const TOO_MANY: &str =
-    "too many objects are being read, written and listed by this invocation: end some first";
+    "too many objects are being read, written and listed by this invocation: finish or drop some first";
 
 pub(super) fn add_to_linker(types: &mut LinkerInstance<'_, InstanceState>) -> wasmtime::Result<()> {
     types.resource(

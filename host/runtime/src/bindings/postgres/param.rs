@@ -86,7 +86,7 @@ pub(super) fn of(value: PgValue) -> Result<SqlValue, String> {
         V::Point(at) => point(at),
         V::PointArray(all) => array(&all, |at| Ok(point(*at)))?,
         V::Box((from, to)) => points(&[from, to]),
-        // Arrays of boxes have another separator than those of all other types.
+        // Arrays of boxes are separated by `;`. Arrays of all other types use `,`.
         V::BoxArray(all) => array(&all, |(from, to)| Ok(points(&[*from, *to])))?.replace("\",\"", "\";\""),
         V::Line((from, to)) => points(&[from, to]),
         V::LineArray(all) => array(&all, |(from, to)| Ok(points(&[*from, *to])))?,

@@ -14,7 +14,7 @@ use super::wit::wasmcloud::postgres::types::{
 /// # Errors
 /// If no case fits, in one sentence.
 pub(super) fn of(of_type: &str, value: SqlValue) -> Result<PgValue, String> {
-    let none = || format!("its type {of_type} has no case in this interface: select it as text, by `::text`");
+    let none = || format!("its type {of_type} is not supported here: select it as text, by `::text`");
     Ok(match (of_type, value) {
         (_, SqlValue::Null) => PgValue::Null,
         (_, SqlValue::Boolean(is)) => PgValue::Bool(is),
@@ -271,7 +271,7 @@ mod tests {
             ("_int4", "{{1},{2}}", "of one dimension"),
             ("_int4", "[2:3]={1,2}", "of one dimension"),
             ("_int4", "{x}", "can't be read"),
-            ("date", "soon", "has no case in this interface"),
+            ("date", "soon", "is not supported here"),
         ] {
             let found = read(of_type, text);
             assert!(found.contains(expected), "{of_type} {text}: {found}");

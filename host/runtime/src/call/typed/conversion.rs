@@ -1,4 +1,4 @@
-//! Converts the values of typed functions to and from those of the lattice's codec.
+//! Converts the values of typed functions to and from values of the lattice's codec.
 
 use weft_lattice::codec::{Type, Value};
 

@@ -1,4 +1,4 @@
-//! Converts between the types of version 4 and those of versions 2 and 3, which have fewer cases and the same error.
+//! Converts types between version 4 and versions 2 and 3. The older versions have fewer cases and the same error type.
 
 use super::{v2, v3, v4};
 use crate::bindings::function::HeapLen;

@@ -104,7 +104,7 @@ pub(super) fn row_set(output: Output) -> Result<RowSet, Error> {
             .map(|((value, decode), column)| match value {
                 SqlValue::Blob(raw) => decode(raw).ok_or_else(|| {
                     Error::ValueConversionFailed(format!(
-                        "a value of the column `{}` has no form here: select it by `::text`",
+                        "a value of the column `{}` is not supported by this interface: cast it with `::text`",
                         column.name
                     ))
                 }),
