@@ -1,4 +1,4 @@
-# The image of a host. Its context is the project's root; docs/deployment.md has the commands.
+# The image of a Weft host. The build context is the project's root. See docs/deployment.md for the commands.
 ARG RUST=rust:1.95.0-bookworm
 ARG BASE=debian:bookworm-slim
 
@@ -18,9 +18,9 @@ RUN apt-get update && apt-get install --yes --no-install-recommends ca-certifica
 COPY --from=build /weft /usr/local/bin/weft
 USER 10001:10001
 WORKDIR /var/lib/weft
-# The data folder is below the volume's root, which may belong to another user.
+# The data folder is a subfolder of the volume, because the volume's root may belong to another user.
 ENV WEFT_DATA=/var/lib/weft/data WEFT_HTTP=0.0.0.0:8080 WEFT_MONITOR=0.0.0.0:9464 WEFT_LOG_FORMAT=json
 EXPOSE 8080 9464
-# tini reaps what the processes of providers leave behind.
+# tini reaps the orphaned child processes of external providers.
 ENTRYPOINT ["tini", "--", "weft"]
 CMD ["host"]

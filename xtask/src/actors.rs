@@ -1,8 +1,8 @@
 //! Builds the guests, each from a folder in `actors/examples` or `actors/testing`.
 //!
-//! A folder with an `app.js` is a guest in JavaScript, one with an `app.py` a guest in Python. Crates of that workspace
-//! that build a cdylib are guests in Rust. A stamp file beside each component identifies the sources and tools that it
-//! was built from.
+//! A folder with an `app.js` is a JavaScript guest, and a folder with an `app.py` is a Python guest. Each crate of the
+//! `actors` workspace that builds a cdylib is a Rust guest. A stamp file beside each component identifies the sources
+//! and tools that the component was built from.
 
 pub(crate) mod stamp;
 
@@ -223,7 +223,7 @@ impl Batch<'_> {
         }
         for (guest, stamp) in &changed {
             fs::write(self.stamp_file(guest), stamp)
-                .with_context(|| format!("failed to note what {} was built of", guest.name))?;
+                .with_context(|| format!("failed to write the stamp file of {}", guest.name))?;
         }
         Ok(changed.len())
     }
@@ -242,7 +242,7 @@ impl Batch<'_> {
         }
     }
 
-    /// Writes how a shell gets the tools, for a test that builds a component as users do.
+    /// Writes a shell script that sets up the Rust tools, for a test that builds a component as users do.
     fn write_shell_lines(&self, tools: &WasmTools) -> anyhow::Result<()> {
         let file = self.project.guests().join("rust-tools.sh");
         let lines = tools.shell_lines();
@@ -369,12 +369,12 @@ impl Batch<'_> {
         Ok(stage)
     }
 
-    /// Moves a component to where tests look for it. The rename is atomic, as a test may be reading the previous one.
+    /// Moves a component to where tests look for it. The rename is atomic, because a test may be reading the old file.
     fn place(&self, name: &str, built: &Path) -> anyhow::Result<()> {
         let bytes = fs::read(built).with_context(|| format!("failed to read {}", built.display()))?;
         ensure!(
             bytes.starts_with(COMPONENT_MAGIC),
-            "{} is no component",
+            "{} is not a component",
             built.display()
         );
         let to = self.component(name);

@@ -1,8 +1,8 @@
-//! Measures weft and its yardsticks in the same run.
+//! Measures weft and its baselines in the same run.
 //!
-//! Machines are noisy: each server runs alone with its load generator, servers alternate, and the result is the median
-//! of the ratios of adjacent runs. `docs/performance.md` explains each figure. The table goes to stdout, the same as
-//! JSON to `target/bench/result.json`.
+//! Because machines are noisy, each server runs alone with its load generator, the servers alternate, and the result is
+//! the median of the ratios of adjacent runs. `xtask/bench/README.md` explains each figure. The table is printed to
+//! stdout, and is also written as JSON to `target/bench/result.json`.
 
 #![expect(clippy::print_stdout, reason = "the table is this command's result")]
 
@@ -67,9 +67,9 @@ enum Part {
     Calls,
     /// Reads of redb and SQLite by an actor
     Capabilities,
-    /// Reads of an object of 64 MiB by an actor, from a server of S3's protocol
+    /// Reads of a 64 MiB object from an S3 server by an actor
     Objects,
-    /// Redis and Postgres by an actor, beside bare clients
+    /// Redis and Postgres operations by an actor, compared with bare clients
     Servers,
     /// HTTP hello at 1, 32 and 128 connections
     Http,
@@ -78,29 +78,29 @@ enum Part {
     Wasi0_3,
     /// A handler with JSON, key-value reads and a call of another actor
     Handler,
-    /// Thumbnails and the class of a text, beside native code
+    /// Thumbnails and text classification, compared with native code
     Compute,
     /// Where the instructions and the time of an HTTP hello go
     Instructions,
-    /// What ten times the body, manifest, routes, actors and hosts cost
+    /// How the cost grows with ten times the body size, manifest size, routes, actors or hosts
     Growth,
     /// HTTP hello without spans, with spans in memory, and with 1 % and all of them exported
     Telemetry,
-    /// Start, memory
+    /// Startup time and memory
     Process,
     /// The shop's memory, idle and after load
     Shop,
     /// Ten thousand deployed actors, and instances in flight
     Density,
-    /// An actor's answers while another one attacks
+    /// An actor's latency while another actor attacks the host
     Hostile,
-    /// An actor's answers while 200 components are compiled
+    /// An actor's latency while 200 components are compiled
     Compile,
     /// Calls, requests and bodies that go to another host
     Lattice,
-    /// Changes of what is deployed, with one controller and with three
+    /// Commits to the control store, with one controller and with three
     Commits,
-    /// The planner, and a new component on its way to ten hosts
+    /// The planner, and the distribution of a new component to ten hosts
     Placement,
 }
 
@@ -113,7 +113,7 @@ impl Part {
         )
     }
 
-    /// Whether this part needs `wasmtime` as its yardstick.
+    /// Whether this part needs `wasmtime` as its baseline.
     fn beside_wasmtime(self) -> bool {
         matches!(
             self,
@@ -140,11 +140,11 @@ struct Subjects {
     quick: bool,
 }
 
-/// Programs of others, each if a part needs it.
+/// Third-party tools. An optional tool is set up only if a selected part needs it.
 struct Tools {
-    /// The yardstick, with the engine's version.
+    /// The baseline: the `wasmtime` command with the same engine version as weft.
     wasmtime: Option<PathBuf>,
-    /// Its newest release.
+    /// The newest release of the `wasmtime` command.
     newest_wasmtime: Option<PathBuf>,
     wac: Option<PathBuf>,
     /// The folder into which valgrind is unpacked.
@@ -192,10 +192,10 @@ struct Row {
     what: String,
     /// Weft's figure with its unit.
     weft: String,
-    /// The yardstick's name and figure.
+    /// The baseline's name and figure.
     yardstick: String,
     ratio: Option<f64>,
-    /// The target, as text.
+    /// The target that the figure should meet, in words.
     reach: &'static str,
     met: Option<bool>,
 }
@@ -302,7 +302,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
     })
 }
 
-/// Builds only the programs that these parts need, as linking one takes minutes. Returns their folder.
+/// Builds only the programs that these parts need, because linking takes minutes. Returns their folder.
 fn build(project: &Project, profile: Profile, parts: &[Part]) -> anyhow::Result<PathBuf> {
     let mut programs = vec!["weft"];
     if parts
@@ -339,7 +339,7 @@ impl Row {
 fn print_table(rows: &[Row]) {
     println!(
         "\n{:<56} {:>26} {:>54} {:>7}  reach",
-        "what", "weft", "yardstick", "ratio"
+        "what", "weft", "baseline", "ratio"
     );
     for row in rows {
         let ratio = row.ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default();

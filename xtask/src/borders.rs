@@ -1,4 +1,4 @@
-//! Tests that no crate depends on what it must not know, by the table "Crates" in ARCHITECTURE.md.
+//! Tests that no crate has a dependency that the table "Crates" in ARCHITECTURE.md forbids.
 //!
 //! Dependencies come from the manifests of the project's crates and from the lock file. So the tests need neither network
 //! nor a build. [`modules`] tests the layers inside the large crates.
@@ -11,8 +11,8 @@ use std::path::Path;
 
 use crate::project::Project;
 
-/// What the crates in a folder must not depend on, neither directly nor through others. A `*` stands for any end of a
-/// name. The first row whose folder has the crate counts.
+/// The forbidden direct and indirect dependencies of the crates in each folder. A trailing `*` matches any suffix. The
+/// first row whose folder contains the crate applies.
 const BORDERS: &[(&str, &[&str])] = &[
     (
         "compose",
@@ -60,13 +60,13 @@ const BORDERS: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
-/// Dependencies, as a crate and what it uses, that exist only with features for tests. The lock file has them too.
+/// Pairs of a crate and a dependency that only test features enable. The lock file lists these dependencies too.
 const ONLY_IN_TESTS: &[(&str, &str)] = &[("tonic", "axum")];
 
 /// The names of the crates that each crate depends on. Versions of a crate are taken together.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
-/// The dependencies in a lock file. It does not tell those of tests apart.
+/// Parses the dependencies in a lock file, which does not distinguish dev-dependencies.
 fn locked(text: &str) -> Graph {
     let mut graph = Graph::new();
     for package in text.split("[[package]]").skip(1) {
@@ -80,7 +80,7 @@ fn locked(text: &str) -> Graph {
     graph
 }
 
-/// The dependencies of a crate of the project, without those of its tests.
+/// The dependencies of a workspace crate, without its dev-dependencies.
 fn dependencies(package: &serde_json::Value) -> BTreeSet<String> {
     let all = package["dependencies"].as_array().unwrap().iter();
     let used = all.filter(|dependency| dependency["kind"] != "dev");
@@ -143,11 +143,11 @@ fn no_crate_depends_on_what_it_must_not_know() {
         let (_, forbidden) = border.unwrap_or_else(|| panic!("{name} has no row in BORDERS"));
         broken.extend(forbidden.iter().filter_map(|pattern| path(&graph, name, pattern)));
     }
-    assert_eq!(broken, [""; 0], "these crates know what they must not");
+    assert_eq!(broken, [""; 0], "these crates have forbidden dependencies");
 
     for pattern in BORDERS.iter().flat_map(|(_, forbidden)| *forbidden) {
         let is_known = graph.keys().any(|name| matches(pattern, name));
-        assert!(is_known, "{pattern} forbids nothing, as no crate matches it");
+        assert!(is_known, "{pattern} forbids nothing, because no crate matches it");
     }
 }
 

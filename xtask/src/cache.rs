@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 
-/// The longest setup compiles wasmtime on a slow machine.
+/// The limit allows for the longest setup, which compiles wasmtime on a slow machine.
 const LOCK_LIMIT: Duration = Duration::from_secs(60 * 60);
 const LOCK_POLL: Duration = Duration::from_millis(200);
 

@@ -14,7 +14,8 @@ use crate::project::Project;
 struct Dashboard {
     name: &'static str,
     title: &'static str,
-    /// What is chosen at its top besides the job: the variable's name, and the metric and label with its values.
+    /// The dashboard's selector in addition to the job: the variable's name, and the metric and label that supply its
+    /// values.
     variable: Option<[&'static str; 3]>,
     /// Panels that stand side by side.
     rows: Vec<Vec<Panel>>,
@@ -23,20 +24,20 @@ struct Dashboard {
 struct Panel {
     kind: Kind,
     title: &'static str,
-    /// What to do if it looks wrong.
+    /// The panel's description, which tells the operator what to do if the values look wrong.
     advice: &'static str,
     /// Legend, unit and query of each series or column.
     queries: Vec<(&'static str, &'static str, String)>,
 }
 
 enum Kind {
-    /// A number, with the color from each value on.
+    /// A single number, with thresholds. Each threshold is a lowest value and its color.
     Stat(&'static [(f64, &'static str)]),
     Graph,
     Table,
 }
 
-/// The labels that a short form in a query stands for.
+/// The placeholders in queries, and the label filters that they expand to.
 const FILTERS: [(&str, &str); 5] = [
     ("{JOB", r#"{job="$job""#),
     ("{HOST", r#"{job="$job", instance="$host""#),

@@ -1,12 +1,12 @@
-//! The lattice under failures: its tests in their long form, then real processes that are killed, paused, cut off and
-//! restarted.
+//! Tests the lattice under failures. It runs the long form of the lattice's tests, and then kills, pauses, disconnects
+//! and restarts real processes.
 //!
-//! Three controllers, another host and a cluster of three NATS servers run on this machine (`testbed`). During each failure
-//! (`failures`), every host that works gets requests, and a client makes one change after another (`trial`). A row of the
-//! table says what these noticed. `docs/performance.md` explains the columns. To add a failure, add a function and a line in
-//! `failures`.
+//! Three controllers, another host and a cluster of three NATS servers run on this machine (`testbed`). During each
+//! failure (`failures`), every healthy host receives requests, and a client makes one change after another (`trial`).
+//! Each row of the table shows what the clients observed. `xtask/bench/README.md` explains the columns. To add a
+//! failure, add a function and a line in `failures`.
 //!
-//! A second table has bad releases, drains and lost regions (`releases`), each in a lattice of its own (`site`).
+//! A second table covers bad releases, drains and lost regions (`releases`), each in a separate lattice (`site`).
 
 #![expect(clippy::print_stdout, reason = "the table is this command's result")]
 
@@ -40,16 +40,16 @@ pub(crate) struct Args {
     /// Run only this part
     #[arg(long, value_enum)]
     only: Option<Part>,
-    /// Seeds of each simulation; the longest ones run each tenth
+    /// Number of seeds for each simulation; the slowest simulations run every tenth seed
     #[arg(long, default_value_t = 2_000)]
     seeds: u64,
-    /// Failures of processes last 4 s instead of 10, and all controllers are away for 10 s instead of a minute
+    /// Make process failures last 4 s instead of 10 s, and the outage of all controllers 10 s instead of a minute
     #[arg(long)]
     quick: bool,
     /// Use `weft` and `weft-load` in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Passed on to the test runner, such as a part of a test's name. With them, only tests run
+    /// Arguments for the test runner, such as part of a test's name. If any are given, only the tests run
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     args: Vec<String>,
 }
@@ -58,13 +58,13 @@ pub(crate) struct Args {
 enum Part {
     /// The tests of the lattice and the simulations of controllers, with more seeds, longer stops and longer silence
     Tests,
-    /// Real failures of a lattice with three controllers: how long nothing can be changed, and what is lost
+    /// Real failures in a lattice with three controllers: how long changes are blocked, and what is lost
     Controllers,
-    /// Bad releases, drains, dead hosts and lost regions: how long they take to be mended, and which requests fail
+    /// Bad releases, drains, dead hosts and lost regions: how long recovery takes, and which requests fail
     Releases,
 }
 
-/// How long a majority of the controllers may take no change.
+/// The longest time for which changes may be blocked while a majority of the controllers is available.
 const ELECTION_MAX: Duration = Duration::from_secs(3);
 
 /// Runs all parts, even if tests fail. Returns a failure if any test failed, or if a target was missed.
@@ -136,7 +136,7 @@ fn controllers(project: &Project, args: &Args) -> anyhow::Result<bool> {
                 "{name}: nothing could be changed for over {ELECTION_MAX:?}"
             ));
         }
-        // Each is counted once.
+        // Count each lost change only once.
         acknowledged.retain(|change| !lost.contains(change));
     }
     missed.iter().for_each(|target| eprintln!("{target}"));

@@ -1,8 +1,7 @@
 //! Hosts of a lattice and their NATS servers, as processes of this machine.
 //!
-//! For measurements and for failures that are caused on purpose. Each process ends with xtask, whatever ends that
-//! (`process`), and writes its log beside its data folder. A host is given commands over the socket of its admin API
-//! (`admin`).
+//! Benchmarks and failure tests use them. Each process ends when xtask ends, for whatever reason (`process`), and
+//! writes its log beside its data folder. Commands reach a host over the socket of its admin API (`admin`).
 
 mod admin;
 mod nats;
@@ -30,7 +29,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(60);
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 /// The longest that hosts may take to notice something and to agree on it.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
-/// A deploy compiles its component.
+/// The limit allows for a deploy, which compiles its component.
 const COMMAND_LIMIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(50);
 
@@ -83,7 +82,7 @@ impl Host {
             command.arg("--controller");
         }
         command.arg("--data").arg(data);
-        // For people, as errors quote the log.
+        // Use the text format, because errors quote the log.
         command.env("WEFT_LOG_FORMAT", "text");
         let output = data.with_extension("ready");
         let file = File::create(&output).with_context(|| format!("failed to make {}", output.display()))?;
@@ -117,7 +116,7 @@ impl Host {
         })
     }
 
-    /// The same host, whose data folder is on a disk that is mounted for its process only.
+    /// Adjusts the path of the data folder for a host whose disk is mounted only in the host's mount namespace.
     pub(crate) fn with_own_mounts(mut self) -> Self {
         let (id, data) = (self.process.id(), self.data.display());
         self.data = PathBuf::from(format!("/proc/{id}/root{data}"));
@@ -187,7 +186,7 @@ impl Host {
                 Err(error) if started.elapsed() > WAIT_LIMIT => {
                     let (name, seconds) = (&self.name, WAIT_LIMIT.as_secs());
                     let log = self.process.last_lines();
-                    bail!("{name}: waited for {seconds} s in vain until {what}: {error:#}. {log}");
+                    bail!("{name}: timed out after {seconds} s waiting until {what}: {error:#}. {log}");
                 }
                 Err(_) => thread::sleep(POLL),
             }
@@ -204,7 +203,7 @@ impl Host {
         self.process.signal("-CONT")
     }
 
-    /// Has the host drain and exit. To be called once, as a second time ends it at once.
+    /// Makes the host drain and exit. Call this only once, because a second signal stops the host immediately.
     pub(crate) fn terminate(&self) -> anyhow::Result<()> {
         self.process.signal("-TERM")
     }

@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 #[derive(Parser)]
-#[command(bin_name = "cargo xtask", about = "Weft's own commands")]
+#[command(bin_name = "cargo xtask", about = "Development commands for Weft")]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -35,8 +35,8 @@ struct Cli {
 enum Command {
     /// Install missing tools into the cache folder
     ///
-    /// The folder is $WEFT_CACHE_DIR, else $XDG_CACHE_HOME/weft, else ~/.cache/weft. What is there already is not
-    /// fetched again, and a run that was interrupted can be repeated.
+    /// The folder is $WEFT_CACHE_DIR, else $XDG_CACHE_HOME/weft, else ~/.cache/weft. Installed tools are not fetched
+    /// again, and an interrupted run can be repeated.
     Setup {
         #[arg(value_enum, default_value = "guests")]
         what: Vec<setup::What>,
@@ -50,7 +50,7 @@ enum Command {
     },
     /// Build weft and the shop, an app of five actors, and start a host that serves it
     ///
-    /// Needs no server. Its data is in the folder `.weft`, so what was ordered is there after a restart too.
+    /// No server is needed. The host stores its data in the folder `.weft`, so orders survive a restart.
     Up {
         /// Build as for production, which takes longer. This option must come first
         #[arg(long)]
@@ -68,13 +68,13 @@ enum Command {
     },
     /// Build the guests and run all tests
     Test {
-        /// Passed on to the test runner: cargo-nextest if it is there, else `cargo test`
+        /// Arguments for the test runner, which is cargo-nextest if it is installed, and otherwise `cargo test`
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
     /// Run the tests of the lattice for longer, then cause failures of real hosts and see what is lost
     Faults(faults::Args),
-    /// Measure weft against its yardsticks
+    /// Measure weft against its baselines
     Bench(bench::Args),
     /// Put load on a host for minutes, and check that it releases all resources
     Soak(soak::Args),

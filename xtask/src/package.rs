@@ -1,7 +1,7 @@
 //! Makes the files that Weft is installed from, and their checksums.
 //!
-//! The tar.gz and the [`deb`] have the binary with manual pages, completions and a unit for systemd. The Python [`wheel`]
-//! and the [`npm`] package have only the binary. These two are tried from their files, outside of the checkout.
+//! The tar.gz and the [`deb`] contain the binary, manual pages, completions and a systemd unit. The Python [`wheel`]
+//! and the [`npm`] package contain only the binary. Those two are tested by running them outside the checkout.
 
 mod deb;
 mod npm;
@@ -20,7 +20,7 @@ use crate::setup::venv;
 use crate::sh;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// For all but the release builds.
+/// The time limit of every step except the release builds.
 const LIMIT: Duration = Duration::from_secs(20 * 60);
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "share/bash-completion/completions/weft"),
@@ -153,7 +153,7 @@ fn write_checksums(output: &Path) -> anyhow::Result<()> {
     fs::write(output.join("SHA256SUMS"), sums).context("failed to write the checksums")
 }
 
-/// Checks that `weft`, as `installer` provides it, runs and has this version.
+/// Checks that the `weft` installed by `installer` runs and prints the expected version.
 fn prints_version(installer: &str, weft: &mut Command) -> anyhow::Result<()> {
     let printed = sh::read(LIMIT, weft.arg("--version"))?;
     ensure!(
@@ -172,7 +172,7 @@ fn target(architecture: &str) -> String {
     format!("{architecture}-unknown-linux-gnu")
 }
 
-/// The path of a file below `folder`, in a folder that exists.
+/// Returns the path of `file` below `folder`, after creating its parent folders.
 fn new_file(folder: &Path, file: &str) -> anyhow::Result<PathBuf> {
     let path = folder.join(file);
     fs::create_dir_all(path.parent().unwrap_or(folder))
@@ -180,7 +180,7 @@ fn new_file(folder: &Path, file: &str) -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
-/// Writes all but the binary, as it is installed below /usr or /usr/local.
+/// Writes all files except the binary, in the layout in which they are installed below /usr or /usr/local.
 fn lay_out(project: &Project, weft: &Path, folder: &Path) -> anyhow::Result<()> {
     for (from, to) in FILES {
         fs::copy(project.root().join(from), new_file(folder, to)?)?;

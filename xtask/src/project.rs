@@ -38,8 +38,9 @@ pub(crate) struct Project {
 }
 
 impl Project {
-    /// `cargo run` sets xtask's folder at run time. The path from compile time is only a fallback for an xtask that was
-    /// started by hand: if checkouts share a target folder, it may be another one's.
+    /// Finds the project from xtask's folder, which `cargo run` sets at run time. The compile-time path is only a
+    /// fallback for running xtask directly, because it may point to another checkout if checkouts share a target
+    /// folder.
     pub(crate) fn find() -> anyhow::Result<Self> {
         let xtask = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
         let xtask = xtask.unwrap_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")));

@@ -1,4 +1,4 @@
-//! Installs the tools that the project needs and the machine lacks, each in a module of its own.
+//! Installs the tools that the project needs and the machine lacks. Each tool has a separate module.
 //!
 //! Each module has an `ensure` function, which returns the tool and installs it first if it is missing.
 
@@ -24,9 +24,9 @@ pub(crate) enum What {
     Js,
     /// componentize-py, from PyPI
     Python,
-    /// What the benchmarks compare with and measure by: wasmtime's command and wrk
+    /// The baseline and load generator for the benchmarks: the wasmtime command and wrk
     Bench,
-    /// What checks and tests the console: packages from npm, and Chromium unless the machine has it
+    /// Tools that check and test the console: packages from npm, and Chromium unless the machine has it
     Console,
     /// nats-server, from PyPI
     Nats,

@@ -17,7 +17,8 @@ use anyhow::{Context as _, bail};
 const TAIL_LINES: usize = 30;
 /// How often a long step prints a line if there is no terminal for the spinner, as in a log file.
 const STILL_WORKING: Duration = Duration::from_secs(15);
-/// A pause between two looks at a program is its time so far divided by this, so benchmarks can time it to a per cent.
+/// The polling interval is the elapsed time divided by this number, so that benchmarks can time a program to within 1
+/// %.
 const POLL_DIVISOR: u32 = 100;
 const POLL_MIN: Duration = Duration::from_micros(100);
 /// One turn of the spinner.
@@ -84,7 +85,7 @@ pub(crate) fn foreground(limit: Duration, command: &mut Command) -> anyhow::Resu
     }
 }
 
-/// The exit code that passes on another program's. A program ended by a signal has none, which counts as a failure.
+/// Converts a child's exit status to xtask's exit code. A child that was ended by a signal counts as a failure.
 pub(crate) fn exit_code(status: ExitStatus) -> ExitCode {
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     code.map_or(ExitCode::FAILURE, ExitCode::from)
@@ -142,7 +143,7 @@ fn seconds(time: Duration) -> String {
     format!("{:.1} s", time.as_secs_f64())
 }
 
-/// The last lines of a text.
+/// The last lines of `text`.
 pub(crate) fn tail(text: &str) -> String {
     let lines: Vec<_> = text.trim_end().lines().collect();
     let start = lines.len().saturating_sub(TAIL_LINES);
@@ -218,11 +219,7 @@ impl Log {
 
     fn kept_tail(mut self) -> String {
         self.keep = true;
-        format!(
-            "Its last lines, of {}:\n{}",
-            self.path.display(),
-            tail(&self.text())
-        )
+        format!("Last lines of {}:\n{}", self.path.display(), tail(&self.text()))
     }
 }
 

@@ -1,9 +1,9 @@
 //! Checks that take longer than tests may: overload for a minute, mixed load for ten, a container without free memory,
 //! fuzzing, simulations with thousands of seeds, and the templates of `weft new`.
 //!
-//! Most parts start a host, and put load on it (`xtask/load`, a process of its own). Each returns its findings, each a
-//! figure with its target. To add a part, add a variant of [`Part`], a module with `run`, and a line in [`run`].
-//! `docs/performance.md` explains each figure.
+//! Most parts start a host and put load on it from a separate process (`xtask/load`). Each part returns findings, which
+//! are figures with their targets. To add a part, add a variant of [`Part`], a module with `run`, and a line in
+//! [`run`]. `xtask/bench/README.md` explains each figure.
 
 #![expect(clippy::print_stdout, reason = "the table is this command's result")]
 
@@ -35,13 +35,13 @@ pub(crate) struct Args {
     /// Run only this part
     #[arg(long, value_enum)]
     only: Option<Part>,
-    /// Minutes of mixed load, and of fuzzing; the figures of docs/performance.md are of ten
+    /// Minutes of mixed load, and of fuzzing; the figures in xtask/bench/README.md come from a run of ten minutes
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     minutes: u64,
     /// Seconds of overload
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// Seeds of each simulation; the longest ones run each tenth
+    /// Number of seeds for each simulation; the slowest simulations run every tenth seed
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
     /// Use `weft` and `weft-load` in this folder instead of building them
@@ -63,7 +63,7 @@ enum Part {
     Simulation,
     /// A new project in each language, from an empty folder to two actors and a test; the example for Next.js
     Templates,
-    /// Components that are built with the SDKs of Spin, wasmCloud and others; writes their table in the docs
+    /// Components built with the SDKs of Spin, wasmCloud and others; writes their table in the docs
     Foreign,
 }
 
@@ -116,7 +116,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         findings.extend(match part {
             Part::Overload => overload::run(&subjects, args.seconds)?,
             Part::Mixed => mixed::run(&subjects, args.minutes)?,
-            // If the rights for this part are missing, the others still run.
+            // If this part lacks the permissions that it needs, the other parts still run.
             Part::Memory => memory::run(&subjects).unwrap_or_else(|error| {
                 vec![Finding::new("memory", format!("{error:#}"), "run as root", false)]
             }),

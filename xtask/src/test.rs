@@ -20,7 +20,7 @@ const MACOS: &str = "aarch64-apple-darwin";
 /// Builds the guests and runs the tests. Returns the exit code of the test runner. With `args`, which select among the
 /// project's tests, the guests' own tests are skipped.
 pub(crate) fn run(project: &Project, args: &[String]) -> anyhow::Result<ExitCode> {
-    // This releases the lock on the cache before the tests start, as they may run xtask.
+    // This releases the lock on the cache before the tests start, because they may run xtask.
     setup::run(
         project,
         &[What::Guests, What::Nats, What::Provider, What::Servers],
@@ -49,7 +49,7 @@ fn is_lint_build() -> bool {
     std::env::var_os(LINT_BUILD).is_some_and(|value| !value.is_empty())
 }
 
-/// Has clippy compile the workspace's crates and refuse warnings, as `cargo clippy -- -D warnings` does for a check.
+/// Makes clippy compile the workspace's crates and deny warnings, as `cargo clippy -- -D warnings` does for a check.
 fn compile_with_clippy(cargo: &mut Command) {
     cargo.args(["--config", "build.rustc-workspace-wrapper='clippy-driver'"]);
     cargo.env("CLIPPY_ARGS", "-Dwarnings");
@@ -67,7 +67,7 @@ pub(crate) fn simulations(project: &Project, seeds: u64) -> anyhow::Result<ExitC
     lattice_tests(project, seeds, "simulation::", &[])
 }
 
-/// Runs those of the lattice's tests and the controllers' simulations whose names contain `part`.
+/// Runs the lattice tests and controller simulations whose names contain `part`.
 fn lattice_tests(project: &Project, seeds: u64, part: &str, args: &[String]) -> anyhow::Result<ExitCode> {
     let mut cargo = project.cargo();
     // With the whole workspace selected, dependencies keep the features that they were compiled with before.
@@ -90,7 +90,7 @@ fn lattice_tests(project: &Project, seeds: u64, part: &str, args: &[String]) -> 
     Ok(sh::exit_code(sh::foreground(LIMIT, &mut cargo)?))
 }
 
-/// The unit tests of the shop's actors. They call nothing of the host, so they run on this machine without one.
+/// The unit tests of the shop's actors. They call no host functions, so they run natively without a host.
 fn guest_tests(project: &Project) -> Command {
     let mut cargo = guest_cargo(project);
     cargo.env("CARGO_TARGET_DIR", project.guest_tests());
@@ -108,8 +108,8 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
         check_of(project, &["fmt", "--all", "--check"], &[]),
         check_of(project, &["fmt", "--all", "--check"], &guests),
         host_clippy(project),
-        // Checks the guests for this machine instead of Wasm: clippy can't read a standard library from another
-        // compiler, which the guests' may be (setup/wasm.rs), and their bindings compile here too.
+        // The guests are checked for the native target instead of Wasm. Their Wasm standard library may come from
+        // another compiler (setup/wasm.rs), which clippy cannot read, and their bindings also compile natively.
         guest_clippy(project),
         console_check(project)?,
     ];
@@ -128,7 +128,7 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
             &[],
         )),
         None => eprintln!(
-            "skipped: cargo deny check, as cargo-deny is missing (cargo install --locked cargo-deny)"
+            "skipped: cargo deny check, because cargo-deny is missing (cargo install --locked cargo-deny)"
         ),
     }
     let mut failed = Vec::new();
@@ -139,7 +139,7 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
             failed.push(name);
         }
     }
-    // Repeats the failures, as later checks may have printed a lot.
+    // Repeat the failures, because later checks may have printed a lot.
     for name in &failed {
         eprintln!("failed: {name}");
     }

@@ -62,7 +62,7 @@ pub(crate) fn run(project: &Project, release: bool, args: &[String]) -> anyhow::
             example_commands(address_of(args).unwrap_or(&address), &weft)
         );
     }
-    // A host in this same process receives the signals that are sent to xtask.
+    // The host replaces this process, so it receives the signals that are sent to xtask.
     let error = up.args(args).exec();
     Err(anyhow!(error).context(format!("failed to start {}", weft.display())))
 }

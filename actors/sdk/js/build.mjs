@@ -1,4 +1,4 @@
-// node build.mjs ACTOR: makes build/ACTOR.wasm of ACTOR/app.js or ACTOR/app.ts, and what they import.
+// Usage: `node build.mjs ACTOR`. Builds build/ACTOR.wasm from ACTOR/app.js or ACTOR/app.ts and the modules it imports.
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 
@@ -11,7 +11,8 @@ function run(program, ...args) {
   if (status !== 0) process.exit(1);
 }
 
-// componentize-js 0.23 generates no class for a resource without methods. This defines it in the realm of its bindings.
+// Works around componentize-js 0.23, which generates no class for a resource without methods. The patch defines the
+// missing `Secret` class in the JavaScript realm of the generated bindings.
 function withSecrets(source) {
   const store = 'wasmcloud:secrets/store@0.1.0-draft';
   const patch = `import { get as $get } from '${store}';
@@ -27,7 +28,7 @@ if (read('node_modules/.installed') !== packages()) {
   writeFileSync('node_modules/.installed', packages());
 }
 
-// The types of the actor's imports, for editors and tsc.
+// Generate type declarations of the actor's imports, for editors and tsc.
 const types = `types/${actor}`;
 const changed = (path) => statSync(path, { throwIfNoEntry: false })?.ctimeMs ?? 0;
 if (readdirSync('wit', { recursive: true }).some((file) => changed(`wit/${file}`) >= changed(types))) {
@@ -39,7 +40,7 @@ if (existsSync(`${actor}/tsconfig.json`)) run('node_modules/.bin/tsc', '--projec
 const { build } = await import('esbuild');
 const { componentize } = await import('@bytecodealliance/componentize-js');
 mkdirSync('build', { recursive: true });
-// Imports such as wasi:keyvalue/store are resolved by the host. Those of Node.js don't exist there.
+// The host resolves imports such as wasi:keyvalue/store, so they are not bundled. It does not provide `node:` modules.
 const wit = {
   name: 'wit',
   setup: (esbuild) =>
@@ -53,7 +54,7 @@ try {
   const { component } = await componentize(withSecrets(read(outfile)), options);
   writeFileSync(`build/${actor}.wasm`, component);
 } catch (error) {
-  // esbuild has printed its errors.
+  // esbuild has already printed its own errors.
   if (!error.errors) console.error(error.message ?? error);
   process.exit(1);
 }

@@ -1,4 +1,4 @@
-// Corrects `formData()` of requests and responses. build.mjs adds this file to every actor.
+// Fixes `formData()` on requests and responses. build.mjs adds this file to every actor.
 //
 // The JavaScript engine of componentize-js 0.23 turns each uploaded file into the decimal digits of its bytes. This
 // file parses multipart bodies itself, and leaves other bodies to the engine.
@@ -18,7 +18,7 @@ function find(bytes, part, from) {
   return at;
 }
 
-// Returns the parameters of a header such as `form-data; name="file"`, by their names in lower case.
+// Returns the parameters of a header such as `form-data; name="file"`, keyed by lowercase name.
 function parameters(header) {
   const found = new Map();
   for (const [, name, quoted, plain] of header.matchAll(/;\s*([\w*-]+)\s*=\s*(?:"((?:\\"(?!\s*(?:;|$))|[^"])*)"|([^;\s]*))/g)) {
@@ -27,7 +27,7 @@ function parameters(header) {
   return found;
 }
 
-// Browsers escape these three characters in names.
+// Browsers percent-encode line feeds, carriage returns and double quotes in field names and file names.
 const unescaped = (name) => name.replace(/%(0A|0D|22)/g, decodeURIComponent);
 
 function append(form, head, content) {

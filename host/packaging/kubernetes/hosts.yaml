@@ -1,4 +1,4 @@
-# Three controllers, and hosts that can be scaled. They are one list so that they can share their pod.
+# Three controllers, and a scalable set of other hosts. They are in one List so that they can share the pod spec.
 apiVersion: v1
 kind: List
 items:
@@ -8,7 +8,7 @@ items:
     spec:
       replicas: 3
       serviceName: weft-hosts
-      # The first ones wait for each other.
+      # The pods must start in parallel, because a new controller is not ready until the other controllers have started.
       podManagementPolicy: Parallel
       minReadySeconds: 10
       selector:
@@ -21,12 +21,12 @@ items:
         spec: &pod
           automountServiceAccountToken: false
           enableServiceLinks: false
-          # Longer than the delay and --drain-timeout together.
+          # This must be longer than WEFT_SHUTDOWN_DELAY plus --drain-timeout.
           terminationGracePeriodSeconds: 60
           securityContext:
             runAsNonRoot: true
             fsGroup: 10001
-            # Otherwise each start makes keys readable for the group.
+            # Without this policy, Kubernetes makes the host's key files group-readable at each start.
             fsGroupChangePolicy: OnRootMismatch
             seccompProfile: { type: RuntimeDefault }
           topologySpreadConstraints:
@@ -55,7 +55,7 @@ items:
               startupProbe: { httpGet: { path: /live, port: monitor }, periodSeconds: 2, failureThreshold: 150 }
               livenessProbe: { httpGet: { path: /live, port: monitor }, timeoutSeconds: 5, failureThreshold: 6 }
               readinessProbe: { httpGet: { path: /ready, port: monitor }, periodSeconds: 3, timeoutSeconds: 2 }
-              # The host refuses calls before it reaches the limit.
+              # The host starts to reject calls before it reaches the memory limit.
               resources: { requests: { cpu: "1" }, limits: { memory: 2Gi } }
               securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
               volumeMounts:
@@ -66,7 +66,7 @@ items:
             - { name: secret, secret: { secretName: weft, defaultMode: 0440 } }
             - { name: tmp, emptyDir: {} }
 
-  # Without `replicas`, so that applying this does not undo scaling.
+  # `replicas` is omitted, so that applying this file again does not reset the number of hosts.
   - apiVersion: apps/v1
     kind: StatefulSet
     metadata: { name: weft-eu }
@@ -79,7 +79,7 @@ items:
       volumeClaimTemplates: *claims
       template: { metadata: { labels: *others }, spec: *pod }
 
-  # One host at a time leaves a majority of the controllers, and a host for each actor that has two.
+  # Evicting one host at a time keeps a majority of the controllers, and keeps every actor with two hosts available.
   - apiVersion: policy/v1
     kind: PodDisruptionBudget
     metadata: { name: weft }
@@ -90,7 +90,7 @@ items:
     metadata: { name: weft }
     spec: { selector: { app: weft }, ports: [{ name: http, port: 80, targetPort: http }] }
 
-  # What Prometheus scrapes.
+  # The headless Service that Prometheus scrapes.
   - apiVersion: v1
     kind: Service
     metadata: { name: weft-hosts, labels: { app: weft } }

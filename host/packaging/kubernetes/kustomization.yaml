@@ -3,5 +3,5 @@ kind: Kustomization
 namespace: weft
 resources: [nats.yaml, hosts.yaml]
 images:
-  # Where you have pushed the image.
+  # Set this to the registry and tag that you pushed the image to.
   - { name: weft, newName: registry.example.com/weft, newTag: 0.3.0-dev }

@@ -1,4 +1,5 @@
-# Three NATS servers for the lattice, which stores nothing in them. Providers on JetStream need servers with volumes.
+# Three NATS servers for the lattice, which stores no data in NATS. Providers that use JetStream need servers with
+# volumes.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: { name: nats }
@@ -17,7 +18,7 @@ spec:
         - name: nats
           image: nats:2.11
           args: [--config, /etc/nats/nats.conf]
-          # The server parses variables as configuration, and does not replace them within a text.
+          # NATS parses each variable as a configuration value, and does not expand variables inside a string.
           env:
             - { name: SECRET, valueFrom: { secretKeyRef: { name: weft, key: nats-token } } }
             - { name: TOKEN, value: '"$(SECRET)"' }
@@ -43,7 +44,7 @@ data:
     cluster {
       name: weft
       port: 6222
-      # Addresses of pods don't last.
+      # Pod addresses are not advertised to clients, because they change.
       no_advertise: true
       authorization { user: route, password: $TOKEN }
       routes: $ROUTES

@@ -1,4 +1,4 @@
-//! The yardstick: a component in bare wasmtime, with Weft's engine settings, and an ordinary WASI context and limits.
+//! The baseline: a component in bare wasmtime, with Weft's engine settings, and an ordinary WASI context and limits.
 
 use std::path::Path;
 
@@ -34,7 +34,8 @@ impl WasiView for BareState {
 
 /// Loads a component from its machine code.
 pub(crate) fn component(engine: &Engine, machine_code: &Path) -> Result<Component> {
-    // SAFETY: the file was compiled by this run.
+    // SAFETY: `deserialize_file` requires a file that wasmtime produced and that does not change while the component is
+    // loaded. Callers pass a file that `Weft::compile_original` has just written into the benchmark's own data folder.
     unsafe { Component::deserialize_file(engine, machine_code) }
 }
 

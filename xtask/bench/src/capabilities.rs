@@ -1,5 +1,5 @@
-//! Reads from a store: the guest `bench` makes a hundred of them in one invocation. The yardstick makes the same
-//! hundred with the plain crate, and keeps open what it can: redb's table, and SQLite's prepared statement.
+//! Measures reads from a store. The guest `bench` makes a hundred reads in one invocation. The baseline makes the same
+//! reads directly with the store's crate, and keeps redb's table and SQLite's prepared statement open.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -65,7 +65,7 @@ pub(crate) async fn measure(weft: &Weft, data: &Path, rounds: usize) -> Result<V
     Ok(json!({ "redb_get_us": key_value.report(), "sqlite_select_us": sql.report() }))
 }
 
-/// The duration of one read in microseconds, from that of all in nanoseconds.
+/// Converts the total nanoseconds of all reads to microseconds per read.
 fn each(nanos: u64) -> Result<Vec<f64>> {
     Ok(vec![us(nanos) / f64::from(READS)])
 }
@@ -106,7 +106,7 @@ pub(crate) fn link(guest: &'static str, interface: &'static str, provider: &str)
     Ok((guest, interface, target))
 }
 
-/// Row numbers in an order from which a store can't profit.
+/// Generates row numbers in a scattered order, so that a store cannot benefit from locality.
 #[derive(Default)]
 struct Picks(Cell<u32>);
 
@@ -165,7 +165,7 @@ impl Redb {
     }
 }
 
-/// A key of the same length as the actor's key has in the store.
+/// A key that is as long as the actor's key is in the store.
 fn stored_key(row: u32) -> Result<Vec<u8>> {
     Ok(Bucket::scoped("bench", "bench", "default").key(&key(row))?)
 }

@@ -1,7 +1,7 @@
-//! One invocation in process: the guest `reply` is called with 16 bytes, and its instance is restored; the yardstick's is
-//! dropped.
+//! Measures one in-process invocation of the guest `reply` with 16 bytes. Weft restores the instance afterwards, and
+//! the baseline drops its instance.
 //!
-//! Weft's side includes admission, the invocation's id, the accounts of memory and processor time, and metrics.
+//! Weft's side includes admission, the invocation id, memory and processor time accounting, and metrics.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -71,7 +71,7 @@ pub(crate) async fn measure(weft: &Weft, rounds: usize) -> Result<Value> {
     }))
 }
 
-/// The time of one call in microseconds, with `threads` threads that each have their own runtime.
+/// The time of one call in microseconds, on `threads` threads with one runtime each.
 fn time<S: Side>(threads: u32, side: &Arc<S>) -> Result<f64> {
     let workers: Vec<_> = (0..threads)
         .map(|_| {

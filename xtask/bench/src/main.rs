@@ -1,8 +1,8 @@
-//! The measurements of `cargo xtask bench` that run in one process, each with a yardstick that does the same without
+//! The in-process measurements of `cargo xtask bench`. Each is compared with a baseline that does the same work without
 //! Weft.
 //!
-//! They are one program, as linking takes minutes. The two sides of a part alternate in rounds; the result is one line
-//! of JSON. [`weft`] calls an actor as the host does, [`bare`] calls the same component in bare wasmtime.
+//! They share one program, because linking takes minutes. Weft and the baseline alternate in rounds, and the result is
+//! one line of JSON. [`weft`] calls an actor as the host does. [`bare`] calls the same component in bare wasmtime.
 
 #![expect(clippy::print_stdout, reason = "the result is what this program prints")]
 

@@ -1,6 +1,6 @@
-//! Reads of a 64 MiB object from an S3 server: the guest `bench-objects` reads it as a stream; the yardstick fetches
-//! the same number of bytes from the same server with a plain HTTP client on a persistent connection. As in a host, the
-//! provider is opened on another runtime than the one that runs the guest.
+//! Measures reads of a 64 MiB object from an S3 server. The guest `bench-objects` reads it as a stream. The baseline
+//! fetches the same number of bytes from the same server with a plain HTTP client on a persistent connection. As in a
+//! host, the provider and the guest run on different runtimes.
 
 use std::path::Path;
 use std::time::Instant;
@@ -23,7 +23,7 @@ use crate::rounds::{Pairs, round, us};
 use crate::weft::{Providers, Target, Weft};
 
 const MIB: u32 = 64;
-/// The key of the object that the yardstick fetches.
+/// The key of the object that the baseline fetches.
 const BARE: &str = "bare";
 
 pub(crate) async fn measure(weft: &Weft, own: &Handle, data: &Path, rounds: usize) -> Result<Value> {

@@ -1,4 +1,4 @@
-//! The planner on 1,000 hosts and 10,000 actors with 80 different sets of rules: from nothing, and after a host is lost.
+//! Times the planner for 1,000 hosts and 10,000 actors with 80 sets of rules: from scratch, and after a host is lost.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -31,7 +31,7 @@ pub(crate) fn measure(rounds: usize) -> Result<Value> {
         let rules = Placement {
             hosts: Some(1 + n % 5),
             spread: Some("zone".to_owned()),
-            // A quarter may run in any region.
+            // A quarter of the actors may run in any region.
             host_labels: (n % 4 < 3).then(|| label("region", n % 4)).into_iter().collect(),
             prefer: [label("disk", n / 20 % 4)].into(),
         };

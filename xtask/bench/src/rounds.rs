@@ -1,4 +1,4 @@
-//! Alternating rounds of two sides, and their statistics.
+//! Runs Weft and its baseline (the two sides) in alternating rounds, and computes their statistics.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ impl Pairs {
         self.weft.push(weft);
     }
 
-    /// The medians of the times, ratios and differences. Ratios and differences are between adjacent rounds, as a
+    /// The medians of the times, ratios and differences. Ratios and differences compare adjacent rounds, because a
     /// machine's speed drifts.
     pub(crate) fn report(&self) -> Value {
         let each = || std::iter::zip(&self.bare, &self.weft);

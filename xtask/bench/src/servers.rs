@@ -1,9 +1,9 @@
-//! Stores on servers: the guest `bench` makes a hundred operations in one invocation. The yardstick makes the same
-//! hundred with the plain client, on the same thread. Both run one invocation at a time, and several at once.
+//! Measures stores on servers. The guest `bench` makes a hundred operations in one invocation. The baseline makes the
+//! same operations with the plain client, on the same thread. Both sides run sequentially, and then concurrently.
 //!
 //! Both sides have the same number of connections: one to Redis, shared by all, and one to Postgres for each concurrent
 //! user. With a shared Postgres connection one side would wait, and the plain client would pipeline its statements. As
-//! in a host, providers are opened on another runtime than the one that runs guests.
+//! in a host, providers and guests run on different runtimes.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -111,7 +111,7 @@ pub(crate) async fn measure(weft: &Weft, own: &Handle, data: &Path, rounds: usiz
     Ok(json!({ "redis_get": all[0], "redis_set": all[1], "postgres_one": all[2] }))
 }
 
-/// The microseconds of an operation while [`AT_ONCE`] run, and those of this thread's processor time for each.
+/// Returns the elapsed time and this thread's processor time per operation, in microseconds, with [`AT_ONCE`] tasks.
 async fn round_at_once<F>(one: impl Fn(usize) -> F) -> Result<(f64, f64)>
 where
     F: Future<Output = Result<u64>> + Send + 'static,

@@ -1,8 +1,8 @@
 //! The load generator of `cargo xtask soak` and `faults`, which runs in its own process.
 //!
-//! `open` sends requests at a constant rate, whether or not earlier ones have been answered ([`open`]); `steady` does so
-//! until its standard input is closed; `mixed` sends those of users, attackers and clients that disconnect ([`mixed`]). The
-//! result is one line of JSON.
+//! `open` sends requests at a constant rate, whether or not earlier requests have been answered ([`open`]). `steady`
+//! does so until its standard input is closed. `mixed` simulates users, attackers and clients that disconnect
+//! ([`mixed`]). The result is one line of JSON.
 
 #![expect(clippy::print_stdout, reason = "the result is what this program prints")]
 
@@ -60,12 +60,12 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Is set once the standard input is closed, as by the end of the process that started this one.
+/// Returns a flag that is set when standard input is closed, for example because the parent process has exited.
 fn when_input_ends() -> Arc<AtomicBool> {
     let has_ended = Arc::<AtomicBool>::default();
     let set = has_ended.clone();
     std::thread::spawn(move || {
-        // An error ends it too.
+        // A read error also counts as the end of the input.
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         set.store(true, Ordering::Relaxed);
     });

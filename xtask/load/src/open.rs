@@ -20,7 +20,7 @@ use crate::client::{Client, full, request};
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Timers have steps of 1 ms, so at low rates the last step of a wait is spent in a busy loop.
 const TIMER_STEP: Duration = Duration::from_millis(1);
-/// The highest rate at which waits are exact, as the busy loop needs most of a thread.
+/// The highest rate at which waits use the busy loop. The rate is limited because that loop occupies most of a thread.
 const EXACT_PER_S_MAX: u64 = 200;
 
 pub(crate) struct Flow {
@@ -29,7 +29,7 @@ pub(crate) struct Flow {
     pub(crate) rate_per_s: u64,
     pub(crate) duration: Duration,
     pub(crate) connections: usize,
-    /// Set to send no more requests, before `duration` is over.
+    /// When this flag is set, no more requests are sent, even if `duration` is not over.
     pub(crate) is_over: Arc<AtomicBool>,
 }
 
@@ -128,7 +128,7 @@ mod tests {
 
     #[tokio::test]
     async fn load_that_is_over_sends_no_more_requests() {
-        // It answers nothing, so a request would count as unanswered.
+        // This listener never responds, so any request would count as unanswered.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let flow = Flow {
             address: silent.local_addr().unwrap(),

@@ -49,7 +49,7 @@ impl Certificate {
 
     fn make_with(folder: &Path, change: impl FnOnce(&mut CertificateParams)) -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
-        // OpenSSL takes a certificate with the name of its issuer for a self-signed one.
+        // OpenSSL treats a certificate that has the same name as its issuer as self-signed.
         params.distinguished_name.push(DnType::CommonName, "authority");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();

@@ -1,7 +1,7 @@
-//! Real servers for tests, each on a free port with a folder of its own. Dropping a handle stops its server.
+//! Real servers for tests, each on a free port and in a separate folder. Dropping a handle stops its server.
 //!
-//! Owns the search for the servers' programs. It must not know the tests. Every error is a panic that says what to do,
-//! because only tests and benchmarks use this crate.
+//! This crate also finds the servers' executables, and does not depend on any test. Every error is a panic that says
+//! what to do, because only tests and benchmarks use this crate.
 
 #![expect(
     clippy::unwrap_used,
@@ -51,11 +51,11 @@ pub use crate::wait::{Check, eventually, when};
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(5);
 
-/// Returns a TCP port that no other test gets while this process runs, also not while its server restarts.
+/// Returns a TCP port that no other test gets while this process runs, even while the port's server restarts.
 pub fn free_port() -> u16 {
-    /// Below those that the system gives to outgoing connections and for port 0.
+    /// This range is below the ephemeral ports, which the system assigns to outgoing connections and for port 0.
     const PORTS: Range<u16> = 10_000..30_000;
-    /// The UDP port of the same number is the lock.
+    /// A TCP port is reserved by binding the UDP port with the same number.
     static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
     let first = std::process::id() as usize * 16 % PORTS.len();
     let reserve = |port| {
@@ -136,7 +136,7 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) {
-        // The process may have exited by itself.
+        // The process may have exited already.
         kill_process(self.pid(), signal).ok();
     }
 

@@ -38,7 +38,7 @@ impl Nats {
         Self::start_in(folder, &jetstream)
     }
 
-    /// Starts `N` servers of one cluster with these lines in their configuration, and waits until each announces all.
+    /// Starts a cluster of `N` servers with `config` added, and waits until each server advertises all servers.
     ///
     /// # Panics
     /// Same as [`Nats::start`].
@@ -70,7 +70,7 @@ impl Nats {
         Ok(line)
     }
 
-    /// Has the server announce that it shuts down.
+    /// Makes the server announce that it is about to shut down.
     pub fn enter_lame_duck_mode(&self) {
         if let Some(process) = &self.process {
             process.signal(Signal::USR2);

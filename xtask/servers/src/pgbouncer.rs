@@ -16,7 +16,7 @@ pub struct PgBouncer {
 }
 
 impl PgBouncer {
-    /// Starts one for the database of `server`, with these lines of settings.
+    /// Starts PgBouncer for the database of `server`, with these additional `settings`.
     pub fn start(server: &Postgres, settings: &str) -> Self {
         let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
         let (users, config) = (folder.path().join("users"), folder.path().join("pgbouncer.ini"));
@@ -33,7 +33,7 @@ impl PgBouncer {
         );
         fs::write(&config, text).unwrap();
         let mut command = Command::new(find("pgbouncer", &[cache().join("pgbouncer")]));
-        // It refuses to run as root.
+        // PgBouncer refuses to run as root.
         if rustix::process::geteuid().is_root() {
             fs::set_permissions(&folder, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
             command.args(["--user", "nobody"]);
@@ -45,7 +45,7 @@ impl PgBouncer {
         }
     }
 
-    /// Its port.
+    /// The port that PgBouncer listens on.
     pub fn port(&self) -> u16 {
         self.port
     }

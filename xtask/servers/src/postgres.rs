@@ -103,7 +103,7 @@ impl Postgres {
         self.url_at(self.port)
     }
 
-    /// The same URL with another port.
+    /// Like [`Self::url`], but with another port.
     pub fn url_at(&self, port: u16) -> String {
         format!(
             "postgres://{}:{}@127.0.0.1:{port}/weft",

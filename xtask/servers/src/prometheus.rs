@@ -75,7 +75,7 @@ impl Prometheus {
     }
 }
 
-/// One that was set up comes first: that of the machine may be too old.
+/// Finds a program. The version that `cargo xtask setup` installed is preferred, because the system's may be too old.
 fn program(name: &str) -> Command {
     let own = Some(cache().join("prometheus").join(name)).filter(|own| own.is_file());
     Command::new(own.unwrap_or_else(|| find(name, &[])))

@@ -57,7 +57,7 @@ impl Proxy {
         self.resets.send_replace(());
     }
 
-    /// Continues all traffic, starting with what was held back.
+    /// Resumes traffic, starting with the bytes that were held back.
     pub fn heal(&self) {
         self.open.send_replace(true);
     }

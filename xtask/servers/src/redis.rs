@@ -91,7 +91,7 @@ impl Redis {
         Self::start_cluster_with(0)
     }
 
-    /// The same with `replicas` for each, which follow the three in the list.
+    /// Like [`Self::start_cluster`], but with `replicas` replicas per primary. The replicas come last in the result.
     pub fn start_cluster_with(replicas: usize) -> Vec<Self> {
         let servers: Vec<_> = (0..3 * (1 + replicas))
             .map(|_| {

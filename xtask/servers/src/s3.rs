@@ -18,7 +18,7 @@ pub struct S3 {
     port: u16,
 }
 
-/// The same server on another port. It is stopped when this is dropped.
+/// A second server for the data of an [`S3`], on another port. It is stopped on drop.
 pub struct S3At {
     _process: Process,
 }

@@ -19,7 +19,7 @@ impl Tinyproxy {
     /// A name that the proxy resolves to 127.0.0.1. Clients use no proxy for `localhost`.
     pub const TARGET: &str = "origin.test";
 
-    /// Starts one on a free port.
+    /// Starts the proxy on a free port.
     pub fn start() -> Self {
         let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
         let config = folder.path().join("tinyproxy.conf");
@@ -42,17 +42,17 @@ impl Tinyproxy {
         }
     }
 
-    /// The program of `command` with its variables, for which [`Self::TARGET`] resolves as it does for the proxy.
+    /// Wraps `command`, with its environment, so that it resolves [`Self::TARGET`] as the proxy does.
     pub fn beside(&self, command: &Command) -> Command {
         with_hosts(self.folder.path(), command)
     }
 
-    /// Its address, with user and password.
+    /// The proxy's URL, with user and password.
     pub fn url(&self) -> String {
         format!("http://me:secret@127.0.0.1:{}", self.port)
     }
 
-    /// Its log, which has the first line of each request.
+    /// The proxy's log, which contains the first line of each request.
     pub fn log(&self) -> String {
         log_of(self.folder.path())
     }

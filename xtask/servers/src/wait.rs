@@ -12,7 +12,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The result of one check: a `bool`, or a `Result` whose error describes what was seen instead.
 pub trait Check {
-    /// What a successful check returns.
+    /// The value that a successful check returns.
     type Value;
 
     /// # Errors
@@ -52,13 +52,13 @@ pub async fn eventually<C: Check>(what: &str, mut check: impl AsyncFnMut() -> C)
         }
         sleep((started.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
-    panic!("waited for {LIMIT:?} in vain until {what}\n{seen}");
+    panic!("timed out after {LIMIT:?} waiting until {what}\n{seen}");
 }
 
-/// The result of a check that has `seen` something, which is what it waits for if `is_expected` says so.
+/// Turns the observed value `seen` into the result of a check, which succeeds if `is_expected` accepts the value.
 ///
 /// # Errors
-/// If it is not. The text shows what was seen.
+/// If `is_expected` returns false. The error shows the observed value.
 pub fn when<T: std::fmt::Debug>(seen: T, is_expected: impl FnOnce(&T) -> bool) -> Result<T, String> {
     if is_expected(&seen) {
         Ok(seen)

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-/// Output of editors, npm and Python, which is no source.
+/// Folders of generated files, which are not sources.
 const IGNORED: [&str; 3] = ["node_modules", "__pycache__", "target"];
 
 /// A hash that is not cryptographically secure and may differ between versions of Rust. In that case everything is
@@ -47,7 +47,7 @@ impl Stamp {
                 false => self.file(&entry.path())?,
             }
         }
-        // Marks the end of the folder, so that a file after it can't be taken for one inside.
+        // Marks the end of the folder, so that a file after the folder does not hash like a file inside it.
         self.text("");
         Ok(())
     }

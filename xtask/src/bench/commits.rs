@@ -1,8 +1,8 @@
-//! How long a change of what is deployed takes until it is acknowledged, with one controller and with three.
+//! Measures how long a change to the control store takes to be acknowledged, with one controller and with three.
 //!
-//! A change sets a quota: it writes one record and needs no component. It is acknowledged once its host has applied it,
-//! as for all clients. All hosts run at the same time, and are given changes in turns. The yardstick is a sync of the
-//! disk that they share.
+//! Each change sets a quota, which writes one record and needs no component. As for any client, the host acknowledges
+//! the change after applying it. All hosts run at the same time and receive changes in turn. The baseline is one sync
+//! of the disk that they share.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -18,11 +18,11 @@ use crate::hosts::{Admin, Host, Launch, Nats};
 
 /// Changes in a round, one after another.
 const CHANGES: usize = 100;
-/// Bytes that are appended before each sync: about a record.
+/// The number of bytes appended before each sync, which is about the size of a record.
 const RECORD_LEN: usize = 200;
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
-/// The controllers of one lattice, with a NATS server of their own.
+/// The controllers of one lattice, with a dedicated NATS server.
 struct Controllers {
     // Fields are dropped in this order: the hosts end before their server does.
     hosts: Vec<Host>,
@@ -48,14 +48,14 @@ impl Controllers {
             })
         });
         let hosts = hosts.collect::<anyhow::Result<Vec<_>>>()?;
-        // Builds that know a single controller don't list it.
+        // Builds that support only a single controller do not list it.
         if count > 1 {
             hosts[0].wait_for_voters(count)?;
         }
         Ok(Self { hosts, _nats: nats })
     }
 
-    /// The host that changes are made on, so that none is passed on.
+    /// The leader. Changes are sent directly to it, so that forwarding is not measured.
     fn leader(&self) -> anyhow::Result<&Host> {
         let [first, _, ..] = &self.hosts[..] else {
             return self.hosts.first().context("there is no controller");
@@ -137,7 +137,7 @@ fn sync_ms(path: &Path) -> anyhow::Result<f64> {
     let mut file = File::options().create(true).append(true).open(path)?;
     times_ms(|_| {
         file.write_all(&[7; RECORD_LEN])?;
-        // As the control store does, without the times in the file's metadata.
+        // Like the control store, sync only the data and not the file's timestamps.
         Ok(file.sync_data()?)
     })
 }

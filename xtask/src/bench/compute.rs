@@ -1,4 +1,4 @@
-//! Work that only computes: `actors/testing/bench-compute` with SIMD under `weft run`, beside the same code built natively.
+//! CPU-bound work: `actors/testing/bench-compute` with SIMD under `weft run`, compared with a native build.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -17,7 +17,7 @@ const BUILD_LIMIT: Duration = Duration::from_secs(15 * 60);
 const RUN_LIMIT: Duration = Duration::from_secs(120);
 const WORK: [(&str, &str); 2] = [
     ("thumbnail", "thumbnail of a JPEG of 2 megapixels"),
-    ("classify", "class of a text of 300 words"),
+    ("classify", "classification of 300 words"),
 ];
 
 pub(super) fn measure(project: &Project, subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {

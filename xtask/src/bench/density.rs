@@ -73,7 +73,7 @@ impl<'a> Host<'a> {
             let url = ready[name].as_str().unwrap_or_default();
             url.trim_start_matches("http://")
                 .parse()
-                .with_context(|| format!("weft told no address of {name}"))
+                .with_context(|| format!("weft did not print the address of {name}"))
         };
         Ok(Self {
             http: address("http")?,
@@ -235,7 +235,7 @@ fn deployed(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
         None,
     ));
     rows.push(row(
-        "first call of one that is not loaded, p50".to_owned(),
+        "first call of an unloaded actor, p50".to_owned(),
         format!("{:.0} us by HTTP", first * 1e3),
         "",
         None,
@@ -246,7 +246,7 @@ fn deployed(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
     }))
 }
 
-/// Root calls may use 70 % of the pool, so half of the instances here are called by the other half.
+/// Measures instances in flight. Half of them run nested calls, because root calls may use only 70 % of the pool.
 fn held(
     subjects: &Subjects,
     profile: &str,

@@ -1,4 +1,4 @@
-//! How time grows with the size of a job: the exponent is 1 if ten times the size costs ten times as much, 2 if a hundred.
+//! Measures how time grows with the size of a job. The exponent is 1 for linear growth and 2 for quadratic growth.
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ const ACTORS_PER_APP: usize = 100;
 /// The milliseconds that a job of a size takes.
 type Job = fn(&Subjects, usize) -> anyhow::Result<f64>;
 
-/// Each with its usual size. An app may have 1,000 records.
+/// The jobs, each with its base size. The sizes allow for the limit of 1,000 records per app.
 const JOBS: [(&str, usize, Job); 8] = [
     ("upload, KiB", 4_096, body),
     ("check of a manifest, actors", 100, manifest),
@@ -71,7 +71,7 @@ fn data(subjects: &Subjects) -> PathBuf {
     subjects.scratch.join("growth-data")
 }
 
-/// A host with `guest`, and with what earlier hosts were given unless `is_new`.
+/// Starts a host with `guest`. The host keeps the apps of earlier hosts unless `is_new` is set.
 fn host(subjects: &Subjects, guest: &str, is_new: bool) -> anyhow::Result<Server> {
     if is_new {
         cache::remove(&data(subjects))?;

@@ -1,5 +1,5 @@
-//! A handler as apps have them: JSON in, three key-value reads, a call of another actor, JSON out. The yardstick is
-//! both actors composed into one component, under `wasmtime serve` with its store in memory.
+//! Measures a typical handler, which parses JSON, reads three keys, calls another actor and returns JSON. The baseline
+//! composes both actors into one component, and runs it under `wasmtime serve` with an in-memory store.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const REQUEST: Request = Request {
     path: "/quote",
     body: r#"{"customer":"c-1042","lines":[{"product":"scarf","quantity":1},{"product":"blanket","quantity":3},{"product":"towel","quantity":12}]}"#,
 };
-/// How both servers must end their answer.
+/// The expected end of the response from both servers.
 const TOTAL: &str = r#""total_cents":57865}"#;
 
 pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {

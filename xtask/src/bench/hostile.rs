@@ -116,7 +116,7 @@ fn beside(subjects: &Subjects, address: SocketAddr, path: &str, callers: usize) 
             scope.spawn(|| {
                 while !over.load(Ordering::Relaxed) {
                     let started = Instant::now();
-                    // The tests check how an attack ends.
+                    // The outcome is ignored, because the tests already check how each attack ends.
                     let _ = call(address, path);
                     std::thread::sleep(PACE.saturating_sub(started.elapsed()));
                 }

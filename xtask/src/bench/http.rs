@@ -20,7 +20,7 @@ const KINDS: [Kind; 8] = [
     Kind::WeftNew,
     Kind::WeftReuse,
 ];
-/// The rows: one of Weft's servers, and its yardstick.
+/// The rows of the table, each with a configuration of Weft and its baseline.
 const PAIRS: [(Kind, Kind); 8] = [
     (Kind::Weft, Kind::WasmtimeTuned),
     (Kind::Weft, Kind::WasmtimeNewest),
@@ -32,11 +32,12 @@ const PAIRS: [(Kind, Kind); 8] = [
     (Kind::WeftReuse, Kind::Native),
 ];
 const CONNECTIONS: [u32; 3] = [1, 32, 128];
-/// The number of connections that has targets, and all servers. The others have only the first row's and the native one.
+/// The number of connections at which all servers are measured and targets apply. At the other numbers, only Weft's
+/// default configuration, tuned wasmtime and the native server are measured.
 const MAIN_CONNECTIONS: u32 = 32;
 const SECONDS: u32 = 4;
 
-/// What the load generator sends: a POST if it has a body.
+/// The request that the load generator sends. It is a POST if it has a body.
 #[derive(Clone, Copy)]
 pub(super) struct Request {
     pub(super) path: &'static str,
@@ -55,7 +56,7 @@ pub(super) struct Load {
     p50_us: f64,
     p99_us: f64,
     pub(super) cpu_us_per_request: f64,
-    /// The part of that in the kernel.
+    /// The part of `cpu_us_per_request` that is spent in the kernel.
     pub(super) kernel_us_per_request: f64,
 }
 
@@ -97,7 +98,7 @@ pub(super) fn load(subjects: &Subjects, server: &Server, connections: u32) -> an
     load_with(subjects, server, connections, HELLO)
 }
 
-/// The same with another request.
+/// Like [`load`], but sends the given request.
 pub(super) fn load_with(
     subjects: &Subjects,
     server: &Server,

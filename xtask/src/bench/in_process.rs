@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::{Row, Subjects};
 use crate::sh;
 
-/// The longest part takes a minute with its compiling.
+/// The longest part takes a minute, including compilation.
 const LIMIT: Duration = Duration::from_secs(300);
 
 /// Runs one part with its own data folder.
@@ -95,7 +95,7 @@ pub(super) fn calls(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<
             len => format!("{} MiB", len >> 20),
         };
         let times = &size["us"];
-        // With more bytes, copying them outweighs the instance.
+        // For larger payloads, copying costs more than the instance does.
         let (reach, most) = match size["len"].as_u64() {
             Some(0..=1_024) => ("at most 0.6 times", 0.6),
             _ => ("at most 1.3 times", 1.3),

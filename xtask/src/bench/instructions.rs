@@ -1,5 +1,6 @@
-//! Where the time of an HTTP hello goes. Callgrind counts the instructions of each function, which a busy machine does
-//! not change. The host's user time under load is divided by those counts; the kernel's time is measured.
+//! Breaks down the time of an HTTP hello. Callgrind counts the instructions of each function, which do not depend on
+//! the machine's load. The host's user time under load is apportioned by those counts. Kernel time is measured
+//! directly.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,8 +17,8 @@ use crate::{cache, sh};
 const WARM_UP: u32 = 500;
 const REQUESTS: u32 = 2_000;
 const LIMIT: Duration = Duration::from_secs(120);
-/// Each function belongs to the first part of which its name has a word. What was inlined counts for its caller.
-/// Valgrind knows no file and no names for the code of guests.
+/// A function belongs to the first part with a pattern that occurs in the function's name. Inlined code counts towards
+/// its caller. Valgrind has neither file names nor function names for guest code.
 const PARTS: [(&str, &[&str]); 10] = [
     ("allocator", &["mi_", "__rust_alloc", "__rust_dealloc"]),
     (
@@ -83,13 +84,14 @@ fn profile(subjects: &Subjects, kind: Kind) -> anyhow::Result<String> {
     let start = |options: &[&str]| {
         let address = free_address()?;
         let mut up = subjects.up(&subjects.guest("hello"), address, "callgrind-data");
-        // Valgrind has address space for few memories.
+        // Valgrind's address space fits only a few linear memories.
         up.args(["--instances", "8"]).args(kind.flags());
         let mut command = tool(root, "valgrind.bin");
         command.args(options).arg(up.get_program()).args(up.get_args());
         Server::run(kind, &mut command, address)
     };
-    // Valgrind's processor has other features, so the component is compiled under it; callgrind fails when a child ends.
+    // Valgrind emulates a processor with different features, so the component must be compiled under valgrind. That
+    // takes a separate run, because callgrind fails when a child process exits.
     drop(start(&["--tool=none", "--trace-children=yes"])?);
     let output = format!("--callgrind-out-file={}", file.display());
     let server = start(&["--tool=callgrind", "--compress-strings=no", &output])?;
@@ -109,7 +111,7 @@ fn tool(root: &Path, name: &str) -> Command {
     command
 }
 
-/// The instructions of a request in each part, the most first.
+/// The instructions per request in each part, in descending order.
 fn by_part(profile: &str) -> Vec<(&'static str, f64)> {
     let mut counts: Vec<_> = PARTS
         .iter()
@@ -127,7 +129,7 @@ fn by_part(profile: &str) -> Vec<(&'static str, f64)> {
                     .position(|(_, words)| words.iter().any(has))
                     .unwrap_or(PARTS.len());
             }
-            // The next line has what the callee cost.
+            // Skip the next line, which contains the callee's cost.
             Some(("calls", _)) => drop(lines.next()),
             None if line.starts_with(|c: char| c.is_ascii_digit() || "+-*".contains(c)) => {
                 let cost = line.split(' ').nth(1).and_then(|cost| cost.parse::<f64>().ok());

@@ -1,7 +1,7 @@
 //! Two hosts and a nats-server on this machine: the cost of calls, requests and bodies that go to the other host.
 //!
-//! The yardsticks use the same server: request and reply of plain async-nats, also between two processes, measured by
-//! `lattice-calls`; and the same HTTP request sent directly to the host that runs the actor.
+//! There are two baselines. The first is request-reply with plain async-nats between two processes on the same server,
+//! which `lattice-calls` measures. The second sends the same HTTP request directly to the host that runs the actor.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -117,7 +117,7 @@ impl Lattice {
             .to_owned())
     }
 
-    /// Deploys the app and places the caller on `h1`, and all that it and clients call on `h2`.
+    /// Deploys the app, and places the caller on `h1` and the targets of all calls and requests on `h2`.
     fn deploy(&self, subjects: &Subjects) -> anyhow::Result<()> {
         let guest = |name| subjects.guest(name).display().to_string();
         let text = format!(
@@ -406,9 +406,9 @@ struct Figures {
     p99: f64,
     /// Calls per second.
     rate: f64,
-    /// Microseconds of the callee's processor time for each of them.
+    /// The callee's processor time per call, in microseconds.
     cpu: f64,
-    /// The ratios of p50 and of the rate to those of plain calls.
+    /// The p50 and the rate, each divided by the value for plain calls.
     ratios: [f64; 2],
 }
 

@@ -41,7 +41,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     Ok(raw)
 }
 
-/// The milliseconds from the start of `weft deploy` until each host has answered with a component that none has seen.
+/// The milliseconds from the start of `weft deploy` until every host serves a component that was new to all hosts.
 pub(super) fn pushes(subjects: &Subjects, hosts: usize, rounds: usize) -> anyhow::Result<Vec<f64>> {
     let folder = subjects.scratch.join("placement");
     cache::remove(&folder)?;
@@ -54,7 +54,7 @@ pub(super) fn pushes(subjects: &Subjects, hosts: usize, rounds: usize) -> anyhow
     let hosts = (1..=hosts).map(|number| {
         let name = format!("h{number}");
         let mut command = super::measured(&subjects.weft);
-        // Each compiles for itself, as on a machine of its own.
+        // Each host gets a separate cache, so that it compiles the component as it would on a separate machine.
         command.env("WEFT_CACHE_DIR", folder.join(format!("cache-{name}")));
         Host::start(Launch {
             command,

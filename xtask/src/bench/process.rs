@@ -17,7 +17,7 @@ use crate::hosts::free_address;
 const START_LIMIT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_micros(500);
 const STARTS: usize = 15;
-/// The settings of wasmtime that weft uses by itself where they are safe.
+/// The wasmtime settings that weft enables automatically where they are safe.
 pub(super) const TUNED: [&str; 2] = [
     "-O",
     "pooling-memory-keep-resident=131072,pooling-table-keep-resident=16384,pooling-pagemap-scan=y",
@@ -68,7 +68,7 @@ impl Kind {
         }
     }
 
-    /// What it adds to `weft up`.
+    /// The flags that this kind of server adds to `weft up`.
     pub(super) fn flags(self) -> &'static [&'static str] {
         match self {
             Self::WeftNew => &["--no-instance-restore"],
@@ -133,7 +133,7 @@ impl Server {
         Self::run(kind, &mut kind.command(subjects, address)?, address)
     }
 
-    /// Starts a server of this kind with a command of the caller's.
+    /// Starts a server of this kind with the given command.
     pub(super) fn run(kind: Kind, command: &mut Command, address: SocketAddr) -> anyhow::Result<Self> {
         let started = Instant::now();
         let child = command
@@ -191,7 +191,7 @@ impl Server {
         self.mib("status", "VmRSS:")
     }
 
-    /// The part of that which is not pages of files.
+    /// Anonymous resident memory in MiB, which excludes file-backed pages.
     pub(super) fn own_mib(&self) -> anyhow::Result<f64> {
         self.mib("status", "RssAnon:")
     }
@@ -321,8 +321,8 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         let ([weft, own], [wasmtime, its_own]) = (mib(Kind::Weft, when), mib(Kind::WasmtimeTuned, when));
         rows.push(Row {
             what: what.to_owned(),
-            weft: format!("{weft:.1} MiB, {own:.1} not of files"),
-            yardstick: format!("wasmtime serve tuned {wasmtime:.1} MiB, {its_own:.1} not of files"),
+            weft: format!("{weft:.1} MiB, {own:.1} anonymous"),
+            yardstick: format!("wasmtime serve tuned {wasmtime:.1} MiB, {its_own:.1} anonymous"),
             ratio: Some(weft / wasmtime),
             reach: if when == "idle" { "at most 28 MiB" } else { "" },
             met: (when == "idle").then_some(weft <= 28.0),

@@ -1,4 +1,4 @@
-//! What spans cost: the host's processor time for HTTP hello, against that of a host that records none.
+//! Measures the cost of spans: the host's processor time for HTTP hello, compared with a host that records no spans.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use super::process::{Kind, Server, get_text};
 use super::{Row, Subjects, http, median};
 use crate::hosts::free_address;
 
-/// More than other parts have, as the differences are some percent.
+/// This part runs more rounds than the others, because the differences are only a few percent.
 const ROUNDS: usize = 9;
 
 /// A way to run the host, and its results.
@@ -27,7 +27,7 @@ struct Case<'a> {
 pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
     let receiver = TcpListener::bind("127.0.0.1:0")?;
     let endpoint = format!("http://{}/v1/traces", receiver.local_addr()?);
-    // It ends with this process.
+    // The thread runs until this process exits.
     std::thread::spawn(move || {
         receiver
             .incoming()
@@ -123,7 +123,7 @@ impl Case<'_> {
     }
 }
 
-/// Accepts all exports of a connection without decoding them, which would take the host's processors.
+/// Accepts all exports on a connection. They are not decoded, because that would take processor time from the host.
 fn discard(mut stream: &TcpStream) -> io::Result<()> {
     let (mut reader, mut len) = (BufReader::new(stream), 0);
     loop {

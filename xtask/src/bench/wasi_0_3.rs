@@ -1,5 +1,5 @@
-//! HTTP hello of WASI 0.3, beside tuned `wasmtime serve` with the same component and the same use of instances.
-//! Where Weft restores instances, the yardstick makes new ones.
+//! Compares HTTP hello on WASI 0.3 with tuned `wasmtime serve`, using the same component and the same instance reuse.
+//! Where Weft restores instances, the baseline creates new instances.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use super::{Row, Subjects, http};
 use crate::hosts::free_address;
 
 const CONNECTIONS: u32 = 32;
-/// The requests that an instance serves, in all and at once. The last are the defaults of `wasmtime serve`.
+/// How many requests an instance serves in total and concurrently. The last row is the default of `wasmtime serve`.
 const USES: [(&str, u32, u32); 3] = [("restored", 1, 1), ("reused", 128, 1), ("shared", 128, 16)];
 
 pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {

@@ -56,7 +56,7 @@ impl Panel {
     }
 }
 
-/// The rate of `series`, added up by labels. The region is that of each series' host.
+/// The rate of `series`, summed by the labels in `by`. `weft_region` is the region of the host that reports the series.
 fn rate(by: &str, series: &str) -> String {
     let region = " * on (instance) group_left (weft_region) topk by (instance) (1, weft_build_info{JOB})";
     let join = if by.contains("weft_region") { region } else { "" };
@@ -115,42 +115,42 @@ fn lattice() -> Vec<Vec<Panel>> {
                 "none",
                 ONE_IS_GOOD,
                 r#"sum(weft_host_state{JOB, weft_state="ready"})"#,
-                "Too few: `weft get hosts` lists those that are gone or cordoned.",
+                "If hosts are missing, `weft get hosts` shows which hosts are gone or cordoned.",
             ),
             stat(
                 "Conditions",
                 "none",
                 NONE_IS_GOOD,
                 "max(weft_condition_count{JOB})",
-                "Any: `weft get conditions` says what to do.",
+                "If this is above zero, run `weft get conditions` to see the reasons and remedies.",
             ),
             stat(
                 "Requests",
                 "reqps",
                 PLAIN,
                 &rate("", requests),
-                "Too few: check the load balancer, and `weft get apps`.",
+                "If the rate is lower than expected, check the load balancer and `weft get apps`.",
             ),
             stat(
                 "Requests failed",
                 "percentunit",
                 FEW_ARE_GOOD,
                 &failed("", requests),
-                "Any: `weft get traces --failed` leads to the cause.",
+                "If requests fail, run `weft get traces --failed` to find the cause.",
             ),
             stat(
                 "Apps below their minimum",
                 "none",
                 NONE_IS_GOOD,
                 "sum(max by (weft_app) (weft_app_below_minimum{JOB}) > bool 0)",
-                "Any: start or uncordon a host that fits their placement.",
+                "If this is above zero, start or uncordon a host that matches the placement of those apps.",
             ),
             stat(
                 "Providers down",
                 "none",
                 NONE_IS_GOOD,
                 "sum(1 - min by (weft_provider) (weft_provider_up{JOB}))",
-                "Any: `weft get providers` has the reason.",
+                "If a provider is down, `weft get providers` shows the reason.",
             ),
         ],
         vec![
@@ -159,21 +159,22 @@ fn lattice() -> Vec<Vec<Panel>> {
                 "reqps",
                 "{{weft_region}}",
                 &rate("weft_region", requests),
-                "A region falls: check its load balancer and its hosts.",
+                "If the rate drops in one region, check that region's load balancer and hosts.",
             ),
             graph(
                 "Failed by region",
                 "percentunit",
                 "{{weft_region}}",
                 &failed("weft_region", requests),
-                "One region: check its hosts and stores. All, after a mark: `weft rollback APP`.",
+                "If one region fails, check its hosts and stores. If all regions fail after a deploy, run `weft \
+                 rollback APP`.",
             ),
             graph(
                 "p95 by region",
                 "s",
                 "{{weft_region}}",
                 &quantile(0.95, "weft_region", "weft_http_route_duration_seconds{JOB}"),
-                "A peak: open the trace of one of its dots.",
+                "To investigate a peak, click an exemplar (a dot) and open its trace.",
             ),
         ],
         vec![
@@ -185,21 +186,21 @@ fn lattice() -> Vec<Vec<Panel>> {
                     "topk(10, {})",
                     rate("weft_actor", "weft_invocation_count_total{JOB, FAILED}")
                 ),
-                "Open the dashboard of their app: callers fail with their callees.",
+                "Open the dashboard of the actor's app. An actor also fails when an actor that it calls fails.",
             ),
             graph(
                 "Calls by distance",
                 "ops",
                 "{{weft_call_path}}",
                 &rate("weft_call_path", "weft_call_count_total{JOB}"),
-                "Many `far` calls: give the callee `spread: region`.",
+                "If many calls are `far`, set `spread: region` on the callee.",
             ),
             graph(
                 "Hosts by region",
                 "none",
                 "{{weft_region}}",
                 "count by (weft_region) (weft_build_info{JOB})",
-                "Fewer than wanted: add hosts.",
+                "If a region has fewer hosts than wanted, add hosts to that region.",
             )
             .and(
                 "{{weft_region}} wanted",
@@ -214,7 +215,7 @@ fn lattice() -> Vec<Vec<Panel>> {
                     "none",
                     "count by (weft_subject) (weft_condition_active{JOB})".into(),
                 )],
-                "`weft get conditions` has their reasons and remedies.",
+                "Run `weft get conditions` to see the reasons and remedies.",
             ),
             table(
                 "Builds",
@@ -223,7 +224,7 @@ fn lattice() -> Vec<Vec<Panel>> {
                     "none",
                     "count by (weft_region, weft_version, weft_feature_level) (weft_build_info{JOB})".into(),
                 )],
-                "Several versions: finish the upgrade.",
+                "If hosts run different versions, finish the upgrade.",
             ),
         ],
     ]
@@ -245,28 +246,28 @@ fn app() -> Vec<Vec<Panel>> {
                 "none",
                 PLAIN,
                 "max(weft_app_revision{APP})",
-                "Not the expected one: see `weft history APP`.",
+                "If this is not the revision that you expect, see `weft history APP`.",
             ),
             stat(
                 "Invocations",
                 "ops",
                 PLAIN,
                 &rate("", invocations),
-                "None: check its routes and subscriptions.",
+                "If there are no invocations, check the app's routes and subscriptions.",
             ),
             stat(
                 "Failed",
                 "percentunit",
                 FEW_ARE_GOOD,
                 &failed("", invocations),
-                "Since a deploy: `weft rollback APP`.",
+                "If the failures began with a deploy, run `weft rollback APP`.",
             ),
             stat(
                 "Actors below their minimum",
                 "none",
                 NONE_IS_GOOD,
                 "max(weft_app_below_minimum{APP})",
-                "Any: start or uncordon a host that fits their placement.",
+                "If this is above zero, start or uncordon a host that matches the placement of those actors.",
             ),
         ],
         vec![
@@ -281,14 +282,15 @@ fn app() -> Vec<Vec<Panel>> {
                         quantile(0.95, pair, "weft_call_duration_seconds{ACTORS}"),
                     ),
                 ],
-                "Follow slow or failing pairs to the last callee, then `weft get traces --actor NAME`.",
+                "Follow the slow or failing calls to the last callee, and then run `weft get traces --actor NAME`.",
             ),
             graph(
                 "p95 of calls",
                 "s",
                 "{{weft_actor}} → {{weft_callee}}",
                 &quantile(0.95, pair, "weft_call_duration_seconds{ACTORS}"),
-                "Far above the callee's own time: check NATS, or place both on the same hosts.",
+                "If calls take much longer than the callee's invocations, check NATS, or place both actors on the \
+                 same hosts.",
             ),
         ],
         vec![
@@ -297,21 +299,21 @@ fn app() -> Vec<Vec<Panel>> {
                 "reqps",
                 "{{http_route}}",
                 &rate("http_route", requests),
-                "A route falls to nothing: see `weft events APP`.",
+                "If a route stops receiving requests, see `weft events APP`.",
             ),
             graph(
                 "Failed by route",
                 "percentunit",
                 "{{http_route}}",
                 &failed("http_route", requests),
-                "Without failed invocations, the actor itself answers 5xx: see `weft logs --actor NAME`.",
+                "If no invocations fail, the actor itself is returning 5xx. See `weft logs --actor NAME`.",
             ),
             graph(
                 "p95 by route",
                 "s",
                 "{{http_route}}",
                 &quantile(0.95, "http_route", "weft_http_route_duration_seconds{ACTORS}"),
-                "A peak: open the trace of one of its dots.",
+                "To investigate a peak, click an exemplar (a dot) and open its trace.",
             ),
         ],
         vec![
@@ -323,7 +325,8 @@ fn app() -> Vec<Vec<Panel>> {
                     "weft_actor, weft_outcome",
                     "weft_invocation_count_total{ACTORS, FAILED}",
                 ) + " > 0"),
-                "`trap`: see its log. `cpu`, `memory`, `deadline`, `overloaded`: check its limits.",
+                "For `trap`, see the actor's log. For `cpu`, `memory`, `deadline` or `overloaded`, check the actor's \
+                 limits.",
             )
             .and("all", &rate("", "weft_invocation_count_total{ACTORS, FAILED}")),
             graph(
@@ -331,7 +334,7 @@ fn app() -> Vec<Vec<Panel>> {
                 "s",
                 "{{weft_actor}}",
                 &quantile(0.95, "weft_actor", "weft_invocation_duration_seconds{ACTORS}"),
-                "A peak: open the trace of one of its dots.",
+                "To investigate a peak, click an exemplar (a dot) and open its trace.",
             ),
             graph(
                 "p95 in the queue",
@@ -342,7 +345,7 @@ fn app() -> Vec<Vec<Panel>> {
                     "weft_actor",
                     "weft_invocation_queue_duration_seconds{ACTORS}",
                 ),
-                "It rises: raise the actor's `concurrency`, or give it more hosts.",
+                "If the wait grows, raise the actor's `concurrency`, or run the actor on more hosts.",
             ),
         ],
         vec![
@@ -351,14 +354,15 @@ fn app() -> Vec<Vec<Panel>> {
                 "none",
                 "{{weft_actor}}",
                 &rate("weft_actor", "weft_invocation_cpu_time_seconds_sum{ACTORS}"),
-                "It rises after a deploy: compare the revisions.",
+                "If processor use rises after a deploy, compare the two revisions.",
             ),
             graph(
                 "Instances restored and discarded",
                 "ops",
                 "{{weft_actor}} restored",
                 &rate("weft_actor", "weft_instance_restored_total{ACTORS}"),
-                "Many discarded: each costs a new instance. For `component`, `weft inspect` says why.",
+                "Each discarded instance has to be replaced by a new instance, which is slower. If the reason is \
+                 `component`, `weft inspect` shows why.",
             )
             .and(
                 "{{weft_actor}} {{weft_reason}}",
@@ -369,14 +373,14 @@ fn app() -> Vec<Vec<Panel>> {
                 "none",
                 "{{weft_actor}} {{weft_state}}",
                 "max by (weft_actor, weft_state) (weft_placement_hosts{ACTORS})",
-                "Fewer run than are wanted: see `weft get conditions`.",
+                "If an actor runs on fewer hosts than wanted, see `weft get conditions`.",
             ),
             graph(
                 "Calls of a rollout",
                 "ops",
                 "{{weft_outcome}}",
                 &rate("weft_outcome", "weft_rollout_calls_total{APP}"),
-                "Failures: `weft rollout abort APP`. Empty without a rollout.",
+                "If calls fail, run `weft rollout abort APP`. This panel is empty unless a rollout is in progress.",
             ),
         ],
     ]
@@ -390,42 +394,43 @@ fn host() -> Vec<Vec<Panel>> {
                 "none",
                 NONE_IS_GOOD,
                 "weft_condition_count{HOST}",
-                "Any: `weft get conditions` says what to do.",
+                "If this is above zero, run `weft get conditions` to see the reasons and remedies.",
             ),
             stat(
                 "Memory",
                 "percentunit",
                 FULL_IS_BAD,
                 "process_memory_usage_bytes{HOST} / weft_process_memory_limit_bytes{HOST}",
-                "Nearly full: add memory, or lower `--instances`.",
+                "If memory is nearly full, add memory or lower `--instances`.",
             ),
             stat(
                 "Disk",
                 "percentunit",
                 FULL_IS_BAD,
                 "1 - weft_disk_available_bytes{HOST} / weft_disk_size_bytes{HOST}",
-                "Nearly full: `weft artifacts gc`, or `weft provider move`.",
+                "If the disk is nearly full, run `weft artifacts gc`, or move data to another host with `weft \
+                 provider move`.",
             ),
             stat(
                 "Open files",
                 "percentunit",
                 FULL_IS_BAD,
                 "process_unix_file_descriptor_count{HOST} / weft_process_file_descriptor_limit{HOST}",
-                "Near the limit: raise `LimitNOFILE`.",
+                "If the host is near its limit of open files, raise `LimitNOFILE`.",
             ),
             stat(
                 "Clock skew",
                 "s",
                 &[(0.0, "green"), (0.5, "red")],
                 "weft_clock_skew_seconds{HOST}",
-                "Half a second or more: check the time service.",
+                "If the skew is half a second or more, check the host's time synchronization.",
             ),
             stat(
                 "Panics",
                 "none",
                 NONE_IS_GOOD,
                 "weft_panics_total{HOST}",
-                "Any: report the lines of the log as a bug.",
+                "A panic is a bug in Weft. Please report it with the lines from the host's log.",
             ),
         ],
         vec![
@@ -434,21 +439,22 @@ fn host() -> Vec<Vec<Panel>> {
                 "ops",
                 "{{weft_outcome}}",
                 &(rate("weft_outcome", "weft_invocation_count_total{HOST}") + " > 0"),
-                "Failures that other hosts don't have: `weft drain` this one.",
+                "If invocations fail only on this host, drain it with `weft drain`.",
             ),
             graph(
                 "p95 of requests",
                 "s",
                 "{{weft_actor}}",
                 &quantile(0.95, "weft_actor", "http_server_request_duration_seconds{HOST}"),
-                "All actors are slow: check the processors. One: open a dot.",
+                "If all actors are slow, check the host's processor use. If one actor is slow, open the trace of an \
+                 exemplar (a dot).",
             ),
             graph(
                 "Shed",
                 "ops",
                 "{{weft_reason}}",
                 &rate("weft_reason", "weft_invocation_shed_total{HOST}"),
-                "`queue-…`: raise the actor's `concurrency`. Others: add hosts.",
+                "If the reason begins with `queue-`, raise the actor's `concurrency`. For other reasons, add hosts.",
             ),
         ],
         vec![
@@ -457,7 +463,7 @@ fn host() -> Vec<Vec<Panel>> {
                 "none",
                 "process",
                 &rate("", "process_cpu_time_seconds_total{HOST}"),
-                "Near the number of cores: add hosts.",
+                "If the value is close to the number of cores, add hosts.",
             )
             .and("guests", &rate("", "weft_invocation_cpu_time_seconds_sum{HOST}")),
             graph(
@@ -465,14 +471,15 @@ fn host() -> Vec<Vec<Panel>> {
                 "bytes",
                 "process",
                 "process_memory_usage_bytes{HOST}",
-                "It grows without more instances: look for stores in memory.",
+                "If memory grows while the number of instances does not, look for stores with the `memory` backend.",
             ),
             graph(
                 "Instances",
                 "none",
                 "{{weft_pool_state}}",
                 "weft_pool_slots{HOST}",
-                "`live` near 70 % of `limit`: find what they wait for with `weft top`.",
+                "If `live` is close to 70 % of `limit`, use `weft top` to find out what the instances are waiting \
+                 for.",
             ),
         ],
         vec![
@@ -481,7 +488,7 @@ fn host() -> Vec<Vec<Panel>> {
                 "none",
                 "connections",
                 "weft_http_connections{HOST}",
-                "Requests pile up: find the slow actor with `weft top`.",
+                "If requests pile up, use `weft top` to find the slow actor.",
             )
             .and("requests in progress", "http_server_active_requests{HOST}"),
             graph(
@@ -489,14 +496,14 @@ fn host() -> Vec<Vec<Panel>> {
                 "ops",
                 "{{weft_reason}}",
                 &rate("weft_reason", "weft_component_evictions_total{HOST}"),
-                "Steadily `bound`: place fewer actors here.",
+                "If components are steadily unloaded with the reason `bound`, place fewer actors on this host.",
             ),
             graph(
                 "Telemetry",
                 "ops",
                 "{{weft_signal}} {{weft_outcome}}",
                 &rate("weft_signal, weft_outcome", "weft_telemetry_items_total{HOST}"),
-                "Dropped: check the OTLP receiver, or sample less.",
+                "If items are dropped, check the OTLP receiver, or lower the sampling rate.",
             ),
         ],
         vec![
@@ -505,14 +512,15 @@ fn host() -> Vec<Vec<Panel>> {
                 "ops",
                 "{{weft_actor}} {{weft_outcome}}",
                 &rate("weft_actor, weft_outcome", "weft_guest_spans_total{HOST}"),
-                "Dropped: the actor ends too many spans in one invocation.",
+                "Spans are dropped when an actor ends too many spans in one invocation.",
             ),
             graph(
                 "Data points of guests",
                 "ops",
                 "{{weft_actor}} {{weft_outcome}}",
                 &rate("weft_actor, weft_outcome", "weft_guest_points_total{HOST}"),
-                "Dropped: the actor's metrics have too many series. Remove an attribute.",
+                "Data points are dropped when an actor's metrics have too many series. Remove an attribute from those \
+                 metrics.",
             ),
         ],
     ]
@@ -531,21 +539,21 @@ fn stores() -> Vec<Vec<Panel>> {
                 "ops",
                 name,
                 &rate(by, operations),
-                "A rise without more requests: see `weft events`.",
+                "If operations increase while requests do not, see `weft events`.",
             ),
             graph(
                 "Failed",
                 "percentunit",
                 name,
                 &failed(by, operations),
-                "Any: the log has the backend's reason.",
+                "If operations fail, the host's log contains the backend's error.",
             ),
             graph(
                 "p95",
                 "s",
                 name,
                 &quantile(0.95, by, "weft_provider_duration_seconds{JOB}"),
-                "It rises: check its server or disk, and its `connections`.",
+                "If latency rises, check the provider's server or disk, and its `connections` setting.",
             ),
         ],
         vec![
@@ -554,28 +562,28 @@ fn stores() -> Vec<Vec<Panel>> {
                 "none",
                 name,
                 "sum by (weft_provider) (1 - weft_provider_up{JOB})",
-                "All: check its server. Some: check their network.",
+                "If no host can reach a provider, check its server. If only some hosts cannot, check their network.",
             ),
             graph(
                 "How full",
                 "percentunit",
                 name,
                 "max by (weft_provider) (weft_provider_usage_bytes{JOB} / weft_provider_limit_bytes{JOB})",
-                "Nearly full: raise its limit, or move it.",
+                "If a provider is nearly full, raise its limit or move its data.",
             ),
             graph(
                 "Size",
                 "bytes",
                 name,
                 "max by (weft_provider) (weft_provider_usage_bytes{JOB})",
-                "A stream that grows: its handlers are too slow, or gone.",
+                "If a message stream keeps growing, its handlers are too slow or are not running.",
             ),
             graph(
                 "Age of the last backup",
                 "s",
                 name,
                 "min by (weft_provider) (weft_backup_age_seconds{JOB})",
-                "Older than its schedule allows: `weft get conditions` has the reason.",
+                "If a backup is older than its schedule allows, `weft get conditions` shows the reason.",
             ),
         ],
         vec![
@@ -588,14 +596,15 @@ fn stores() -> Vec<Vec<Panel>> {
                     "weft_actor, weft_operation",
                     "weft_capability_operation_duration_seconds{JOB}",
                 ),
-                "A peak: open the trace of one of its dots.",
+                "To investigate a peak, click an exemplar (a dot) and open its trace.",
             ),
             graph(
                 "Messages",
                 "ops",
                 "{{weft_outcome}}",
                 &rate("weft_outcome", "weft_message_count_total{JOB}"),
-                "`returned`: see `weft get messages --dead`. `dropped`: raise `concurrency`.",
+                "For `returned` messages, see `weft get messages --dead`. For `dropped` messages, raise the actor's \
+                 `concurrency`.",
             ),
         ],
     ]
@@ -609,28 +618,28 @@ fn control_plane() -> Vec<Vec<Panel>> {
                 "none",
                 ONE_IS_GOOD,
                 "sum(weft_controller_leader{JOB})",
-                "None: start the controllers that `weft get controllers` misses.",
+                "If there is no leader, start the controllers that `weft get controllers` reports as missing.",
             ),
             stat(
                 "Voters",
                 "none",
                 PLAIN,
                 "max(weft_controller_voters{JOB})",
-                "Fewer than three: start more hosts with `--controller`.",
+                "If there are fewer than three voters, start more hosts with `--controller`.",
             ),
             stat(
                 "Voters that may fail",
                 "none",
                 ONE_IS_GOOD,
                 "min(weft_controller_failure_tolerance{JOB})",
-                "None: stop no controller; start or replace the missing one.",
+                "If this is zero, do not stop any controller. Start or replace the missing controller.",
             ),
             stat(
                 "Builds",
                 "none",
                 &[(1.0, "green"), (2.0, "orange")],
                 "max(weft_lattice_builds{JOB})",
-                "Several: finish the upgrade. `weft doctor` names the hosts.",
+                "If hosts run different builds, finish the upgrade. `weft doctor` lists the hosts.",
             ),
         ],
         vec![
@@ -639,21 +648,22 @@ fn control_plane() -> Vec<Vec<Panel>> {
                 "none",
                 "term",
                 "max(weft_controller_term{JOB})",
-                "It rises without restarts: check syncs and NATS.",
+                "If this rises although no controller restarted, check the latency of disk syncs and NATS.",
             ),
             graph(
                 "Entries behind the leader",
                 "none",
                 "{{weft_controller}}",
                 "max by (weft_controller) (weft_controller_lag{JOB})",
-                "It stays: check that controller's disk and log.",
+                "If a controller stays behind, check its disk and its log.",
             ),
             graph(
                 "p99 of a sync",
                 "s",
                 "{{instance}}",
                 &quantile(0.99, "instance", "weft_controller_sync_duration_seconds{JOB}"),
-                "Over 100 ms: give the data folder a faster disk. Empty without changes.",
+                "If syncs take over 100 ms, move the data folder to a faster disk. This panel is empty while nothing \
+                 changes.",
             ),
         ],
         vec![
@@ -662,21 +672,21 @@ fn control_plane() -> Vec<Vec<Panel>> {
                 "none",
                 "{{instance}}",
                 r#"scalar(max(weft_control_index{JOB})) - weft_control_index{JOB, weft_state="applied"}"#,
-                "It stays: see that host's conditions.",
+                "If a host stays behind, check that host's conditions.",
             ),
             graph(
                 "Hosts by state",
                 "none",
                 "{{weft_state}}",
                 "sum by (weft_state) (weft_host_state{JOB})",
-                "`draining` after its restart: `weft uncordon HOST`.",
+                "If a host is still `draining` after its restart, run `weft uncordon HOST`.",
             ),
             graph(
                 "Runs of schedules",
                 "ops",
                 "{{weft_outcome}}",
                 &rate("weft_outcome", "weft_schedule_runs_total{JOB}"),
-                "`failed` or `missed`: see `weft get schedules`.",
+                "If runs are `failed` or `missed`, see `weft get schedules`.",
             ),
         ],
     ]
@@ -691,21 +701,23 @@ fn nats() -> Vec<Vec<Panel>> {
                 "none",
                 NONE_IS_GOOD,
                 "sum(1 - weft_lattice_connected{JOB})",
-                "Any: check the servers and the hosts' credentials.",
+                "If connections are down, check the NATS servers and the hosts' credentials.",
             ),
             stat(
                 "Servers not heard",
                 "none",
                 NONE_IS_GOOD,
                 r#"max(weft_lattice_servers{JOB, weft_state="expected"} - ignoring (weft_state) weft_lattice_servers{JOB, weft_state="heard"})"#,
-                "Any: start them, or correct `--nats`.",
+                "If this is above zero, some configured NATS servers do not accept connections. Start them, or \
+                 correct `--nats`.",
             ),
             stat(
                 "Isolated hosts",
                 "none",
                 NONE_IS_GOOD,
                 "sum(weft_lattice_blind{JOB})",
-                "Any: check their network. They serve what they have.",
+                "If a host is isolated, check its network. An isolated host keeps serving the actors that it already \
+                 runs.",
             ),
         ],
         vec![
@@ -714,21 +726,22 @@ fn nats() -> Vec<Vec<Panel>> {
                 "s",
                 host,
                 "max by (instance) (weft_lattice_round_trip_seconds{JOB})",
-                "Over some milliseconds: use a nearer server, or check its load.",
+                "If a round trip takes more than a few milliseconds, use a closer NATS server, or check the server's \
+                 load.",
             ),
             graph(
                 "Reconnects",
                 "ops",
                 host,
                 &rate("instance", "weft_lattice_disconnects_total{JOB}"),
-                "Repeated: the server's log says why it closes them.",
+                "If a host reconnects repeatedly, the NATS server's log shows why it closes the connections.",
             ),
             graph(
                 "Slow consumers",
                 "ops",
                 host,
                 &rate("instance", "weft_lattice_slow_consumers_total{JOB}"),
-                "Any: the host lacks processor time; add hosts.",
+                "A slow consumer is a host that lacks processor time. Add hosts.",
             ),
         ],
         vec![
@@ -737,14 +750,14 @@ fn nats() -> Vec<Vec<Panel>> {
                 "none",
                 host,
                 r#"weft_lattice_hosts{JOB, weft_host_standing="alive"}"#,
-                "They differ: check the routes between NATS servers.",
+                "If the hosts report different numbers, check the routes between the NATS servers.",
             ),
             graph(
                 "Calls between hosts",
                 "ops",
                 "{{weft_outcome}}",
                 &rate("weft_outcome", "weft_rpc_served_total{JOB}"),
-                "`late` or `shed`: add hosts.",
+                "If calls are `late` or `shed`, add hosts.",
             )
             .and("retried", &rate("", "weft_rpc_retries_total{JOB}")),
             graph(
@@ -752,7 +765,8 @@ fn nats() -> Vec<Vec<Panel>> {
                 "ops",
                 host,
                 &rate("instance", "weft_lattice_denied_total{JOB}"),
-                "Any: give the host's user the permissions in docs/wire.md.",
+                "These errors are permission violations. Give the host's NATS user the permissions listed in \
+                 docs/wire.md.",
             ),
         ],
     ]

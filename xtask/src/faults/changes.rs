@@ -1,6 +1,6 @@
 //! A client that makes one small change after another, and notes which were acknowledged.
 //!
-//! Each change sets the quota of a namespace of its own, so that no later change hides a lost one.
+//! Each change sets the quota of a new namespace, so that a later change cannot hide a lost change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ struct Shared {
     hosts: Mutex<BTreeMap<String, PathBuf>>,
     is_over: AtomicBool,
     acknowledged: Mutex<Vec<Acknowledged>>,
-    /// Why the last change failed that did.
+    /// The error of the most recent failed change.
     refusal: Mutex<String>,
 }
 
@@ -67,7 +67,7 @@ impl Client {
         lock(&self.shared.acknowledged).len()
     }
 
-    /// Why the last change failed that did.
+    /// The error of the most recent failed change.
     pub(super) fn refusal(&self) -> String {
         lock(&self.shared.refusal).clone()
     }
@@ -123,7 +123,7 @@ fn change(data: &Path, namespace: &str) -> anyhow::Result<()> {
     admin.ask("PUT", "/v1/quotas", &quota).map(drop)
 }
 
-/// Those of these changes that `host` does not have.
+/// Returns the `changes` that are missing on `host`.
 pub(super) fn missing(host: &Host, changes: &BTreeSet<String>) -> anyhow::Result<BTreeSet<String>> {
     let listed = host.ask("GET", "/v1/quotas", &Value::Null)?;
     let quotas = listed["quotas"].as_array().context("the answer has no quotas")?;

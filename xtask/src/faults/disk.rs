@@ -1,4 +1,5 @@
-//! A small disk that can be filled. It is in memory, and mounted for one host's process only, so it is gone with that.
+//! A small disk that can be filled up. It is a tmpfs that only one host's process sees, and it disappears with that
+//! process.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -10,7 +11,7 @@ use anyhow::{Context as _, ensure};
 
 use crate::sh;
 
-/// Has room for a host with the records of all failures.
+/// The disk is large enough for a host with the records from all failures.
 const DISK_LEN: usize = 128 << 20;
 const FILLER: &str = "filler";
 const MOUNT_LIMIT: Duration = Duration::from_secs(10);
@@ -24,7 +25,7 @@ pub(super) fn command(program: &Path, folder: &Path) -> Command {
     command
 }
 
-/// Why no disk can be mounted on `folder`, if so.
+/// Returns the reason if no disk can be mounted on `folder`.
 pub(super) fn lacks(folder: &Path) -> Option<String> {
     let mounted = sh::read(MOUNT_LIMIT, &mut command(Path::new("true"), folder));
     let error = mounted.err()?.to_string().replace('\n', " ");
@@ -38,7 +39,7 @@ pub(super) fn fill(folder: &Path) -> anyhow::Result<()> {
     let path = folder.join(FILLER);
     let mut file = File::create(&path).with_context(|| format!("failed to make {}", path.display()))?;
     let mut written = 0;
-    // Small pieces take the rest.
+    // Write large pieces first, and fill the remaining space with small pieces.
     for len in [1 << 20, 4 << 10] {
         let piece = vec![0; len];
         while file.write_all(&piece).is_ok() {

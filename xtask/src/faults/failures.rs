@@ -7,7 +7,7 @@ use super::disk;
 use super::testbed::Testbed;
 use super::trial::Trial;
 
-/// The controller that takes the place of one whose data was lost.
+/// The controller that replaces the controller whose data was lost.
 const REPLACEMENT: &str = "h5";
 /// The controller with a small disk.
 const SMALL: &str = "h6";
@@ -15,7 +15,7 @@ const SMALL: &str = "h6";
 pub(super) struct Failure {
     pub(super) name: &'static str,
     pub(super) keeps_majority: bool,
-    /// Changes the lattice before it is observed. Returns what this machine lacks for the failure, if so.
+    /// Prepares the lattice before the trial. Returns the reason if this machine cannot cause the failure.
     pub(super) prepare: fn(&mut Testbed) -> anyhow::Result<Option<String>>,
     /// Causes the failure, and removes the cause.
     pub(super) cause: fn(&mut Trial<'_>, &Durations) -> anyhow::Result<()>,
@@ -32,7 +32,7 @@ impl Failure {
     }
 }
 
-/// All failures, in an order in which each finds three controllers.
+/// All failures, ordered so that each starts with three controllers.
 pub(super) const FAILURES: &[Failure] = &[
     Failure::new("leader killed and started again", leader_killed),
     Failure::new("leader paused", leader_paused),
@@ -48,7 +48,7 @@ pub(super) const FAILURES: &[Failure] = &[
         keeps_majority: false,
         ..Failure::new("all controllers stopped", all_stopped)
     },
-    // The last one, as the data of this controller is gone with its process.
+    // This failure comes last, because this controller's data disappears with its process.
     Failure {
         name: "disk of the leader full",
         keeps_majority: true,
@@ -60,7 +60,7 @@ pub(super) const FAILURES: &[Failure] = &[
 /// How long failures last.
 pub(super) struct Durations {
     one: Duration,
-    /// Of all controllers.
+    /// The duration of an outage of all controllers.
     all: Duration,
 }
 
@@ -150,7 +150,7 @@ fn all_stopped(trial: &mut Trial<'_>, durations: &Durations) -> anyhow::Result<(
     trial.end_failure(&all)
 }
 
-/// Makes a controller with a small disk the leader, in the place of another one.
+/// Replaces a controller with a new controller on a small disk, and makes the new controller the leader.
 fn prepare_small_disk(testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
     let folder = testbed.data(SMALL);
     std::fs::create_dir_all(&folder)?;

@@ -41,7 +41,7 @@ impl Line {
         thread::spawn(move || {
             while let Ok((client, _)) = listener.accept() {
                 let gate = of_line.clone();
-                // A client notices by its connection if the server is gone.
+                // If the server is down, the client sees its connection close.
                 thread::spawn(move || connect(&client, server, &gate));
             }
         });
@@ -58,7 +58,7 @@ impl Line {
         self.gate.set(true);
     }
 
-    /// Continues with what was held back.
+    /// Resumes traffic, starting with the bytes that were held back.
     pub(super) fn restore(&self) {
         self.gate.set(false);
     }

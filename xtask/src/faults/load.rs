@@ -18,7 +18,7 @@ const CONNECTIONS: &str = "8";
 const END_LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(5);
 
-/// A load that runs until [`Load::end`]. It ends with xtask, as that closes its input.
+/// A load generator that runs until [`Load::end`]. It also stops when xtask exits, because that closes its input.
 pub(super) struct Load(Child);
 
 /// The requests that were answered with 200, and all others.

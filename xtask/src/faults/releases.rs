@@ -19,7 +19,7 @@ struct Case {
     loaded: &'static [&'static str],
     /// The share of the requests that may fail, in percent.
     may_fail: u64,
-    /// Returns how it ended.
+    /// Runs the case, and returns a description of the outcome.
     cause: fn(&mut Site<'_>) -> anyhow::Result<String>,
 }
 
@@ -27,7 +27,8 @@ const THREE: &[&str] = &["eu-1", "eu-2", "eu-3"];
 const REGIONS: &[&str] = &["eu-1", "us-1", "witness-1", "eu-2", "us-2"];
 
 const CASES: &[Case] = &[
-    // The first step has 10%, and chance adds to that among the few requests until it is undone.
+    // The first step gets 10% of the requests. The limit is higher, because the small sample before the rollback
+    // varies.
     Case {
         name: "release that traps",
         hosts: THREE,

@@ -1,4 +1,4 @@
-//! A lattice with one app, in one region or in several, each with a NATS server of its own.
+//! A lattice with one app, in one or more regions. Each region has a separate NATS server.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -74,7 +74,8 @@ routes: [{{ actor: web }}]
         site.deploy(&[])?;
         site.wait_for_two_instances()?;
         for host in site.hosts.values() {
-            // Until then, calls may go to another region although their own one has the actor.
+            // Until all hosts have reported, a call may go to another region although the caller's region runs the
+            // actor.
             host.wait_until("all hosts have reported that they serve", || {
                 let seen = host.ask("GET", "/v1/hosts", &Value::Null)?;
                 let mut all = seen["hosts"].as_array().into_iter().flatten();

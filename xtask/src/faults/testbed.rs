@@ -1,6 +1,6 @@
-//! The lattice that fails: a cluster of NATS servers, three controllers and another host.
+//! The lattice in which failures are caused: a NATS cluster, three controllers and another host.
 //!
-//! Each host reaches the servers by lines of its own, which can be cut.
+//! Each host reaches the servers through dedicated proxies ([`Line`]), which can be cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,7 +15,7 @@ use super::{changes, disk, load};
 use crate::cache;
 use crate::hosts::{Host, Launch, Nats};
 
-/// The host that is no controller. It never fails.
+/// The host that is not a controller. It is never made to fail.
 const OBSERVER: &str = "h4";
 const SERVERS: usize = 3;
 const VOTERS: usize = 3;
@@ -31,7 +31,7 @@ pub(super) struct Testbed {
     // Fields are dropped in this order: the hosts end before their servers do.
     hosts: BTreeMap<String, Host>,
     pub(super) nats: Vec<Nats>,
-    /// The lines of each host, also of those that don't run.
+    /// The proxies of each host, including stopped hosts.
     lines: BTreeMap<String, Vec<Line>>,
     pub(super) programs: Programs,
     scratch: PathBuf,
@@ -131,12 +131,12 @@ routes:
             .with_context(|| format!("{name} does not run"))
     }
 
-    /// The host that is no controller.
+    /// The host that is not a controller.
     pub(super) fn observer(&self) -> anyhow::Result<&Host> {
         self.host(OBSERVER)
     }
 
-    /// Runs `weft` as a client of a host that is no controller.
+    /// Runs `weft` as a client of the host that is not a controller.
     pub(super) fn weft(&self, args: &[&str]) -> anyhow::Result<String> {
         self.observer()?.cli(&self.programs.weft, args)
     }
@@ -180,11 +180,11 @@ routes:
         cache::remove(&self.data(name))
     }
 
-    /// Gives the place of the controller `old` to `new`, which has to run.
+    /// Replaces the controller `old` with `new`, which must be running.
     pub(super) fn replace(&self, old: &str, new: &str) -> anyhow::Result<()> {
         let replaced = || self.weft(&["controller", "replace", old, new]);
         let observer = self.observer()?;
-        // The new one has to be a learner first.
+        // Retry, because the new controller must become a learner first.
         observer.wait_until(&format!("{new} replaces {old}"), replaced)?;
         Ok(())
     }
@@ -215,7 +215,7 @@ routes:
         hosts.try_for_each(|host| host.wait_for_voters(VOTERS))
     }
 
-    /// Those of these changes that any host lacks, even after a while.
+    /// Returns the `acknowledged` changes that are still missing on some host after a wait.
     pub(super) fn lost(&self, acknowledged: &BTreeSet<String>) -> anyhow::Result<BTreeSet<String>> {
         let mut lost = BTreeSet::new();
         for host in self.hosts.values() {

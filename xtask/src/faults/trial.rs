@@ -1,4 +1,4 @@
-//! What users of the lattice notice of one failure.
+//! Observes how one failure affects the users of the lattice.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -12,32 +12,32 @@ use super::testbed::Testbed;
 
 /// How long everything works before the failure, and after it.
 const CALM: Duration = Duration::from_secs(1);
-/// So many changes have to be acknowledged before the failure, and after it.
+/// The number of changes that must be acknowledged before the failure, and again after it.
 const CHANGES_MIN: usize = 5;
 
-/// A failure that is being caused, and those who may notice it.
+/// A failure in progress, and the clients that observe it.
 pub(super) struct Trial<'t> {
     pub(super) testbed: &'t mut Testbed,
-    /// The load of each host that works.
+    /// The load generator of each healthy host.
     loads: BTreeMap<String, Load>,
     requests: Requests,
-    /// Makes changes through the hosts that work.
+    /// Makes changes through the healthy hosts.
     client: Client,
-    /// Makes changes through the others: what these acknowledge must not be lost either.
+    /// Makes changes through the failed hosts, because a change that they acknowledge must not be lost either.
     client_of_failed: Client,
     began: Option<Instant>,
     lasted: Duration,
 }
 
-/// What was noticed.
+/// The observations of one trial.
 pub(super) struct Observed {
     /// The time from the beginning of the failure until its cause was gone.
     pub(super) lasted: Duration,
     /// The longest time without an acknowledged change.
     pub(super) without_changes: Duration,
-    /// Requests to hosts that worked, which were answered with 200.
+    /// The number of requests to healthy hosts that were answered with 200.
     pub(super) served: u64,
-    /// All others of them.
+    /// The number of requests to healthy hosts that failed.
     pub(super) unserved: u64,
     /// The acknowledged changes.
     pub(super) changes: Vec<String>,
@@ -63,8 +63,8 @@ impl<'t> Trial<'t> {
         Ok(trial)
     }
 
-    /// To be called right before these hosts are made to fail. No users are left on them. Without a name, none fails, but
-    /// something else does.
+    /// Moves the regular clients off the hosts in `names`. Call this right before making those hosts fail. `names` is
+    /// empty if the failure does not target a host.
     pub(super) fn begin_failure(&mut self, names: &[&str]) -> anyhow::Result<()> {
         for name in names {
             if let Some(load) = self.loads.remove(*name) {
@@ -78,7 +78,7 @@ impl<'t> Trial<'t> {
         Ok(())
     }
 
-    /// To be called when the cause of the failure is gone. These hosts are used from then on.
+    /// Resumes using the hosts in `names`. Call this when the cause of the failure has been removed.
     pub(super) fn end_failure(&mut self, names: &[&str]) -> anyhow::Result<()> {
         self.lasted = self.began.map_or(Duration::ZERO, |began| began.elapsed());
         names.iter().try_for_each(|name| self.put_to_use(name))

@@ -18,7 +18,7 @@ impl Admin {
     pub(crate) fn connect(data: &Path, limit: Duration) -> anyhow::Result<Self> {
         let context = || format!("no host answers in {}", data.display());
         let folder = File::open(data).with_context(context)?;
-        // By way of the open folder, as an address has room for 107 bytes only.
+        // Connect through the folder's file descriptor, because a socket path is limited to 107 bytes.
         let address = format!("/proc/self/fd/{}/admin.sock", folder.as_raw_fd());
         let stream = UnixStream::connect(address).with_context(context)?;
         stream.set_read_timeout(Some(limit))?;
@@ -59,7 +59,7 @@ impl Admin {
         Ok(answer)
     }
 
-    /// The next line of an answer's head, without its end.
+    /// Reads the next line of a response head, without the line ending.
     fn line(&mut self) -> anyhow::Result<String> {
         let mut line = String::new();
         ensure!(

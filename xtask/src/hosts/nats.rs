@@ -25,7 +25,8 @@ impl Nats {
         Self::start_with(program, folder, name, "")
     }
 
-    /// Starts servers that know each other, but tell no host of each other: a host uses the addresses that it is given.
+    /// Starts a cluster whose servers do not advertise each other, so that a host uses only the addresses that it is
+    /// given.
     pub(crate) fn cluster(program: &Path, folder: &Path, count: usize) -> anyhow::Result<Vec<Self>> {
         let addresses: Vec<_> = (0..count).map(|_| free_address()).collect::<io::Result<_>>()?;
         let routes: Vec<_> = addresses

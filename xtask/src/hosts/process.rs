@@ -52,8 +52,8 @@ impl Process {
         self.child.id()
     }
 
-    /// Whether the program has ended. [`Process::signal`] must not be called after that, as another process may get its
-    /// id.
+    /// Whether the program has exited. [`Process::signal`] must not be called after that, because the process id may be
+    /// reused.
     pub(super) fn has_ended(&mut self) -> io::Result<bool> {
         let has_ended = self.child.try_wait()?.is_some();
         if has_ended {
@@ -72,10 +72,10 @@ impl Process {
     pub(super) fn last_lines(&self) -> String {
         let text = fs::read(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
-        format!("Its last lines, of {}:\n{}", self.log.display(), sh::tail(&text))
+        format!("Last lines of {}:\n{}", self.log.display(), sh::tail(&text))
     }
 
-    /// Ends the guard, which may be done twice.
+    /// Stops the guard. This is idempotent.
     fn dismiss_guard(&mut self) {
         if let Some(mut input) = self.guard.stdin.take() {
             let _ = input.write_all(b"\n");
@@ -87,7 +87,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.child.kill();
-        // Before the wait, after which another process may get the id.
+        // Stop the guard before waiting for the child, because the process id may be reused after the wait.
         self.dismiss_guard();
         let _ = self.child.wait();
     }
@@ -100,7 +100,7 @@ fn guard(child: u32) -> io::Result<Child> {
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
-        // Ctrl-C ends all processes of the terminal's group.
+        // The guard needs a separate process group, because Ctrl-C ends all processes in the terminal's group.
         .process_group(0)
         .spawn()
 }
@@ -115,7 +115,7 @@ mod tests {
     fn a_program_is_killed_when_xtask_ends_without_having_stopped_it() {
         let log = std::env::temp_dir().join(format!("weft-xtask-guard-{}.log", std::process::id()));
         let mut process = Process::start(Command::new("sleep").arg("60"), Stdio::null(), &log).unwrap();
-        // As the kernel does at the end of a process.
+        // Close the guard's input, as the kernel does when xtask exits.
         drop(process.guard.stdin.take());
         let status = process.child.wait().unwrap();
         fs::remove_file(&log).unwrap();

@@ -1,4 +1,4 @@
-//! Tools for the benchmarks: the `wasmtime` command as the yardstick, wac to compose its components, wrk as the load
+//! Tools for the benchmarks: the `wasmtime` command as the baseline, wac to compose its components, wrk as the load
 //! generator, and valgrind.
 
 use std::path::PathBuf;

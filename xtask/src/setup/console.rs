@@ -1,4 +1,4 @@
-//! Installs what checks and tests the console: packages from npm, and Chromium.
+//! Installs the tools that check and test the console: packages from npm, and Chromium.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,7 +1,8 @@
 //! Unpacks programs from Debian packages into a folder, for one user, without installing them.
 //!
-//! apt fetches the packages and checks their signatures. It gets its own folders and the machine's package source, with
-//! only the suite changed. A program runs with the C library from its packages, as the machine's may be older.
+//! apt fetches the packages and checks their signatures. It uses separate folders and the machine's package source,
+//! with only the suite changed. A program runs with the C library from its packages, because the machine's may be
+//! older.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -36,8 +37,8 @@ pub(crate) fn unpack(what: &str, packages: &Packages<'_>, work: &Path, to: &Path
     apt.unpack(to)
 }
 
-/// The same from the machine's own release, with only those dependencies that it lacks. For programs that start
-/// themselves again, and so can't run with another C library.
+/// Like [`unpack`], but uses the machine's own Debian release, and unpacks only the dependencies that are not
+/// installed. This is for programs that execute themselves again, and therefore cannot run with another C library.
 pub(crate) fn unpack_missing(what: &str, names: &[&str], work: &Path, to: &Path) -> anyhow::Result<()> {
     let source = own_source()?.replace(
         &format!("Suites: {SUITE}"),
@@ -162,8 +163,8 @@ impl Apt {
         // Without this option, apt only warns if it can't fetch a list.
         update.args(["update", "--error-on=any"]);
         sh::run("Reading Debian's list of packages", UPDATE_LIMIT, &mut update).context(
-            "if a signature could not be checked, install a newer debian-archive-keyring, as the suite's keys may be \
-             newer than the machine's",
+            "if a signature could not be checked, install a newer debian-archive-keyring, because the suite's keys \
+             may be newer than the machine's",
         )
     }
 
@@ -244,7 +245,7 @@ fn own_source() -> anyhow::Result<String> {
 
 fn own_codename() -> anyhow::Result<String> {
     let release = fs::read_to_string("/etc/os-release").context("failed to read /etc/os-release")?;
-    codename(&release).context("this is no Debian")
+    codename(&release).context("this system is not Debian")
 }
 
 fn codename(release: &str) -> Option<String> {

@@ -18,8 +18,8 @@ use super::js;
 
 /// The folder in which Debian's packages put each version of Postgres.
 const POSTGRES_VERSIONS: &str = "usr/lib/postgresql";
-/// The version of s3s-fs, the S3 server. It is no dependency of the project, as it would change the features with which
-/// wasmtime's dependencies are compiled.
+/// The version of s3s-fs, the S3 server. It is not a dependency of the workspace, because it would change the features
+/// with which wasmtime's dependencies are compiled.
 const S3: &str = "0.14.1";
 /// The version of Azurite, the Azure server. Its lock file has old versions of packages that it loads but does not use
 /// here, for telemetry and SQL Server; the versions that it asks for take 280 MB.
@@ -50,7 +50,7 @@ pub(crate) enum Server {
     Tinyproxy,
 }
 
-/// The path of the server's program; for Azure's, which runs in Node.js, of its folder.
+/// Returns the path of the server's executable. For Azurite, which runs in Node.js, returns its folder.
 pub(crate) fn ensure(cache: &Cache, server: Server) -> anyhow::Result<PathBuf> {
     match server {
         Server::Azure => azure(cache).context("Azurite is missing"),
@@ -107,8 +107,8 @@ fn s3(cache: &Cache) -> anyhow::Result<PathBuf> {
     if program.exists() {
         return Ok(program);
     }
-    // An interrupted build resumes from this folder. Without optimization it takes a third of the time; only digests are
-    // optimized, as each byte of an object goes through two of them.
+    // An interrupted build resumes from this folder. An unoptimized build takes a third of the time. Only the hash
+    // functions are optimized, because each byte of an object passes through two of them.
     let build = cache.path("tools/s3s-fs-build");
     let mut cargo = Command::new("cargo");
     crate::actors::clear_cargo_env(&mut cargo);

@@ -1,4 +1,4 @@
-//! Installs packages from PyPI, each set into a Python environment of its own.
+//! Installs sets of packages from PyPI, each into a separate Python environment.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

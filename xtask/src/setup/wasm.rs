@@ -1,8 +1,8 @@
 //! Installs Rust's standard library for wasm32-wasip2, and sets the environment that cargo needs to build with it.
 //!
-//! It is looked for in the toolchain and in the cache, and else installed by rustup or from Debian's packages. From
-//! Debian the compiler is needed too, as a standard library works only with the compiler that built it. The linker and
-//! cargo are always the toolchain's.
+//! The library is looked up in the toolchain and in the cache. If it is missing, it is installed with rustup or from
+//! Debian's packages. Debian's library also needs Debian's compiler, because a standard library works only with the
+//! compiler that built it. The linker and cargo always come from the toolchain.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -180,7 +180,7 @@ fn linker_folders(sysroot: &Path) -> anyhow::Result<[PathBuf; 2]> {
         .join("bin");
     ensure!(
         bin.join("wasm-component-ld").is_file(),
-        "the Rust toolchain has no wasm-component-ld; use one that rustup installed"
+        "the Rust toolchain has no wasm-component-ld; use a toolchain from rustup"
     );
     let gcc_ld = bin.join("gcc-ld");
     Ok([bin, gcc_ld])

@@ -1,4 +1,4 @@
-//! Builds components with the SDKs of others, and runs the test that writes `docs/foreign-components.md`.
+//! Builds components with third-party SDKs, and runs the test that writes `docs/foreign-components.md`.
 
 use std::process::Command;
 use std::time::Duration;

@@ -15,7 +15,7 @@ use anyhow::{Context as _, bail};
 use crate::project::Project;
 use crate::{actors, sh};
 
-/// An optimized build from scratch.
+/// The limit allows for an optimized build from scratch.
 const BUILD_LIMIT: Duration = Duration::from_secs(60 * 60);
 /// How much longer than its given duration a target may take: for its last input, and for reading the corpus.
 const SLACK: Duration = Duration::from_secs(5 * 60);
@@ -32,7 +32,7 @@ const FLAGS: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer
     -Cllvm-args=-sanitizer-coverage-trace-compares -Ccodegen-units=1";
 
 struct Target {
-    /// The crate's folder. Its subfolder `fuzz/` is a workspace of its own.
+    /// The crate's folder. Its subfolder `fuzz/` is a separate workspace.
     krate: &'static str,
     name: &'static str,
     /// Files, or folders of files, with which the corpus starts.
@@ -167,7 +167,7 @@ fn build(project: &Project, krate: &str, target: &Path, machine: &str) -> anyhow
 fn machine() -> anyhow::Result<String> {
     let about = sh::read(SLACK, Command::new("rustc").arg("-vV"))?;
     let host = about.lines().find_map(|line| line.strip_prefix("host: "));
-    Ok(host.context("rustc tells no host")?.to_owned())
+    Ok(host.context("rustc did not print its host target")?.to_owned())
 }
 
 /// Copies a seed file, or all files of a folder, into the corpus. `.hex` files are decoded, and each line of a `.lines`
@@ -203,7 +203,7 @@ fn from_hex(text: &str) -> anyhow::Result<Vec<u8>> {
         .flat_map(|line| line.split('#').next().unwrap_or_default().chars());
     let digits: String = digits.filter(|c| !c.is_whitespace()).collect();
     if !digits.is_ascii() || !digits.len().is_multiple_of(2) {
-        bail!("`{digits}` is not a row of bytes in hex");
+        bail!("`{digits}` is not a sequence of bytes in hex");
     }
     let byte = |at: usize| Ok(u8::from_str_radix(&digits[at..at + 2], 16)?);
     (0..digits.len()).step_by(2).map(byte).collect()

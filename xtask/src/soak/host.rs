@@ -149,8 +149,8 @@ impl Host {
         format!("/proc/{}/{file}", self.child.id())
     }
 
-    /// The resources that the host holds now. Those that the kernel counts are read first, as the host may still hold
-    /// the connection over which the others are read. Serving that request takes a task, the same one each time.
+    /// Returns the resources that the host holds now. The kernel's counts are read first, because the request for the
+    /// other counts may leave a connection open. Serving that request always adds the same one task.
     pub(super) fn held_resources(&self) -> anyhow::Result<HostResources> {
         let files = fs::read_dir(self.proc("fd"))?.count();
         let threads = fs::read_dir(self.proc("task"))?.count();

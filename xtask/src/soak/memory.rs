@@ -33,7 +33,8 @@ routes:
   - { actor: beside, path: /beside, stripPrefix: true }
 ";
 
-/// Two cgroups, like those of a pod and its container: the outer one has the limit, the inner one the host.
+/// Two nested cgroups, like a pod and its container. The outer cgroup sets the limit, and the inner cgroup contains the
+/// host.
 struct Cgroup {
     outer: PathBuf,
     peak: &'static str,

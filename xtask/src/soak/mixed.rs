@@ -1,7 +1,7 @@
 //! All kinds of load at once, with attackers, clients that disconnect, deploys and changed links. No resource may leak.
 //!
-//! During a first period the caches fill. What the idle host holds after it must equal what it holds at the end, idle
-//! again.
+//! A warm-up period fills the caches. The idle host must hold the same resources at the end as it held after the
+//! warm-up.
 
 use std::time::{Duration, Instant};
 
@@ -75,7 +75,7 @@ pub(super) fn run(subjects: &Subjects, minutes: u64) -> anyhow::Result<Vec<Findi
             eprintln!("  {kind}: {}", failure.as_str().unwrap_or_default());
         }
         findings.push(Finding::new(
-            &format!("mixed: {kind}, failed of visits"),
+            &format!("mixed: {kind}, failed visits"),
             format!("{failed} of {} (slowest {} ms)", ok + failed, tally["slowest_ms"]),
             if of_users { "none" } else { "any" },
             ok > 0 && (failed == 0 || !of_users),
@@ -84,10 +84,10 @@ pub(super) fn run(subjects: &Subjects, minutes: u64) -> anyhow::Result<Vec<Findi
     Ok(findings)
 }
 
-/// Uses more slots of the pool at once than the pool keeps warm. A slot that has been used has four mappings more than
-/// an unused one, and later instances take the warm slots first. The pool is divided into one part for each processor,
-/// and each thread uses one part: so some guests wait on the threads that serve, and then others compute on the threads
-/// for busy guests.
+/// Uses more slots of the pool at once than the pool keeps warm. A used slot has four more mappings than an unused
+/// slot, and later instances take the warm slots first. The pool has one shard for each processor, and each thread uses
+/// one shard. To reach all shards, guests first wait on the serving threads, and then compute on the threads for busy
+/// guests.
 fn burst(subjects: &Subjects, host: &Host) -> anyhow::Result<()> {
     let (rate_per_s, seconds, connections) = ("400", 3, "400");
     for path in ["/calls/wait?ms=1000", "/burn/spin"] {
@@ -128,7 +128,7 @@ fn period(
         let found = load
             .join()
             .map_err(|_| anyhow::anyhow!("the load's thread panicked"))??;
-        // Restores the link's target from the start.
+        // Restore the link's original target.
         host.command(&[
             "link",
             "put",
@@ -178,8 +178,8 @@ fn settle(host: &Host, wanted: Option<&HostResources>) -> anyhow::Result<HostRes
     host.wait(IDLE_LIMIT, is_quiet)?;
     let mut checks = 0;
     loop {
-        // Idle threads and connections end after a while. The pause is long, as each check uses a thread and would keep
-        // it alive.
+        // Idle threads and connections end after a while. The pause is long, because each check uses a thread and would
+        // keep that thread alive.
         std::thread::sleep(IDLE_LIMIT / 2);
         let now = host.held_resources()?;
         checks += 1;

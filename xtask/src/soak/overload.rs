@@ -11,7 +11,7 @@ use super::{Finding, Subjects};
 /// The actor waits 20 ms for each request, ten at a time, so it can serve 500 a second.
 const FLOODED_PATH: &str = "/flooded/sleep?ms=20";
 const FLOOD_PER_S: &str = "5000";
-/// Enough connections, as each request is answered within milliseconds or waits in the actor's queue.
+/// This many connections suffice, because each request is answered within milliseconds or waits in the actor's queue.
 const FLOOD_CONNECTIONS: &str = "256";
 const BESIDE_PATH: &str = "/beside/plain";
 const BESIDE_PER_S: &str = "100";

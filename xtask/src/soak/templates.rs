@@ -1,5 +1,5 @@
-//! Does what a new user does, for each template: outside of the checkout, with empty caches of Weft, and only its binary.
-//! `templates.sh` has the commands, and prints the times.
+//! Follows the steps of a new user for each template: outside the checkout, with empty Weft caches, and with only the
+//! `weft` binary. `templates.sh` contains the commands and prints the times.
 
 use std::process::Command;
 use std::time::Duration;

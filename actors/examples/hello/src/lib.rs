@@ -1,6 +1,6 @@
 //! The smallest useful actor: a page at `/`, and a line of plain text at `/plain`.
 //!
-//! The benchmarks use it too, so it makes no more calls of the host than a response needs, and writes the body at once.
+//! The benchmarks use this actor too, so it makes as few host calls as possible and writes the body in one call.
 
 use wasip2::exports::http::incoming_handler::Guest;
 use wasip2::http::types::{Fields, IncomingRequest, OutgoingBody, OutgoingResponse, ResponseOutparam};
@@ -11,7 +11,7 @@ struct Hello;
 
 const PAGE: &str = include_str!("page.html");
 
-/// The limit of one `blocking-write-and-flush`. The page must be shorter.
+/// The most bytes that one `blocking-write-and-flush` call accepts. The page must fit into one call.
 const WRITE_LEN_MAX: usize = 4096;
 const _: () = assert!(PAGE.len() <= WRITE_LEN_MAX);
 

@@ -1,4 +1,4 @@
-//! What the test guests for WASI 0.3 share.
+//! Helpers that the WASI 0.3 test guests share.
 
 use std::fmt::Debug;
 
@@ -32,7 +32,7 @@ pub fn streamed(body: StreamReader<u8>) -> Response {
     Response::new(Fields::new(), Some(body), wit_future::new(|| Ok(None)).1).0
 }
 
-/// A response with the text, or with the error.
+/// Builds a response whose body is the string or the error in `result`.
 pub fn respond(result: Result<String, impl Debug>) -> Response {
     streamed(stream_of(result.unwrap_or_else(|error| format!("{error:?}"))))
 }

@@ -1,5 +1,5 @@
-//! Work that only computes, which `cargo xtask bench` builds as a component and as a native program. Prints the median
-//! microseconds of one piece of work, and a digest of its result.
+//! CPU-bound workloads, which `cargo xtask bench` builds both as a component and as a native program. Prints the median
+//! time of one run in microseconds, and a digest of the result.
 
 #[expect(dead_code, reason = "only the scaling is measured")]
 #[path = "../../../examples/shop/images/src/thumbnail.rs"]
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use image::{ImageFormat, Rgb, RgbImage};
 
 const DURATION: Duration = Duration::from_millis(500);
-/// The shape of the classifier: rows of its table of embeddings, their length, and its classes.
+/// The classifier's dimensions: the number of embeddings, the length of each embedding, and the number of classes.
 const ROWS: usize = 1 << 14;
 const DIMENSIONS: usize = 64;
 const CLASSES: usize = 16;
@@ -80,8 +80,8 @@ fn text() -> String {
     (0..300).flat_map(|at| word(at).chain([' '])).collect()
 }
 
-/// A linear classifier over the summed embeddings of words and their trigrams, as fastText's is. Its weights are not
-/// trained: they don't change the work.
+/// A linear classifier over the summed embeddings of words and their trigrams, like fastText. The weights are not
+/// trained, because their values do not affect the running time.
 struct Model {
     embeddings: Vec<[f32; DIMENSIONS]>,
     classes: Vec<[f32; DIMENSIONS]>,

@@ -1,5 +1,5 @@
-//! A handler as apps have them, for `cargo xtask bench`: JSON in, a key-value read for each line, one call of the shop's
-//! `pricing`, JSON out. `GET /fill?product=&cents=` stores a price.
+//! A typical request handler, for `cargo xtask bench`. It parses JSON, reads one key for each line, calls the shop's
+//! `pricing` once, and returns JSON. `GET /fill?product=&cents=` stores a price.
 
 wit_bindgen::generate!({
     world: "weft:bench-quote/bench-quote",
@@ -58,7 +58,7 @@ impl Guest for Quote {
     }
 }
 
-/// The only bucket that `wasmtime serve` has is the one without a name.
+/// Opens the unnamed bucket, because `wasmtime serve` provides no other bucket.
 fn prices() -> Result<Bucket> {
     Ok(store::open("")?)
 }

@@ -74,7 +74,8 @@ impl Guest for Bench {
 
     fn sets(rows: Vec<u32>) -> u64 {
         let bucket = bucket();
-        // One value for all: formatting each would be a seventh of the time of concurrent invocations.
+        // All keys get the same value, because formatting each value would take a seventh of the time under
+        // concurrency.
         let (keys, value): (Vec<_>, _) = (rows.into_iter().map(key).collect(), value(0));
         let start = Instant::now();
         for key in &keys {

@@ -1,4 +1,4 @@
-//! Returns the body of a request, by the last release candidate of WASI 0.3.
+//! Echoes the request body, using the last release candidate of WASI 0.3.
 
 use wasip3::http::types::{ErrorCode, Fields, Request, Response};
 

@@ -1,8 +1,8 @@
 //! Reads the configuration over HTTP by each version of `wasi:config`: `GET /KEY` returns one line for each version,
 //! `GET /` all keys.
 //!
-//! Keys make a bad release of it: with `trap` each request traps, with `trap-percent` that share of them, and with
-//! `sleep-ms` each takes that long.
+//! Some keys simulate a bad release: `trap` makes every request trap, `trap-percent` makes that share of the requests
+//! trap, and `sleep-ms` delays each request.
 
 wit_bindgen::generate!({
     world: "weft:config-test/config",

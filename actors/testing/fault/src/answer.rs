@@ -29,8 +29,8 @@ pub fn then_work(target: &Target, response_out: ResponseOutparam) {
     println!("the work is done");
 }
 
-/// Writes `write` bytes after a head that announces `announce`; with `split=1` byte by byte, and with `ms` in pieces of
-/// the announced length, with such a pause after each.
+/// Announces a length of `announce` bytes, and then writes `write` bytes. With `split=1` it writes byte by byte. With
+/// `ms` it writes pieces of the announced length, and pauses that long after each piece.
 pub fn of_length(target: &Target, response_out: ResponseOutparam) {
     let announced = target.number("announce", 6);
     let pause = target.millis("ms", 0);
@@ -82,7 +82,7 @@ pub fn body_first(target: &Target, response_out: ResponseOutparam) {
     sleep(target.millis("ms", 0));
 }
 
-/// Returns how many bytes the first write to a new body may have, of a response and of a request.
+/// Returns how many bytes the first write to a new body may contain, for a response body and for a request body.
 pub fn first_writes() -> String {
     let (response, request) = (
         OutgoingResponse::new(Fields::new()),

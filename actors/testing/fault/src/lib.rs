@@ -1,6 +1,6 @@
 //! Misbehaves in the way that the path names. Tests use it to check the host's limits.
 //!
-//! `GET /` lists the paths. A fault that the host has to stop never ends by itself.
+//! `GET /` lists the paths. A fault that the host is expected to stop runs until the host stops it.
 
 mod answer;
 mod body;

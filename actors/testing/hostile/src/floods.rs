@@ -20,9 +20,9 @@ pub fn keep(of: &str) -> ! {
                 .body()
                 .expect("the body of a new request was not taken yet");
             let mut stream = body.write().expect("the stream of a new body was not taken yet");
-            // As much as the host buffers for one body.
+            // Write as many bytes as the host buffers for one body.
             let _ = std::io::Write::write(&mut stream, &[b'.'; 64 << 10]);
-            // The order in which they would have to be dropped.
+            // The fields are in the order in which they would have to be dropped.
             (stream, body, request)
         }),
         "big-fields" => without_end(|| {

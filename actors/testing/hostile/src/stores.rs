@@ -9,7 +9,7 @@ fn bucket() -> Result<Bucket, Error> {
     open("default")
 }
 
-/// Shortens the result, as an error may repeat its input.
+/// Shortens the result, because an error may repeat its input.
 fn told(result: Result<String, impl std::fmt::Debug>) -> String {
     let text = result.unwrap_or_else(|error| format!("error: {error:?}"));
     text.chars().take(200).chain(['\n']).collect()

@@ -95,7 +95,7 @@ fn list(bucket: &Bucket, target: &Target) -> Answer {
     Ok((200, lines.join("\n")))
 }
 
-/// The summand, which may be negative.
+/// The amount to increment by, which may be negative.
 fn by(target: &Target) -> i64 {
     target.text("by").and_then(|by| by.parse().ok()).unwrap_or(1)
 }

@@ -1,4 +1,5 @@
-//! Logs one line for each level by `wasi:logging`. It is separate from `fault`, as not every host has that interface.
+//! Logs one line per level with `wasi:logging`. It is separate from `fault`, because not every host provides that
+//! interface.
 
 wit_bindgen::generate!({
     world: "weft:logger/logger",

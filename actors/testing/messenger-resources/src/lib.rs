@@ -55,7 +55,7 @@ fn answer(target: &Target) -> Result<String, Error> {
 export!(Messenger);
 
 impl exports::wasmcloud::messaging::incoming_handler::Guest for Messenger {
-    /// Replies twice with what it got.
+    /// Replies twice with a description of the received message.
     fn handle(message: Message) -> Result<(), Error> {
         let seen = format!(
             "{:?} {} {:?} {:?}",

@@ -36,7 +36,7 @@ export!(Service);
 
 struct Service;
 
-/// The requests that this instance has got.
+/// The number of requests that this instance has received.
 static REQUESTS: AtomicU32 = AtomicU32::new(0);
 
 impl wasip3::exports::http::handler::Guest for Service {

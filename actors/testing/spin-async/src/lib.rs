@@ -114,7 +114,7 @@ async fn answer(name: &str, at: String, body: String) -> Result<String, Box<dyn 
     Ok(last)
 }
 
-/// Has the server return a value of each type, and lists those that come back changed.
+/// Sends a value of each type to the server and back, and lists the values that changed.
 fn differing_values(session: &postgres::Connection) -> Result<String, Box<dyn Error>> {
     use postgres::ParameterValue as V;
     use postgres::RangeBoundKind::{Exclusive, Inclusive};

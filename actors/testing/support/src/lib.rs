@@ -1,6 +1,6 @@
 //! Helpers that the test guests share: parsing a request's target, and sending responses at once or in chunks.
 //!
-//! `hello` does not use them, as an example actor should show all that it does.
+//! `hello` does not use these helpers, because an example actor should be self-contained.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -113,7 +113,7 @@ impl Body {
 
     pub fn finish(self, trailers: Option<Trailers>) {
         drop(self.stream);
-        // The host reports an error here, as it knows the client.
+        // The error is ignored, because the host already reports it and knows which client is affected.
         let _ = OutgoingBody::finish(self.body, trailers);
     }
 }

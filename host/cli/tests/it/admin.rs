@@ -399,7 +399,7 @@ fn refused_manifest_changes_nothing_and_the_error_names_the_line() {
     let file = shop.file();
     let index = || shop.json(&["get", "apps"])["index"].clone();
     let before = index();
-    // A fault that only the components reveal.
+    // An error that only the components reveal.
     let wrong = manifest().replace(
         "test:call/echo: { actor: back }",
         "test:other/echo: { actor: back }",
@@ -414,7 +414,7 @@ fn refused_manifest_changes_nothing_and_the_error_names_the_line() {
         error.contains(&format!("{file}:5:3: ")) && error.contains("5 |   front:") && error.contains("^^^"),
         "{error}"
     );
-    // A fault in the manifest's text.
+    // An error in the manifest's text.
     std::fs::write(&file, manifest().replace("actors:", "actor:")).unwrap();
     let error = shop.fails(3, &["deploy", &file]);
     assert!(error.contains("did you mean `actors`?"), "{error}");

@@ -145,7 +145,7 @@ async fn over_both(weft: &Weft, path: &str) -> [Option<String>; 2] {
     ]
 }
 
-/// Such bytes came too late to break the response, and were lost without a trace.
+/// Regression test: the extra bytes came too late to abort the response, and were dropped silently.
 #[tokio::test]
 async fn bytes_beyond_the_announced_length_are_logged_even_if_the_response_is_complete() {
     let weft = Weft::start(&[FAULT], &[]);
@@ -207,7 +207,7 @@ async fn finished_response_is_delivered_however_its_guest_ends() {
     weft.wait_for_log("after the answer").await;
 }
 
-/// If the guest ran out of time after it had finished its response, a client that read slowly got only a part of it.
+/// Regression test: a slow client got only part of a finished response if the guest timed out afterwards.
 #[tokio::test]
 async fn finished_response_reaches_a_slow_client_after_its_guest_timed_out() {
     let weft = Weft::start(&[FAULT], &["--stream-timeout", "300ms"]);
@@ -242,7 +242,7 @@ async fn an_unfinished_body_is_logged_and_breaks_off_if_it_was_dropped() {
             times(&weft, told) == count
         })
         .await;
-        // The client has all that was announced.
+        // The client has received all announced bytes.
         let texts = over_both(&weft, &format!("/unfinished?end={end}&length=1")).await;
         assert_eq!(texts, [whole.clone(), whole.clone()], "{end}");
     }

@@ -87,7 +87,7 @@ async fn components_are_described_alike_before_and_after_compiling() {
     }
 }
 
-/// The same description with all lists sorted: the order of exports has no meaning.
+/// Sorts all lists in a description, because the order of exports is not significant.
 fn sorted(description: Value) -> Value {
     match description {
         Value::Array(items) => {

@@ -1,4 +1,4 @@
-//! What components that were built for other hosts need: WASI 0.3, Spin's and wasmCloud's interfaces, files and sockets.
+//! Support for components built for other hosts: WASI 0.3, Spin's and wasmCloud's interfaces, files and sockets.
 
 mod commands;
 mod files;
@@ -25,7 +25,7 @@ fn manifest(name: &str, keys: &str, rest: &str) -> String {
     )
 }
 
-/// The same for the guest `service`, which is linked to itself and has further `links`.
+/// Like [`manifest`], for the guest `service`, which is linked to itself and has further `links`.
 fn service(keys: &str, links: &str) -> String {
     manifest(
         SERVICE,

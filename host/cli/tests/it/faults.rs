@@ -84,7 +84,7 @@ async fn guest_that_responds_after_its_timeout_is_ended() {
 #[tokio::test]
 async fn trap_before_the_response_head_is_sent_gives_500() {
     let weft = Weft::start(&[FAULT], &[]);
-    // The head of a guest that the machine interrupts before its trap is sent, and its response breaks off.
+    // If the guest is preempted before it traps, the head is sent and the response is cut off. Retry in that case.
     for _ in 0..100 {
         if let Some(reply) = weft.try_send("GET", "/trap-after-head", "").await {
             assert_eq!(reply.problem(), (500, "trap".to_owned()));

@@ -1,5 +1,5 @@
-//! Faults that are found before anything is served: invalid components, folders and settings. Each error names the
-//! fault and its remedy, and has its own exit code.
+//! Errors that are found before anything is served: invalid components, folders and settings. Each message names the
+//! problem and its remedy, and each kind of error has a distinct exit code.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -309,7 +309,7 @@ fn errors_are_json_with_output_json() {
 
 #[test]
 fn a_flag_overrides_the_variable_of_another_flag() {
-    // The commands fail before they connect, as the name of the lattice is invalid.
+    // The commands fail before they connect, because the lattice name is invalid.
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("nats://{}", server.local_addr().unwrap());
     let run = |env: &[&str], flags: &[&str]| {

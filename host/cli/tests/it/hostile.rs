@@ -95,7 +95,7 @@ routes:
         let (outcome, ()) = tokio::join!(attack, others);
         self.wait_for_released_resources().await;
         let logged = (weft.log().len() - log) as u64;
-        // One more second for the one that had begun, and one for the budget that was left from it.
+        // Allow two more seconds of log budget: the second in progress, and the budget that was left over at the start.
         let seconds = started.elapsed().as_secs() + 2;
         assert!(
             logged < seconds * LOG_BYTES_PER_S_MAX,

@@ -1,4 +1,4 @@
-//! `weft import`, with manifests in the shapes that wasmCloud's examples have.
+//! `weft import`, with manifests like wasmCloud's examples.
 
 use std::path::Path;
 

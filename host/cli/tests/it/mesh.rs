@@ -71,7 +71,7 @@ impl Lattice {
         Self::on(Nats::start(config), hosts, more, &[]).await
     }
 
-    /// The same on a given server, with environment variables for each host.
+    /// Like [`Lattice::of`], but on the given server and with environment variables for each host.
     async fn on(nats: Nats, hosts: usize, more: &[&str], env: &[(&str, &str)]) -> Self {
         let names: Vec<String> = (1..=hosts).map(|n| format!("h{n}")).collect();
         let hosts = names.iter().enumerate().map(|(at, name)| {
@@ -148,7 +148,7 @@ impl Lattice {
         self.settle_with(0).await;
     }
 
-    /// The same, with at most `conditions` on each host, which the test has caused.
+    /// Like [`Lattice::settle`], but allows up to `conditions` conditions on each host, which the test has caused.
     async fn settle_with(&self, conditions: u64) {
         let mut states = Vec::new();
         for _ in 0..600 {
@@ -319,7 +319,7 @@ async fn callees_host_denies_calls_from_apps_without_allow_from() {
     lattice.deploy(&calls()).await;
     let hosts = hosts_of(&lattice.hosts[0]).await;
     let address = hosts[0]["lattice"]["address"].as_str().unwrap();
-    // Calls as a host would that does not check what is allowed.
+    // Call like a host that skips the permission check.
     let settings = NatsSettings::new(vec![lattice.nats.url()], "stranger", Role::Calls);
     let transport = NatsTransport::connect(&settings).await.unwrap();
     let subjects = Subjects::new("default").unwrap();
@@ -422,8 +422,8 @@ routes:
     assert_eq!(denied.kind, FailureKind::Denied);
     assert!(!denied.may_have_started);
     assert!(denied.to_string().contains("add `default/other`"), "{denied}");
-    // Hosts of the previous version send their own name as the caller. They are allowed, as they check the link before
-    // they call.
+    // Hosts of the previous version send their own name as the caller. They are allowed, because they check the link
+    // before they call.
     for caller in ["default/store/kv", "default/friend/kv", "h9"] {
         assert_eq!(
             exists(caller).await.unwrap(),
@@ -608,7 +608,7 @@ async fn host_without_a_name_generates_one_and_keeps_it() {
     assert_eq!(name(&again).await, first);
 }
 
-/// Waits until the conditions of a host have all of `texts`, or none of them if `is_told` is false.
+/// Waits until the conditions of a host contain all of `texts`, or none of them if `is_told` is false.
 async fn conditions(host: &Weft, texts: &[&str], is_told: bool) {
     let mut told = String::new();
     for _ in 0..300 {

@@ -1,4 +1,4 @@
-//! What operators and scripts rely on: signals, probes, logs, metrics, traces and the remaining commands.
+//! Behaviour that operators and scripts rely on: signals, probes, logs, metrics, traces and the remaining commands.
 
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::PermissionsExt as _;

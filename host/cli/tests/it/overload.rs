@@ -1,7 +1,7 @@
 //! More calls than an actor, an app or the pool has slots for, and callers that disconnect.
 //!
-//! These tests check which calls are served, which are refused, and that all slots are free at the end. How fast that
-//! is, `cargo xtask soak` measures.
+//! These tests check which calls are served, which are rejected, and that all slots are free at the end.
+//! `cargo xtask soak` measures the latencies.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ fn component(name: &str) -> String {
     guest(name).display().to_string()
 }
 
-/// What the host reports about an actor or an app.
+/// Returns the host's report on an actor or an app.
 fn told(weft: &Weft, of: &str, name: &str) -> Value {
     let path = weft.data.path().join("admin.sock");
     let all: Value = serde_json::from_str(&over_unix(&path, &format!("/v1/{of}?name={name}"))).unwrap();

@@ -1,4 +1,4 @@
-//! Restored instances: nothing of one invocation is seen by the next, whatever a guest tries. Needs Linux 6.7.
+//! Restored instances: an invocation sees nothing of the previous invocation, whatever a guest tries. Needs Linux 6.7.
 
 use std::time::Duration;
 
@@ -8,14 +8,15 @@ use crate::support::{AppFile, Weft, assert_has, get, guest, weft};
 /// Calls of `visit` in one attack.
 const VISITS: u64 = 24;
 
-/// A guest that leaves something for its next invocation.
+/// A guest that tries to leave state behind for its next invocation.
 struct Attack {
     name: &'static str,
-    /// More fields of its module.
+    /// Additional fields of the guest's core module.
     fields: &'static str,
-    /// Sets `$seen` to what it finds, and then leaves something that depends on `$mark`, the number of the call.
+    /// Code that stores the state that it finds in `$seen`, and then leaves state that depends on `$mark`, the call
+    /// number.
     visit: &'static str,
-    /// Why some of its instances are not restored.
+    /// The reason for which some of the guest's instances are discarded instead of restored.
     discarded: Option<&'static str>,
 }
 
@@ -38,21 +39,22 @@ impl Attack {
 }
 
 const ATTACKS: [Attack; 16] = [
-    // Every other page, of zeros and of data, is more ranges than one scan returns.
+    // Dirties every second page, both zero pages and data pages, which yields more ranges than one scan returns.
     attack(
         "memory",
         r#"(data (i32.const 70000) "first") (data (i32.const 200000) "second")"#,
         "(local.set $seen (call $hash (i32.const 0) (i32.const 8)))
          (call $scribble (i32.mul (local.get $mark) (i32.const 4104)) (i32.const 8) (i32.const 8192))",
     ),
-    // The same page often enough that it is restored without a scan, and then another one.
+    // Dirties one page often enough that it is restored without a scan, and then dirties another page.
     attack(
         "late-page",
         "",
         "(local.set $seen (call $hash (i32.const 0) (i32.const 1)))
          (i32.store (i32.shl (i32.div_u (local.get $mark) (i32.const 6)) (i32.const 12)) (local.get $mark))",
     ),
-    // The same between two stretches that are longer than a tick, at which a guest may change its thread.
+    // Like `late-page`, but computes for longer than an epoch tick before and after the write, so the guest may change
+    // threads.
     attack(
         "other-thread",
         "(func $spin (local $turns i32)
@@ -97,7 +99,7 @@ const ATTACKS: [Attack; 16] = [
          (global.set $c (i32x4.splat (local.get $mark))) (global.set $d (ref.func $hash))",
     ),
     attack("other-module", "", "(local.set $seen (call $count))"),
-    // The first 32 handles go back as they came, so only a look at all of them finds the change.
+    // The first 32 handles are returned in their original order, so only checking all handles finds the change.
     attack(
         "free-list",
         "",
@@ -143,7 +145,7 @@ const ATTACKS: [Attack; 16] = [
         "(local.set $seen (i64.extend_i32_u (table.grow (ref.null func) (i32.const 1))))",
     )
     .discarded("component"),
-    // A dropped segment is seen by a trap.
+    // If a segment stayed dropped, the next invocation would trap.
     attack(
         "data-segment",
         r#"(data $passive "x")"#,
@@ -162,7 +164,7 @@ fn named(name: &str) -> &'static Attack {
     ATTACKS.iter().find(|attack| attack.name == name).unwrap()
 }
 
-/// Those that need an event loop.
+/// The attacks that need an event loop.
 const ASYNC_ATTACKS: [Attack; 2] = [
     attack(
         "waitable-set",
@@ -178,7 +180,8 @@ const ASYNC_ATTACKS: [Attack; 2] = [
     ),
 ];
 
-/// A component with 8 pages whose `repeat` calls its own `visit`, and returns how many calls saw something else than the first.
+/// A component with 8 pages. Its `repeat` calls its own `visit`, and counts the calls whose result differs from the
+/// first.
 fn component(attack: &Attack, is_async: bool) -> Vec<u8> {
     let Attack { fields, visit, .. } = attack;
     let [built_ins, imports] = match is_async {
@@ -260,7 +263,8 @@ fn component(attack: &Attack, is_async: bool) -> Vec<u8> {
     wat::parse_str(text).unwrap()
 }
 
-/// A host with two actors for each attack: one of its name with `limits`, and one whose instances are reused.
+/// Starts a host with two actors per attack. One is named after the attack and has `limits`. The other reuses
+/// instances.
 fn serve(attacks: &[&Attack], is_async: bool, limits: &str, args: &[&str]) -> Weft {
     let app = AppFile::new("");
     let mut manifest = "apiVersion: weft/v1\nname: app\nactors:\n".to_owned();
@@ -370,7 +374,7 @@ async fn handles_that_earlier_invocations_left_do_not_move_the_limit() {
             "(global $extra i32 (i32.const 0))",
             "(global $extra i32 (i32.const 1))",
         ),
-        // The thread of a call has a handle.
+        // In an asynchronous call, the call's thread occupies one handle.
         (
             true,
             "(global $extra i32 (i32.const -1))",

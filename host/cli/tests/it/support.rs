@@ -239,7 +239,7 @@ impl Weft {
         }
     }
 
-    /// What the host has logged so far.
+    /// The host's log so far.
     pub(crate) fn log(&self) -> String {
         self.stderr.lock().clone()
     }
@@ -446,7 +446,7 @@ pub(crate) fn assert_all_ok(replies: &[Reply]) {
     );
 }
 
-/// Asserts that a text has a part.
+/// Asserts that `text` contains `part`.
 #[track_caller]
 pub(crate) fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "`{part}` is not in: {text}");

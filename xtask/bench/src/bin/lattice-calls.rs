@@ -1,10 +1,10 @@
 //! Compares calls over NATS with request and reply of plain async-nats on the same server.
 //!
-//! `lattice-calls nats://127.0.0.1:4222 LATTICE ADDRESS HOST-PID` starts itself again as a callee process, which echoes in
-//! native code, by plain async-nats and by Weft's transport. It measures both, and the actor `default/far/callee` on
-//! the host ADDRESS, in turn: one call at a time, and 256 at once (32 with 64 KiB). It prints one line for each length
-//! and way: p50 and p99 in us, calls per second, the callee's processor time for each, and the medians over all rounds of
-//! the ratios to plain calls.
+//! `lattice-calls nats://127.0.0.1:4222 LATTICE ADDRESS HOST-PID` starts a copy of itself as the callee, which echoes
+//! in native code over both plain async-nats and Weft's transport. It measures these two paths and the actor
+//! `default/far/callee` on the host ADDRESS in turn, with one call at a time and with 256 concurrent calls (32 for 64
+//! KiB). It prints one line for each payload length and path: p50 and p99 in us, calls per second, the callee's
+//! processor time per call, and the median ratios to plain calls over all rounds.
 
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use weft_lattice::subject::{Address, Subjects};
 use weft_lattice::transport::Transport;
 use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
 
-// The same allocator as in a host.
+// Use the same allocator as a host.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -82,7 +82,7 @@ async fn join(url: &str, host: &str) -> anyhow::Result<NatsTransport> {
 #[derive(Clone)]
 enum Way {
     Bare(async_nats::Client),
-    /// To a callee in native code, or to an actor, for which values are encoded.
+    /// Weft's transport, to a callee in native code or to an actor. Values are encoded only for the actor.
     Weft(Client, Arc<Targets>, Callee),
 }
 
@@ -116,7 +116,7 @@ impl Way {
                     deadline: tokio::time::Instant::now() + Duration::from_secs(10),
                     hops: 0,
                     trace: None,
-                    // A caller of the same app, as another app would need permission.
+                    // The caller belongs to the callee's app, because another app would need permission.
                     caller: "default/far/caller".to_owned(),
                     idempotent: false,
                     revision: None,
@@ -173,7 +173,7 @@ impl Way {
 fn cpu_us(process: u32) -> anyhow::Result<f64> {
     let mut nanos = 0.0;
     for thread in std::fs::read_dir(format!("/proc/{process}/task"))? {
-        // It may have ended since.
+        // The thread may have exited since it was listed.
         let text = std::fs::read_to_string(thread?.path().join("schedstat")).unwrap_or_default();
         nanos += text.split_whitespace().next().map_or(Ok(0.0), str::parse)?;
     }

@@ -1,4 +1,4 @@
-//! A yardstick for `cargo xtask bench`: a plain hyper server with the same response as the actor `hello`.
+//! A baseline for `cargo xtask bench`: a plain hyper server with the same response as the actor `hello`.
 
 use std::convert::Infallible;
 

@@ -1,7 +1,7 @@
 //! The shop's products, in a key-value store.
 //!
-//! Each response names the provider that it came from and its revision, which the platform adds to the configuration.
-//! This shows when the catalog's link changes from one store to another.
+//! Each response names the provider that it came from and the provider's revision, which Weft adds to the actor's
+//! configuration. You can therefore see when the catalog's link changes from one store to another.
 
 wit_bindgen::generate!({
     world: "shop:catalog/catalog",
@@ -26,11 +26,11 @@ struct Catalog;
 
 export!(Catalog);
 
-/// The name that opens the bucket of the actor's link.
+/// The bucket to open in the linked store.
 const BUCKET: &str = "default";
-/// The configuration key under which the platform names the provider.
+/// The configuration key under which Weft reports the linked provider.
 const SOURCE_KEY: &str = "weft.link.wasi:keyvalue";
-/// As many as one page can show, as the list is built in memory.
+/// The most products that are listed. The limit is needed because the list is built in memory.
 const PRODUCTS_LEN_MAX: usize = 500;
 
 impl Guest for Catalog {
@@ -74,7 +74,8 @@ fn bucket() -> Result<Bucket, Error> {
     store::open(BUCKET).map_err(failed)
 }
 
-/// The ids in their order, without duplicates: a store may return a key twice while others are added.
+/// Returns the sorted product ids. Duplicates are removed, because a store may list a key twice during concurrent
+/// writes.
 fn ids(bucket: &Bucket) -> Result<Vec<String>, Error> {
     let mut ids = Vec::new();
     let mut cursor = None;

@@ -1,4 +1,4 @@
-//! How products are stored, and which ones are valid.
+//! The stored format of products, and their validation.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use crate::exports::shop::api::catalog::{Error, Product};
 const ID_LEN_MAX: usize = 40;
 const NAME_LEN_MAX: usize = 80;
 const DESCRIPTION_LEN_MAX: usize = 1_000;
-/// 100,000.00. A higher price is taken for a typing error.
+/// The highest price, 100,000.00. A higher price is assumed to be a typo.
 const PRICE_CENTS_MAX: u32 = 10_000_000;
 
 /// A product as stored under its id, in JSON. Unknown fields, which a later version may add, are ignored.

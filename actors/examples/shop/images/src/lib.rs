@@ -16,11 +16,11 @@ struct Images;
 
 export!(Images);
 
-/// The name that opens the bucket of the actor's link.
+/// The bucket to open in the linked store.
 const BUCKET: &str = "default";
-/// A card on the page is at most 320 CSS pixels wide, on a screen with two device pixels for each.
+/// The longest edge of a stored picture: a card on the page is 320 CSS pixels wide at most, doubled for dense screens.
 const KEPT_EDGE_MAX: u32 = 640;
-/// 128 bits, so that two pictures never get the same id by chance.
+/// Ids are 128 bits long, so that two pictures never get the same id by chance.
 const ID_BYTES_LEN: usize = 16;
 
 impl Guest for Images {

@@ -1,20 +1,20 @@
-//! Scales pictures. This module must not know where they come from or where they are stored.
+//! Scales pictures. This module is independent of where they come from and where they are stored.
 
 use std::io::Cursor;
 
 use image::codecs::jpeg::JpegEncoder;
 use image::{DynamicImage, ImageFormat, ImageReader, Limits};
 
-/// Wider and higher than the pictures of any camera.
+/// The largest accepted width or height in pixels, which is enough for ordinary photos.
 const EDGE_MAX: u32 = 8_000;
-/// 40 megapixels of three bytes: half of an instance's default memory, which must also hold the uploaded bytes and the
-/// scaled picture.
+/// The size limit of a decoded picture: 40 megapixels of three bytes each. That is half of an instance's default
+/// memory, which must also hold the uploaded bytes and the scaled picture.
 const DECODED_BYTES_MAX: u64 = 120 << 20;
 /// Higher qualities make the file larger without a visible difference.
 const JPEG_QUALITY: u8 = 82;
 
-/// Scales `bytes` so that neither edge exceeds `max_edge` pixels. The error is a text for the person who sent the
-/// picture.
+/// Scales the picture in `bytes` so that neither edge exceeds `max_edge` pixels. The error is a message for the person
+/// who sent the picture.
 pub(crate) fn of(bytes: &[u8], max_edge: u32) -> Result<Vec<u8>, String> {
     if max_edge == 0 {
         return Err("a thumbnail has at least one pixel".to_owned());
@@ -42,7 +42,7 @@ pub(crate) fn of(bytes: &[u8], max_edge: u32) -> Result<Vec<u8>, String> {
     encoded(scaled, format).map_err(|error| format!("the picture can't be written: {error}"))
 }
 
-/// The media type of what [`of`] returned.
+/// The media type of a thumbnail that [`of`] returned.
 pub(crate) fn media_type(bytes: &[u8]) -> &'static str {
     match image::guess_format(bytes) {
         Ok(ImageFormat::Jpeg) => "image/jpeg",
@@ -53,7 +53,7 @@ pub(crate) fn media_type(bytes: &[u8]) -> &'static str {
 fn encoded(picture: DynamicImage, format: ImageFormat) -> image::ImageResult<Vec<u8>> {
     let mut bytes = Vec::new();
     if format == ImageFormat::Jpeg {
-        // JPEG supports neither transparency nor 16 bits.
+        // JPEG supports neither transparency nor 16-bit channels.
         picture
             .to_rgb8()
             .write_with_encoder(JpegEncoder::new_with_quality(&mut bytes, JPEG_QUALITY))?;

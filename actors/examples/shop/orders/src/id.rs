@@ -1,9 +1,9 @@
-//! Ids of orders, short enough to be read out on the telephone.
+//! Order ids that are short enough to read out over the phone.
 
-/// Crockford's alphabet: without I, L, O and U, which are easily confused with others.
+/// Crockford's Base32 alphabet, which omits I, L, O and U to avoid confusion.
 const LETTERS: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
-/// 60 bits: among a thousand million orders, one shop in two or three gets a duplicate. It is refused, as ids are a
-/// primary key.
+/// Twelve letters encode 60 bits. Among a billion orders, the chance of a duplicate id is about one in three. The
+/// database rejects a duplicate, because the id is the primary key.
 const LEN: usize = 12;
 const GROUP_LEN: usize = 4;
 

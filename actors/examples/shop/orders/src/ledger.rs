@@ -5,7 +5,7 @@ use crate::shop::api::pricing::PricedLine;
 use crate::weft::sql::database::{self, Transaction};
 use crate::weft::sql::types::{Error as SqlError, ResultSet, Value};
 
-/// Each statement may be run repeatedly.
+/// The statements that create the schema. Each statement is idempotent.
 const TABLES: [&str; 4] = [
     "CREATE TABLE IF NOT EXISTS orders (
         id TEXT PRIMARY KEY,
@@ -34,7 +34,7 @@ pub(crate) fn place(receipt: &Receipt) -> Result<(), Error> {
 }
 
 pub(crate) fn get(id: &str) -> Result<Option<Receipt>, Error> {
-    // One transaction, so that the order and its lines have the same state.
+    // Both queries run in one transaction, so that the order and its lines are consistent.
     let (order, lines) = with_tables(|| {
         let transaction = database::begin()?;
         let order = transaction.query(
@@ -97,7 +97,7 @@ pub(crate) fn recent(limit: u32) -> Result<Vec<Summary>, Error> {
 pub(crate) fn sales() -> Result<Vec<Sold>, Error> {
     let rows = with_tables(|| {
         database::query(
-            // The cast is needed because Postgres sums up to NUMERIC.
+            // The cast is needed because `SUM` returns NUMERIC in Postgres.
             "SELECT sold.product, sold.quantity, CAST(COALESCE(SUM(order_lines.quantity), 0) AS BIGINT) \
              FROM sold LEFT JOIN order_lines ON order_lines.product = sold.product \
              GROUP BY sold.product, sold.quantity ORDER BY sold.product",
@@ -114,7 +114,7 @@ pub(crate) fn sales() -> Result<Vec<Sold>, Error> {
     fields(rows).map(sold).collect()
 }
 
-/// The first statement is a write, so that the transaction gets SQLite's writer before it reads anything.
+/// Stores an order. The first statement is a write, so that the transaction takes SQLite's write lock before it reads.
 fn write(receipt: &Receipt) -> Result<(), SqlError> {
     let Receipt {
         id,
@@ -151,7 +151,7 @@ fn write(receipt: &Receipt) -> Result<(), SqlError> {
             ],
         )?;
     }
-    // Sorted, as two transactions that lock rows in different orders can block each other for ever.
+    // The lines are sorted, because two transactions that lock rows in different orders can deadlock.
     let mut lines: Vec<_> = offer.lines.iter().collect();
     lines.sort_by(|one, other| one.product.cmp(&other.product));
     for line in lines {
@@ -219,7 +219,7 @@ fn text(text: &str) -> Value {
     Value::Text(text.to_owned())
 }
 
-/// A number too large for the column becomes its maximum, which no order reaches.
+/// Converts a number to a SQL integer, saturating at `i64::MAX`. No real order reaches that value.
 fn integer(number: u64) -> Value {
     Value::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }

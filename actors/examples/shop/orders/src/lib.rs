@@ -22,7 +22,7 @@ struct Orders;
 export!(Orders);
 
 const CUSTOMER_LEN_MAX: usize = 80;
-/// Limits the duration of the transaction that writes an order, as it holds SQLite's single writer.
+/// The most lines in one order. This keeps the order's transaction short, because it holds SQLite's only write lock.
 const LINES_LEN_MAX: usize = 50;
 const RECENT_LEN_MAX: u32 = 100;
 

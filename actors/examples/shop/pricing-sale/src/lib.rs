@@ -47,12 +47,12 @@ fn priced(line: Line) -> PricedLine {
     }
 }
 
-/// The product of two 32-bit numbers fits into 64 bits.
+/// The price of a line before the discount. Multiplying two 32-bit numbers cannot overflow 64 bits.
 fn full_cents(line: &Line) -> u64 {
     u64::from(line.unit_price_cents) * u64::from(line.quantity)
 }
 
-/// Rounded to the nearest cent. A fifth of a whole number of cents is never exactly half a cent.
+/// Subtracts 20 % and rounds to the nearest cent. No tie can occur, because a fifth of an integer never ends in .5.
 fn less_a_fifth(cents: u64) -> u64 {
     cents - (cents + 2) / 5
 }

@@ -1,6 +1,6 @@
 //! The shop's normal pricing rule: the price of a product falls with the quantity.
 //!
-//! It depends only on its arguments. `pricing-sale` is another rule behind the same interface.
+//! The result depends only on the arguments. `pricing-sale` implements the same interface with another rule.
 
 wit_bindgen::generate!({
     world: "shop:pricing/pricing",
@@ -55,13 +55,13 @@ fn priced(line: Line) -> PricedLine {
     }
 }
 
-/// The product of two 32-bit numbers fits into 64 bits.
+/// The price of a line before the discount. Multiplying two 32-bit numbers cannot overflow 64 bits.
 fn full_cents(line: &Line) -> u64 {
     u64::from(line.unit_price_cents) * u64::from(line.quantity)
 }
 
-/// `cents` reduced by `percent` per cent, rounded half up. The calculation uses wider numbers, as `cents` times a
-/// hundred may not fit.
+/// Reduces `cents` by `percent` percent, rounding half up. The calculation uses `u128`, because `cents * 100` may
+/// overflow `u64`.
 fn less(cents: u64, percent: u8) -> u64 {
     let left = u128::from(100_u8.saturating_sub(percent));
     u64::try_from((u128::from(cents) * left + 50) / 100).unwrap_or(u64::MAX)

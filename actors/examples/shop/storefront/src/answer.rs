@@ -12,7 +12,7 @@ pub(crate) struct Answer {
     pub(crate) body: Vec<u8>,
 }
 
-/// Why a request failed, as text for its sender.
+/// A problem document, which tells the client why its request failed.
 #[derive(Debug, PartialEq, Serialize)]
 pub(crate) struct Problem {
     title: &'static str,
@@ -23,12 +23,13 @@ pub(crate) struct Problem {
     pub(crate) allow: Option<&'static str>,
 }
 
-/// Allows nothing from other sites: everything on the page is in the page or comes from the shop.
+/// The page's Content Security Policy. It blocks other sites, because every resource is inline or comes from the shop.
 const PAGE_POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
                            img-src 'self' data:; connect-src 'self'; base-uri 'none'; form-action 'self'; \
                            frame-ancestors 'none'";
 
-/// A picture's id depends on its content, so the content at a URL never changes.
+/// The `cache-control` header of pictures. A picture's id is derived from its content, so a URL's content never
+/// changes.
 const FOR_EVER: &str = "public, max-age=31536000, immutable";
 
 impl Answer {

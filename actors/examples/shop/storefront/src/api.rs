@@ -97,7 +97,7 @@ fn no_product(id: &str) -> Problem {
     Problem::not_found(format!("there is no product {id}"))
 }
 
-/// A receipt as customers see it, with the offer's fields beside its own.
+/// A receipt as customers see it, with the offer's fields flattened into it.
 #[derive(Serialize)]
 struct Written<'a> {
     id: &'a str,

@@ -1,4 +1,4 @@
-//! Reads request bodies and sends responses. This module must not know their meaning.
+//! Reads request bodies and sends responses, without interpreting their content.
 
 use std::io::{Read as _, Write as _};
 
@@ -6,7 +6,7 @@ use wasip2::http::types::{Fields, IncomingRequest, OutgoingBody, OutgoingRespons
 
 use crate::answer::{Answer, Problem};
 
-/// Reads the whole body. Fails if it is longer than `len_max` or broke off.
+/// Reads the whole body. Fails if the body is longer than `len_max` or incomplete.
 pub(crate) fn body(request: &IncomingRequest, len_max: usize) -> Result<Vec<u8>, Problem> {
     let body = request.consume().expect("the body of a request is taken once");
     let stream = body.stream().expect("the stream of a body is taken once");

@@ -1,4 +1,4 @@
-//! The JSON that customers and shopkeepers send. Unknown fields are refused, as they are probably typing errors.
+//! The JSON that customers and shopkeepers send. Unknown fields are rejected, because they are probably typos.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

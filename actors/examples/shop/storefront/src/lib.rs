@@ -28,9 +28,9 @@ struct Storefront;
 
 const PAGE: &str = include_str!("page.html");
 
-/// An order of fifty lines is 5 KB.
+/// The size limit of a JSON body. The largest order, with fifty lines, is about 5 KB.
 const JSON_LEN_MAX: usize = 64 * 1024;
-/// Enough for a camera's picture, and low enough that it fits into an instance's memory twice.
+/// The size limit of an upload. It is enough for a photo, and two copies fit into an instance's memory.
 const PICTURE_LEN_MAX: usize = 16 * 1024 * 1024;
 
 impl Guest for Storefront {

@@ -77,7 +77,7 @@ const DEMOS: [Demo; 8] = [
     ),
 ];
 
-/// Adds missing demo products. Existing ones stay unchanged, as their price may have been changed.
+/// Adds the missing demo products. Existing products are left alone, because their price may have been edited.
 pub(crate) fn run() -> Result<Answer, Problem> {
     let mut added = Vec::new();
     let mut source = String::new();

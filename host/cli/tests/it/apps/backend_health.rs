@@ -67,7 +67,7 @@ async fn store_with_an_unreachable_server_has_a_condition_until_it_recovers() {
     assert_eq!(metric(&weft, "weft_provider_up", VALUES).await, "1");
     assert_eq!(first(&weft, "apps").await["conditions"], 0);
 
-    // The health check alone notices the failure, as no call is made.
+    // Only the health check can notice the failure, because no call is made.
     server.kill();
     let provider = wait_for_state(&weft, "down").await;
     assert_ne!(provider["reason"], Value::Null);

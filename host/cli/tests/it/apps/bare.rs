@@ -111,7 +111,7 @@ async fn component_is_deployed_beside_an_app_and_deleted_by_its_file_name() {
     assert_eq!(again(data).get("/hello").await.status, 404);
 }
 
-/// What `weft` prints for this data folder.
+/// Runs `weft` on this data folder, and returns its output.
 fn weft_at(folder: &str, args: &[&str]) -> String {
     let output = weft(&[args, &["--data", folder]].concat());
     assert!(output.status.success(), "{output:?}");

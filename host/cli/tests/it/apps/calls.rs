@@ -113,7 +113,7 @@ async fn disconnecting_client_ends_the_whole_call_chain() {
 #[tokio::test]
 async fn call_chain_is_limited_to_32_calls() {
     let weft = Weft::app(&calls("", ""), &[]);
-    // The first call is that of `caller`, and `n` nested ones follow.
+    // The chain consists of the call from `caller` and `n` further nested calls.
     for n in [0, 1, 31] {
         assert_eq!(weft.get(&format!("/deep?n={n}")).await.text(), format!("{n}\n"));
     }

@@ -48,7 +48,7 @@ impl Server {
     }
 }
 
-/// An app with an actor that has no link to HTTP, and one actor for each text in `allowed`, at `/0`, `/1` and so on.
+/// An app with an actor that has no HTTP link, and one actor for each entry of `allowed`, at `/0`, `/1` and so on.
 fn app(allowed: &[String]) -> AppFile {
     let fetch = component(FETCH);
     let mut actors = format!("  none:\n    component: {fetch}\n");

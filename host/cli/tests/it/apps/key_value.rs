@@ -172,7 +172,7 @@ async fn app_deleted_and_redeployed_under_load_finds_its_data() {
     .await;
 }
 
-/// An app whose `own` has keys of its own on a provider, and whose `shared` uses the keys that all apps share on it.
+/// An app whose actor `own` has private keys on a provider, and whose actor `shared` uses keys that all apps share.
 fn tenant(name: &str, provider: &str, providers: &str) -> AppFile {
     let kv = component(KV);
     AppFile::new(&format!(
@@ -230,7 +230,7 @@ async fn providers_of_two_apps_on_one_redis_keep_their_keys_apart() {
         assert_eq!(weft.get(path).await.status, 404, "{path}");
     }
     assert_eq!(weft.get("/two/own/list?bucket=b").await.text(), "");
-    // The same names of buckets and keys are separate values for each app.
+    // The same bucket and key names refer to separate values in each app.
     assert_eq!(weft.send("PUT", "/two/own/b/k", "two").await.status, 200);
     assert_eq!(weft.get("/one/own/b/k").await.text(), "one");
     assert!(weft.send("DELETE", "/two/own/b/k", "").await.status < 300);

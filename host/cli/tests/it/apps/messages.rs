@@ -82,7 +82,7 @@ async fn messages_over_nats_reach_subscribers_on_another_host_also_after_a_serve
             [reader, post(&[], &[])].map(|text| AppFile::new(&text.replace("backend: lattice", &on_server)));
         let (reader, sender) = (Weft::app(&reader, &[]), Weft::app(&sender, &[]));
         for round in ["first", "second"] {
-            // Hosts connect and reconnect to the server by themselves.
+            // Hosts connect and reconnect to the server automatically.
             let answered = async {
                 while request(&sender, "orders.get", "hello").await != (200, "HELLO".to_owned()) {
                     tokio::time::sleep(std::time::Duration::from_millis(50)).await;

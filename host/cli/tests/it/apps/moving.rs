@@ -135,7 +135,7 @@ async fn deploy_migrates_data_under_load_without_failed_calls_or_lost_keys() {
     drop(server);
     is_filled(&weft, 3_000).await;
     acknowledged.is_there(&weft, 0).await;
-    // Deploying the same file again changes nothing, and the data is there after a restart.
+    // Deploying the same file again changes nothing, and the data survives a restart.
     let again_deployed = weft.cli(&["deploy", &path(&redb)]).await;
     assert!(again_deployed.contains("nothing to change"), "{again_deployed}");
     let weft = again(weft.kill());
@@ -251,8 +251,8 @@ async fn a_migration_waits_while_its_server_is_down_and_can_be_cancelled() {
             provider(&weft)["move"]["waiting"].is_string()
         })
         .await;
-        // Calls succeed meanwhile, and a plain deploy of the new manifest is refused, as it would separate the app from
-        // its data.
+        // Calls succeed meanwhile. A plain deploy of the new manifest is rejected, because it would separate the app
+        // from its data.
         assert!(acknowledged.write(&weft, 0, 0).await);
         let refused = weft.try_cli(&["deploy", &file]).await;
         let why = String::from_utf8(refused.stderr).unwrap();

@@ -133,7 +133,7 @@ routes:
         assert_eq!(status, 500, "{method} {path}: {told}");
         assert!(told.contains("overloaded"), "{told}");
     }
-    // Operations that add no bytes still succeed, and so do those of a namespace without a quota.
+    // Operations that add no bytes still succeed, and a namespace without a quota is not affected.
     let moved = send(
         "POST",
         "/press/move?container=c&name=large&to-container=c&to=moved",

@@ -39,7 +39,7 @@ async fn a_plan_shows_the_difference_and_only_that_is_deployed() {
     assert!(planned.contains("+      timeout: 7s"), "{planned}");
     assert!(planned.contains("~ actor front (limits)"), "{planned}");
     let index = planned.split("--expect ").nth(1).unwrap().trim().to_owned();
-    // Somebody else is faster.
+    // Another deploy happens between the plan and its deploy.
     let other = AppFile::new(&manifest(HELLO, "    limits: { timeout: 9s }\n"));
     host.cli(&["deploy", &other.path().display().to_string()]).await;
     let late = host.try_cli(&["deploy", &path, "--expect", &index]).await;
@@ -114,7 +114,7 @@ async fn an_app_goes_back_to_earlier_revisions_with_their_components() {
     assert_eq!(host.get("/").await.text(), hello.text());
     let history = host.cli(&["history", "shop"]).await;
     assert!(history.contains("rollback to revision 1"), "{history}");
-    // The file of that revision is what is deployed.
+    // The manifest of that revision matches the deployed state.
     let again = AppFile::new(&(manifest(HELLO, "") + secret));
     let plan = host.cli(&["plan", &again.path().display().to_string()]).await;
     assert_eq!(plan.trim(), "no changes");
@@ -129,7 +129,7 @@ async fn an_app_goes_back_to_earlier_revisions_with_their_components() {
         told(&unknown)
     );
 
-    // More than are retained.
+    // Deploy more revisions than are retained.
     for seconds in 1..=12 {
         app.write(&manifest(
             ECHO,
@@ -140,7 +140,7 @@ async fn an_app_goes_back_to_earlier_revisions_with_their_components() {
     let history = host.cli(&["history", "shop"]).await;
     assert_eq!(history.lines().count(), 1 + 1 + 10, "{history}");
 
-    // An app of the same name that comes later has none of them.
+    // A new app with the same name does not inherit the old revisions.
     host.cli(&["delete", "app", "shop"]).await;
     host.cli(&["deploy", &path]).await;
     let none = host.try_cli(&["rollback", "shop"]).await;

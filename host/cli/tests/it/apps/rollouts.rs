@@ -1,4 +1,4 @@
-//! Probes and rollouts on one host. A step that must not end by itself takes an hour.
+//! Probes and rollouts on one host. A step that must not end during the test is set to last an hour.
 
 use std::collections::BTreeSet;
 use std::slice::from_ref;
@@ -70,7 +70,7 @@ async fn a_release_over_a_bound_is_undone_and_its_number_is_not_used_again() {
         "config: { sleep-ms: 60 }",
         "rollout: { steps: [50%], each: 1h, maxP99: 50ms }",
     );
-    // The same file is tried again.
+    // `traps` is listed twice, to check that a manifest that failed can be deployed again.
     for (app, bound) in [
         (&traps, "maxErrors (1%)"),
         (&traps, "maxErrors (1%)"),

@@ -184,7 +184,7 @@ async fn the_catalog_moves_between_stores_under_load_and_no_request_fails() {
     }
 }
 
-/// Whether the prices in a response are those of the pricing rule that it names, with none from another rule.
+/// Whether all prices in a response follow the pricing rule that the response names.
 fn agrees(answer: &Value) -> bool {
     let of_lines = |key: &str| -> Vec<_> {
         let lines = answer["lines"].as_array().unwrap().iter();

@@ -49,7 +49,7 @@ async fn delete(weft: &Weft, key: &str) {
     assert_eq!(reply.status, 200, "{}", reply.text());
 }
 
-/// What the reader has recorded of its notifications; empty for nothing.
+/// Returns the reader's record `what` of its notifications, or an empty string if there is no such record.
 async fn told(weft: &Weft, what: &str) -> String {
     let reply = weft.get(&format!("/told/{what}")).await;
     match reply.status {

@@ -1,4 +1,4 @@
-//! Handlers and callees of WASI 0.3, each invocation in an instance of its own.
+//! WASI 0.3 handlers and callees, with a separate instance for each invocation.
 
 use bytes::Bytes;
 use http_body::Frame;

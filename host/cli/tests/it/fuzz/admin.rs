@@ -88,7 +88,7 @@ fn damaged_request_heads_of_the_admin_api_are_refused_or_answered() {
     });
 }
 
-/// Sends each route each member of its body with a value of every wrong type.
+/// Sends a value of every wrong type in each field of each route's body.
 #[test]
 fn admin_api_refuses_values_of_wrong_types_in_every_field() {
     let host = FuzzedHost::start(&[]);
@@ -118,7 +118,7 @@ fn admin_api_refuses_values_of_wrong_types_in_every_field() {
             continue;
         };
         for (name, value) in &members {
-            // Also with the member twice.
+            // Also send the field twice.
             requests.push(format!(
                 "{line}\n{{\"{name}\":{value},{}",
                 body.trim_start_matches('{')
@@ -156,7 +156,7 @@ fn admin_api_refuses_values_of_wrong_types_in_every_field() {
         }
     }
     host.runtime.block_on(async {
-        // The admin API accepts 64 connections, and a busy host may still be closing those of the previous batch.
+        // The admin API accepts 64 connections, and a busy host may still be closing the previous batch's connections.
         for batch in requests.chunks(30) {
             let answers = batch.iter().map(async |request| {
                 let socket = UnixStream::connect(host.weft.data.path().join("admin.sock")).await;

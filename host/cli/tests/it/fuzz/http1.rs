@@ -149,8 +149,8 @@ fn ambiguous_http1_requests_are_refused() {
             let whole = answer.ends_with(b"0\r\n\r\n") && status(&answer) == Some(200);
             assert!(!whole, "{body:?}: {}", answer.escape_ascii());
         }
-        // `transfer-encoding` overrides `content-length`. Whatever follows is not read, as another server may have
-        // taken it for the body.
+        // `transfer-encoding` overrides `content-length`. The bytes that follow are not read, because another server
+        // may have treated them as the body.
         let both = with(
             "content-length: 3\r\ntransfer-encoding: chunked",
             "3\r\nabc\r\n0\r\n\r\n",

@@ -79,7 +79,7 @@ fn run(command: &str, arguments: &[&str]) {
 
 #[tokio::test]
 async fn killed_or_starved_compile_process_fails_only_its_deploy() {
-    // An own cache, so that the component is not found compiled.
+    // Use an empty cache, so that the component has to be compiled.
     let cache = tempfile::tempdir().unwrap();
     let env = [("WEFT_CACHE_DIR", cache.path().to_str().unwrap())];
     let weft = Weft::start_with(&[HELLO], &[], &env, Arc::new(tempfile::tempdir().unwrap()));

@@ -11,7 +11,7 @@ use crate::apps::secrets::put_by;
 use crate::support::guests::{HELLO, KV, SECRET};
 use crate::support::{AppFile, Weft, weft};
 
-/// A folder with the name of an archive in it.
+/// A temporary folder, and the path for an archive in it.
 fn place() -> (TempDir, String) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("lattice.tar").display().to_string();
@@ -23,7 +23,7 @@ fn controller(lattice: &Lattice, name: &str) -> Weft {
     Weft::host(&lattice.nats.url(), name, &["--controller"], data)
 }
 
-/// What a command says that is refused.
+/// Runs a command that must be rejected, and returns its error.
 async fn refusal(host: &Weft, args: &[&str]) -> String {
     let refused = host.try_cli(args).await;
     let told = String::from_utf8(refused.stderr).unwrap();
@@ -128,7 +128,7 @@ async fn an_exported_lattice_is_served_elsewhere_once_it_has_what_no_archive_can
     }
     assert_eq!(password, "string: hunter2", "{}", new.hosts[0].log());
 
-    // What was changed since is only replaced on demand.
+    // Changes made after the import are overwritten only with `--replace`.
     new.cli(&["deploy", one("more", HELLO).path().to_str().unwrap()]);
     let told = refusal(&new.hosts[0], &["controller", "import", &file]).await;
     assert!(told.contains("--replace"), "{told}");

@@ -36,7 +36,7 @@ routes:
     ))
 }
 
-/// An app whose provider `safe` has backups, while those of `unsafe` go to a server that does not run.
+/// An app whose provider `safe` is backed up successfully, while the backup server of `unsafe` is not running.
 pub(super) fn one_works_and_one_fails(every: &str) -> AppFile {
     let (kv, port) = (component(KV), weft_servers::free_port());
     AppFile::new(&format!(
@@ -87,7 +87,7 @@ async fn write(host: &Weft, n: u64) {
     .await;
 }
 
-/// Returns in how many of the stores the number `n` is.
+/// Returns how many of the stores contain the number `n`.
 async fn count(host: &Weft, n: u64) -> usize {
     let row = json!({ "sql": "SELECT n FROM t WHERE n = $1", "params": [n] });
     let rows = host.send("POST", "/tables/query", row.to_string()).await;
@@ -177,7 +177,7 @@ async fn restore_refuses_a_damaged_file_and_keeps_the_data_that_it_replaces() {
 
     for (provider, other) in PROVIDERS.into_iter().zip(["tables", "objects", "values"]) {
         let whole = std::fs::read(file(provider)).unwrap();
-        // The last bytes that are not zero belong to the checksums, so this one is in the data.
+        // Flip one bit in every 512th byte after the first KiB.
         let changed: Vec<_> = whole
             .iter()
             .enumerate()

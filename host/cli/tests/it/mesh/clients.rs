@@ -1,4 +1,4 @@
-//! NATS clients and tools that are not hosts can do what their rights allow, and nothing else.
+//! NATS clients and tools that are not hosts can do what their permissions allow, and nothing else.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use super::{Lattice, calls, component, hosts_of, one};
 use crate::support::guests::{FAULT, HELLO};
 use crate::support::{AppFile, WAIT_MAX, Weft, command, guest, weft};
 
-/// A user of the NATS server, with rights from the table in docs/wire.md.
+/// A user of the NATS server, with permissions from the table in docs/wire.md.
 struct User {
     name: &'static str,
     subscribe: Vec<String>,
@@ -74,7 +74,7 @@ impl User {
     }
 }
 
-/// A lattice whose NATS server enforces the rights of each user.
+/// A lattice whose NATS server enforces the permissions of each user.
 struct RestrictedLattice {
     lattice: Lattice,
     keys: TempDir,
@@ -164,7 +164,7 @@ impl RestrictedLattice {
         Follower { child, lines }
     }
 
-    /// A plain NATS client with the rights of a namespace's tool.
+    /// A plain NATS client with the permissions of a namespace's tool.
     async fn tool(&self, user: &str, namespace: &str) -> async_nats::Client {
         let seed = std::fs::read_to_string(self.key(user)).unwrap();
         let options = ConnectOptions::with_nkey(seed).custom_inbox_prefix(format!("_INBOX_tool_{namespace}"));
@@ -510,7 +510,7 @@ async fn client_of_one_namespace_can_read_and_change_only_that_namespace() {
         assert_eq!(host.get("/team/plain").await.status, 200);
     }
 
-    // Several requests, as any host may answer.
+    // Send several requests, because any host may answer.
     for _ in 0..6 {
         let apps = restricted
             .in_team("reader", &["get", "apps", "--output", "json"])
@@ -577,7 +577,7 @@ actors:
     let unknown = unknown.unwrap_err();
     assert!(unknown.contains("no actor `nobody`"), "{unknown}");
 
-    // The NATS server refuses writes of a user with read rights; no host sees them.
+    // The NATS server rejects writes by a read-only user, so no host sees them.
     let refused = restricted
         .in_team("reader", &["delete", "app", "team/greeter"])
         .unwrap_err();
@@ -694,7 +694,7 @@ async fn long_admin_response_reaches_only_its_client_in_several_messages() {
             )))
             .await;
     }
-    // Several requests, as any host may answer, and any may be asked for the remaining parts.
+    // Send several requests, because any host may answer, and any host may be asked for the remaining parts.
     for _ in 0..6 {
         let shown = restricted.in_team("reader", &["get", "actors", "--output", "json"]);
         let shown = shown.unwrap();
@@ -718,7 +718,8 @@ async fn long_admin_response_reaches_only_its_client_in_several_messages() {
         if !answer.headers.iter().any(|(name, _)| name == "weft-rest") {
             break;
         }
-        // Users with rights for another namespace can't read the remaining part, and its owner can read it only once.
+        // Users with permissions for another namespace can't read the remaining part, and its owner can read it only
+        // once.
         let stolen = request_of_rest("other", &answer);
         let stolen = call_at(&stranger, "weft.default.api.read.other", &stolen).await;
         assert_eq!(stolen.unwrap_err().kind, FailureKind::NotFound);
@@ -815,7 +816,7 @@ async fn logs_of_all_hosts_can_be_followed_over_nats_within_the_clients_rights()
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert!(!follower.has(|line| line["actor"].as_str() != own));
-    // The host that follows the logs for the client reads those of the other host over a stream. Both release the
+    // The host that follows the logs for the client reads the other host's logs over a stream. Both hosts release the
     // stream when the client stops asking.
     assert!(counted(&restricted.lattice, "weft_stream_open", "").await > 0);
     drop(follower);

@@ -98,9 +98,9 @@ async fn any_of_three_controllers_may_fail_and_changes_go_on() {
             _ => &["deploy", &path],
         };
         lattice.cli(change);
-        // The leader reports the one that failed.
+        // The leader reports the failed controller as a condition.
         lattice.settle_with(1).await;
-        // It has missed the change, and catches up.
+        // The restarted controller has missed the change, and catches up.
         let back = controller(&lattice, &leader, data);
         lattice.hosts.insert(at, back);
         lattice.wait_for_members(4).await;
@@ -122,7 +122,7 @@ async fn a_change_reaches_the_next_leader_when_the_first_one_is_replaced_or_fall
     let next = if leader == "h2" { "h3" } else { "h2" };
     lattice.cli(&["controller", "transfer", next]);
     assert_eq!(leader_of(other).await, next);
-    // The leader hands over, and one that has just stopped counts.
+    // Draining the leader transfers leadership, and the former leader counts as an available voter.
     assert_eq!(
         other.cli(&["drain", next]).await.trim(),
         format!("{next} can be stopped")
@@ -138,7 +138,7 @@ async fn a_change_reaches_the_next_leader_when_the_first_one_is_replaced_or_fall
 
     let still = lattice.hosts.iter().find(|host| host.ready["host"] == next);
     still.unwrap().signal("-STOP");
-    // Through a host that takes it for the leader, and as from another machine.
+    // Make changes through a host that still considers the paused controller the leader, and then over NATS.
     let told = other.cli(&["delete", "app", "first"]).await;
     assert!(told.contains("first"), "{told}");
     let app = one("second", HELLO);
@@ -211,7 +211,7 @@ async fn a_dead_controller_is_replaced_by_one_command() {
     let refused = lattice.hosts[0].try_cli(&mistyped).await;
     let told = String::from_utf8(refused.stderr).unwrap();
     assert!(told.contains("no controller is called `h33`"), "{told}");
-    // It may be repeated.
+    // The command is idempotent.
     for _ in 0..2 {
         let told = lattice.cli(&["controller", "replace", "h3", "h5"]);
         assert!(told.contains("h5") && !told.contains("h3"), "{told}");
@@ -220,7 +220,7 @@ async fn a_dead_controller_is_replaced_by_one_command() {
     lattice.cli(&["delete", "app", "first"]);
     lattice.deploy(&one("second", HELLO)).await;
 
-    // The last majority is not given up by mistake.
+    // A removal that would leave no majority is rejected.
     lattice.hosts.pop().unwrap().kill();
     lattice.wait_for_members(3).await;
     let mut told = String::new();
@@ -259,7 +259,7 @@ async fn a_controller_that_was_replaced_while_it_was_away_joins_again() {
 
     let back = controller(&lattice, "h3", away);
     lattice.hosts.push(back);
-    // A fourth voter would help nobody.
+    // The old controller returns as a learner, because a fourth voter would not improve fault tolerance.
     learns(&lattice.hosts[0], "h3").await;
     lattice.wait_for_members(5).await;
     lattice.settle().await;
@@ -267,7 +267,7 @@ async fn a_controller_that_was_replaced_while_it_was_away_joins_again() {
         assert_eq!(host.get("/").await.status, 404);
     }
 
-    // The same after it was removed while it runs, and restarted.
+    // It also becomes a learner if it is removed while it runs, and then restarted.
     lattice.cli(&["controller", "remove", "h3"]);
     let data = lattice.hosts.pop().unwrap().stop();
     let again = controller(&lattice, "h3", data);
@@ -287,7 +287,7 @@ async fn without_a_majority_hosts_serve_what_they_have_and_say_why_nothing_chang
     for host in &lattice.hosts {
         assert_eq!(host.get("/").await.status, 200);
     }
-    // One restarted without the others serves too.
+    // A controller that restarts without the other controllers still serves requests.
     let first = lattice.hosts.remove(0).kill();
     let alone = controller(&lattice, "h1", first);
     assert_eq!(alone.get("/").await.status, 200);
@@ -298,7 +298,7 @@ async fn without_a_majority_hosts_serve_what_they_have_and_say_why_nothing_chang
         lattice.hosts.insert(at, host);
     }
     wait_for_voters(&lattice.hosts[0], &["h1", "h2", "h3"]).await;
-    // The first try may have been made when the majority came back.
+    // The first attempt may have been committed when the majority returned, so this attempt may fail.
     lattice.hosts[0].try_cli(&["delete", "app", "first"]).await;
     lattice.settle().await;
     for host in &lattice.hosts {
@@ -390,7 +390,7 @@ async fn two_stores_with_records_are_never_merged_until_an_operator_chooses() {
         assert!(apps.contains(own) && !apps.contains(other), "{apps}");
     }
 
-    // As the condition says: the wrong one without --controller, then a reset.
+    // Follow the condition's advice: restart the wrong controller without --controller, and then reset it.
     let data = lattice.hosts.remove(1).stop();
     let follower = Weft::host(&lattice.nats.url(), "h2", &[], data);
     lattice.hosts.push(follower);

@@ -1,4 +1,4 @@
-//! What `weft deploy --copy` and `weft provider move` check before they move data.
+//! The checks that `weft deploy --copy` and `weft provider move` make before they move data.
 
 use std::cell::Cell;
 

@@ -48,7 +48,7 @@ routes:
         assert!(told.contains("has the data of default/store/counts"), "{told}");
         first.cli(&["drain", "h2", "--keep-data"]).await;
         assert_eq!(first.api("/v1/providers")["providers"][0]["host"], "h2");
-        // It can be repeated.
+        // The command is idempotent.
         for _ in 0..2 {
             let drained = first.cli(&["drain", "h2", "--move-data"]).await;
             assert_eq!(drained.trim(), "h2 can be stopped");
@@ -62,7 +62,7 @@ routes:
     assert!(sent > 0);
     lattice.wait_for_members(2).await;
 
-    // Nothing is moved if it can't be stopped anyway.
+    // No data is moved if the host cannot be stopped anyway.
     let needed = lattice.hosts[0].try_cli(&["drain", "h1", "--move-data"]).await;
     let told = String::from_utf8_lossy(&needed.stderr).into_owned();
     assert!(told.contains("start 2 more with --controller"), "{told}");

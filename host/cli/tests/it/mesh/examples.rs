@@ -1,4 +1,4 @@
-//! Runs what `docs/examples` has. The one for Node.js installs packages from npm.
+//! Runs the examples in `docs/examples`. The Node.js example installs packages from npm.
 
 use weft_servers::{Registry, free_port};
 

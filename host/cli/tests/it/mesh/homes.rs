@@ -1,4 +1,4 @@
-//! Stores in files: which host has them, how they move to another one, and what is seen when their host is away.
+//! Stores in files: which host is their home, how they move to another host, and what happens while the home is down.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ async fn data_on_one_host_moves_to_others_and_back_while_all_hosts_write() {
     assert!(lattice.hosts[1].data.path().join(file).exists());
     let written = written_while(&lattice.hosts, async |counted| {
         more(counted).await;
-        // The controller, which copies the data, is neither of the first two.
+        // In the first move, the controller that copies the data is neither the source nor the target.
         for to in ["h3", "h1", "h2"] {
             succeeded(&run(&lattice, &["provider", "move", "values", "--to", to]).await);
             assert_eq!(provider(&lattice.hosts[0])["host"], to);
@@ -181,13 +181,13 @@ async fn a_home_that_is_away_or_has_lost_its_files_is_a_condition_and_no_empty_s
         .await;
     assert!(!file.exists(), "an empty store took the place of the lost one");
 
-    // A backup is used as soon as it is there.
+    // A backup is used as soon as the file is put in place.
     std::fs::write(&file, backup).unwrap();
     lattice.hosts.insert(1, home);
     lattice.settle().await;
     assert_eq!(lattice.hosts[2].get("/one/key").await.text(), "v");
 
-    // One that is lost for good is given up by command only.
+    // The data of a permanently lost home is abandoned only by an explicit command.
     lattice.hosts.remove(1).kill();
     lattice.wait_for_members(2).await;
     succeeded(

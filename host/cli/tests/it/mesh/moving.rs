@@ -227,7 +227,7 @@ async fn restarted_host_is_ready_even_if_it_cannot_apply_a_migration_step() {
     let change = async {
         eventually("it copies", async || moving(first)["move"]["step"] == "copying").await;
         second.wait_for_log("WEFT_SECRET_NEW_URL is not set").await;
-        // It took part, so the migration waits for it.
+        // This host participated in the migration, so the migration waits for it.
         let second = start("h2", &[], &[], second.kill());
         let ready = async {
             while get(second.monitor, "/ready").await.status != 200 {

@@ -33,7 +33,7 @@ fn blocks(section: &str) -> Vec<Vec<Typed>> {
     blocks.map(block).collect()
 }
 
-/// A line without what differs from one lattice to another: its numbers, and which controller leads.
+/// Normalizes the parts of a line that differ between lattices: its numbers, and which controller leads.
 fn general(line: &str) -> String {
     let mut general = String::new();
     for letter in line.replace("(leader)", "(voter)").chars() {
@@ -80,7 +80,7 @@ fn controller(lattice: &Lattice, name: &str, data: Arc<TempDir>) -> Weft {
     Weft::host(&lattice.nats.url(), name, &["--controller"], data)
 }
 
-/// Waits until `host` shows `count` controllers that are not learners, or with `learner` one that is.
+/// Waits until `host` shows `count` controllers that are not learners, or shows a learner if `learner` is set.
 async fn wait_for_controllers(host: &Weft, count: usize, learner: bool) {
     eventually(&format!("{count} controllers vote"), async || {
         let listed = String::from_utf8(host.try_cli(&["get", "controllers"]).await.stdout).unwrap();

@@ -1,4 +1,4 @@
-//! `weft spy`, dead messages, and the right to see payloads.
+//! `weft spy`, dead messages, and the permission to view payloads.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -11,7 +11,7 @@ use crate::support::{WAIT_MAX, assert_has, command, full, request, send, weft};
 
 const LOGIN: &str = r#"{"user": "ada", "password": "hunter2", "E-Mail": "ada@example.com"}"#;
 
-/// What `weft spy` at h2 prints of the first `count` invocations that `requests` make.
+/// Returns the output of `weft spy` on h2 for the first `count` invocations that `requests` causes.
 async fn spied(lattice: &Lattice, actor: &str, count: &str, requests: impl Future) -> Vec<Value> {
     let mut spy = command();
     spy.args([
@@ -120,7 +120,7 @@ async fn payloads_take_a_right_of_their_own() {
         for args in commands {
             assert_eq!(lattice.by_token(&token, args).is_ok(), may, "{name}: {args:?}");
         }
-        // The header of hosts gets a token past neither the check nor the event.
+        // Sending the hosts' `weft-forwarded` header with a token bypasses neither the permission check nor the event.
         let claim =
             http::Request::get("/v1/spy?actor=default/calls/callee&duration_s=1").header("host", "localhost");
         let claim = claim
@@ -173,7 +173,7 @@ async fn dead_message_is_listed_and_retried_only_for_the_actor_that_failed() {
         "no dead message 1",
     );
 
-    // It fails again, and is dead under another id.
+    // The retried message fails again, and becomes a dead message with a new id.
     host.cli(&["messages", "retry", "reader", "1"]).await;
     host.cli_until(&["get", "messages", "--dead"], "\n2 ").await;
     lattice.cli(&["link", "put", "reader", "wasi:keyvalue", "--to", "counts"]);

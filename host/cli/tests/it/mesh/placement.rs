@@ -179,7 +179,8 @@ async fn the_autoscalers_examples_read_the_hosts_that_a_region_wants() {
     );
 }
 
-/// Hosts of a lost region stayed suspect for ever, as none of them was left to report the others gone.
+/// Regression test: the hosts of a lost region stayed suspect indefinitely, because no host was left there to report
+/// them.
 #[tokio::test]
 async fn a_lost_region_is_replaced_and_holds_up_no_rollout() {
     let mut lattice = Lattice::of(1).await;

@@ -1,4 +1,4 @@
-//! Processes of outside providers that a host starts.
+//! Processes of external providers that a host starts.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -341,7 +341,7 @@ while :; do sleep 0.1; done
     let after = process(&host).await;
     assert!(after["pid"] != before && after["ends"] == 0, "{before} {after}");
 
-    // The host notices by itself that the file has changed.
+    // The host detects automatically that the file has changed.
     std::fs::write(files.path().join("pin"), "n3w-pin\n").unwrap();
     eventually("it has the file's value", async || {
         told().contains("CARTS_PIN=n3w-pin\n")

@@ -65,7 +65,7 @@ fn objects(value: &Value) -> Vec<&Value> {
     }
 }
 
-/// The queries of all panels, marks and variables.
+/// The queries of all panels, annotations and variables.
 fn dashboard_queries() -> BTreeSet<String> {
     let mut queries = BTreeSet::new();
     for file in fs::read_dir(format!("{FOLDER}/dashboards")).unwrap() {
@@ -210,7 +210,7 @@ async fn each_panel_and_each_selector_of_an_alert_has_series() {
             edge.send("POST", "/api/orders", ORDER).await;
             edge.send("POST", "/post/publish/orders.new", "rug").await;
             edge.get("/trap").await;
-            // Its memory grows, so its instance is discarded.
+            // This request grows the guest's memory, so its instance is discarded.
             edge.get("/log?n=0&len=4000000").await;
             // This commits an event.
             edge.cli(&["get", "messages", "reader", "--payloads"]).await;

@@ -27,7 +27,7 @@ async fn data_folders_of_a_released_lattice_are_opened_and_its_hosts_agree() {
         }
         let placed = lattice.cli(&["get", "actors", "callee", "--output", "json"]);
         assert!(placed.contains("h2"), "{placed}");
-        // The follower accepts changes, as its copy comes from the same control store.
+        // The follower accepts changes, because its copy comes from the same control store.
         lattice.cli(&["delete", "app", "kept"]);
         lattice.settle().await;
         assert_eq!(lattice.hosts[1].get("/mix").await.status, 404);

@@ -58,10 +58,10 @@ async fn no_tick_runs_twice_through_deploys_and_a_change_of_the_leader() {
         .unwrap();
     leader.signal("-STOP");
     more_ticks(other).await;
-    // It believes that it still leads, and that ticks are due.
+    // The resumed controller believes that it is still the leader, and that ticks are due.
     leader.signal("-CONT");
     let ticks = more_ticks(other).await;
-    // A slow machine only lowers the left side.
+    // A slow machine can only lower the number of ticks, so this assertion does not depend on timing.
     assert!(
         ticks <= started.elapsed().as_secs() + 1,
         "{ticks} in {:?}",

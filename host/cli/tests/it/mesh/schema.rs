@@ -24,7 +24,7 @@ async fn sql(host: &Weft, statement: &str) -> String {
     host.cli(&["sql", "books", statement]).await
 }
 
-/// What holds for each backend. `own` is a file with what only this one has, which adds the row 2.
+/// Checks the behaviour that all backends share. `own` is a migration with backend-specific SQL, which adds the row 2.
 async fn check(lattice: &Lattice, backend: &str, own: &str) -> AppFile {
     let (app, host) = (AppFile::new(&manifest(backend)), &lattice.hosts[0]);
     let (deploy, rows) = (["deploy", &app.arg()], async || {
@@ -75,7 +75,7 @@ async fn check(lattice: &Lattice, backend: &str, own: &str) -> AppFile {
     assert_eq!(rows().await, "n\n1\n2\n");
     assert_eq!(host.api("/v1/apps")["apps"][0]["revision"], 1);
 
-    // The rollout has not made its first step.
+    // Migrations run even though the paused rollout has not reached its first step.
     app.beside("1_first.sql", first);
     host.cli(&["deploy", &app.arg(), "--paused", "--set", "actors.web.config.a=b"])
         .await;
@@ -229,7 +229,7 @@ async fn full_text_search_works_in_sqlite_and_other_virtual_tables_are_denied() 
     );
     let host = Weft::app(&app, &[]);
     sql(&host, "INSERT INTO notes VALUES ('warp and weft'), ('a loom')").await;
-    // A repeated read is the kind that may run on the caller's stack.
+    // Repeat the query, because only a repeated read may run on the caller's stack.
     for _ in 0..10 {
         let found = sql(
             &host,

@@ -47,7 +47,7 @@ async fn secret_sent_over_nats_is_sealed_and_opened_only_by_hosts_with_the_root_
     assert!(log.contains("db-password"), "the messages were not written down");
     assert!(!log.contains(VALUE), "the value passed the broker in clear");
 
-    // A host refuses a value that is sealed to another lattice's key, as it could not open it.
+    // A host rejects a value that is sealed to another lattice's key, because it could not open the value.
     let other = weft_secrets::Keyring::add(&folder.path().join("other.key")).unwrap();
     let other = other.newest().unwrap().recipient().to_string();
     let refused = put_by("db-password", "x", &["--nats", &url, "--public-key", &other]).await;

@@ -47,7 +47,7 @@ async fn hosts_keep_their_apps_when_the_controller_starts_empty_until_it_is_rest
         wait_for_conditions(host, &["weft controller restore"]).await;
         assert_eq!(host.get("/").await.status, 200);
     }
-    // Changes are refused meanwhile, as the other hosts would not accept them.
+    // Changes are rejected meanwhile, because the other hosts would not accept them.
     let more = one("more", HELLO);
     let more = more.path().display().to_string();
     let deploy = ["deploy", &more];
@@ -237,7 +237,7 @@ async fn another_host_can_become_controller_from_its_copy_of_the_records() {
     lattice.cli(&["delete", "app", "hello"]);
     lattice.deploy(&one("second", HELLO)).await;
 
-    // Back again: what was changed meanwhile stays, and neither host has older records.
+    // Make h1 the controller again. The changes made meanwhile are kept, and neither host reverts to older records.
     let first = lattice.hosts.remove(1).stop();
     let second = lattice.hosts.remove(0).stop();
     lattice.hosts = vec![

@@ -33,7 +33,7 @@ async fn top_shows_what_runs_waits_and_is_shed() {
 #[tokio::test]
 async fn keys_of_top_work_while_its_host_hangs() {
     let host = Weft::app(&calls_with(""), &[]);
-    // `script` gives it a terminal.
+    // `script` gives `weft top` a terminal.
     let mut top = Command::new("script");
     top.args(["-qec", r#"stty cols 120 rows 30; "$WEFT" top"#, "/dev/null"]);
     top.env("WEFT", env!("CARGO_BIN_EXE_weft"))

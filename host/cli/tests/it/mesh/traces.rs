@@ -199,7 +199,7 @@ async fn id_in_an_error_finds_the_cause_on_another_host_after_the_ring_has_turne
             .all(|span| span["duration_us"].as_u64() >= Some(2_400_000))
     );
 
-    // Rights for another namespace show nothing of it.
+    // A query that is scoped to another namespace shows nothing of the trace.
     assert_has(&lattice.cli(&["trace", id, "--namespace", "default"]), "h3");
     for args in [
         &["trace", id][..],

@@ -1,4 +1,4 @@
-//! What `weft new`, `add` and `wit` write.
+//! The files that `weft new`, `add` and `wit` write.
 
 use super::Folder;
 use crate::support::assert_has;
@@ -25,7 +25,7 @@ fn each_template_takes_actors_of_all_languages_and_all_packages() {
             .keys()
             .map(|key| resolve.name_world_key(key));
         let manifest = weft_compose::parse("app.yaml", &folder.run("cat My*/app.yaml")).unwrap();
-        // Four actors, three interfaces of keys, and two of SQL.
+        // The linked imports are four actors, three key-value interfaces and two SQL interfaces.
         assert_eq!(
             imports
                 .filter(|import| manifest.actors["api"].link(import).is_some())

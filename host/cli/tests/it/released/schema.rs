@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// Who writes the values that a schema describes.
+/// Whether users write or read the values that a schema describes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Flow {
     /// Users write the values: what was accepted must still be accepted.

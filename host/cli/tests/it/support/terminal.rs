@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::NamedTempFile;
 
-/// `cargo xtask actors` writes it.
+/// The script that sets up the Rust tools for components. `cargo xtask actors` writes it.
 const RUST_TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/guests/rust-tools.sh");
 /// How long commands may print nothing while a test waits for a line.
 const SILENCE_MAX: Duration = Duration::from_secs(100);
@@ -28,7 +28,7 @@ fn is_build_setting(variable: &OsStr) -> bool {
 pub(crate) struct Terminal {
     shell: Child,
     output: NamedTempFile,
-    /// The lines that were waited for or passed.
+    /// The number of output lines that have been consumed.
     read: usize,
 }
 
@@ -61,7 +61,7 @@ impl Terminal {
         }
     }
 
-    /// Runs commands to their end, and returns what they printed: as an error if one failed.
+    /// Runs commands to completion and returns their output, which is an `Err` if a command failed.
     pub(crate) fn run(folder: &Path, commands: &str) -> Result<String, String> {
         Self::open(folder, commands).end()
     }
