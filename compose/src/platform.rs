@@ -296,7 +296,7 @@ pub fn only_backend(interface: &InterfacePattern) -> Option<&'static str> {
 
 /// Whether an interface or a package belongs to Spin. Links are optional for these interfaces, because Spin components
 /// often import all of them and open their stores by link name.
-pub fn is_of_spin(name: &str) -> bool {
+pub fn is_for_spin(name: &str) -> bool {
     let package = name.split(['/', '@']).next().unwrap_or_default();
     (package == "fermyon:spin" || package.starts_with("spin:")) && of_package(package).next().is_some()
 }

@@ -196,8 +196,10 @@ impl Strategy {
                 continue;
             };
             if steps.len() == STEPS_MAX || steps.last().is_some_and(|last| *last >= step) {
-                let text = format!("`steps` must be a list of at most {STEPS_MAX} increasing percentages, such as \
-                    [1%, 10%, 50%]");
+                let text = format!(
+                    "`steps` must be a list of at most {STEPS_MAX} increasing percentages, such as \
+                    [1%, 10%, 50%]"
+                );
                 reader.faults.push(node.span, || FaultKind::Found(text));
                 break;
             }

@@ -72,8 +72,11 @@ impl FromStr for Role {
             (_, app) => app.and_then(|app| app.parse().ok()).map(Self::AppDeployer),
         };
         role.ok_or_else(|| {
-            format!("`{}` is not a role: expected `reader`, `deployer:NAMESPACE`, `deployer:NAMESPACE/APP` or \
-                `admin`", excerpt(text))
+            format!(
+                "`{}` is not a role: expected `reader`, `deployer:NAMESPACE`, `deployer:NAMESPACE/APP` or \
+                `admin`",
+                excerpt(text)
+            )
         })
     }
 }

@@ -220,9 +220,14 @@ impl<'a> Converter<'a> {
         for one in component.get("traits").items() {
             match one.get("type").text().unwrap_or_default() {
                 "link" => drop(self.link(component, one.get("properties"))),
-                "linkdef" => self.task(one, "`linkdef` is for actors of wasmCloud before 1.0, which are not \
-                 components: build for WASI 0.2, and add routes and links"),
-                kind @ ("spreadscaler" | "daemonscaler") if is_own => self.scaler(&name_of(component), kind, one.get("properties")),
+                "linkdef" => self.task(
+                    one,
+                    "`linkdef` is for actors of wasmCloud before 1.0, which are not \
+                 components: build for WASI 0.2, and add routes and links",
+                ),
+                kind @ ("spreadscaler" | "daemonscaler") if is_own => {
+                    self.scaler(&name_of(component), kind, one.get("properties"))
+                }
                 // Providers need no scaler, because they are available on every host.
                 "spreadscaler" | "daemonscaler" => {}
                 kind => drop(self.note(one, format!("the trait `{kind}` is left out"))),
@@ -231,8 +236,11 @@ impl<'a> Converter<'a> {
     }
 
     fn scaler(&mut self, actor: &str, kind: &str, scaler: Item<'a>) {
-        self.note(scaler, "`instances` is left out, because each call gets an instance: `limits.concurrency` limits \
-            the instances on each host (default: 1000)");
+        self.note(
+            scaler,
+            "`instances` is left out, because each call gets an instance: `limits.concurrency` limits \
+            the instances on each host (default: 1000)",
+        );
         let spreads: Vec<BTreeMap<_, _>> = scaler
             .get("spread")
             .items()

@@ -50,7 +50,7 @@ pub(crate) const WEFT_APP: &str = "weft.app";
 /// `root` for calls from outside, `nested` for those that actors make.
 pub(crate) const WEFT_CALL_KIND: &str = "weft.call.kind";
 /// `reserved` or `used`.
-pub(crate) const WEFT_PLACE_STATE: &str = "weft.place.state";
+pub(crate) const WEFT_SLOT_STATE: &str = "weft.place.state";
 /// The purpose of a connection to NATS: `control`, `calls` or `bulk`.
 pub(crate) const WEFT_LATTICE_CONNECTION: &str = "weft.lattice.connection";
 /// The provider, `namespace/app/name`.

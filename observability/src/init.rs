@@ -235,7 +235,7 @@ impl Scraper {
     pub fn render(&self, format: TextFormat) -> String {
         format.render(
             &self.metrics.snapshot(),
-            &self.metrics.of_guests(),
+            &self.metrics.guest_series(),
             &self.source.attributes,
         )
     }

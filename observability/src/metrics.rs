@@ -269,8 +269,8 @@ mod tests {
                 ]
                 .map(|outcome| (outcome, 4)),
                 fetched: [("ok", 2), ("failed", 0)],
-                fronts: [("ok", 1), ("failed", 0)],
-                tools: [("ok", 1), ("failed", 0)],
+                client_calls: [("ok", 1), ("failed", 0)],
+                admin_requests: [("ok", 1), ("failed", 0)],
                 ..MeshReport::default()
             })
         });
@@ -374,7 +374,7 @@ mod tests {
             WEFT_STATE,
             WEFT_POOL_STATE,
             WEFT_CALL_KIND,
-            WEFT_PLACE_STATE,
+            WEFT_SLOT_STATE,
             WEFT_CACHE_RESULT,
         ];
         let (metrics, _actor) = everything();

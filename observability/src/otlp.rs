@@ -109,7 +109,7 @@ impl Exporters {
                     let mut requests = otlp_requests(metrics.snapshot(), &source, previous..now);
                     requests.extend(
                         metrics
-                            .of_guests()
+                            .guest_series()
                             .into_iter()
                             .map(|series| series.into_otlp(&source, now)),
                     );

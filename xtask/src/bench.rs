@@ -193,7 +193,7 @@ struct Row {
     /// Weft's figure with its unit.
     weft: String,
     /// The baseline's name and figure.
-    yardstick: String,
+    baseline: String,
     ratio: Option<f64>,
     /// The target that the figure should meet, in words.
     reach: &'static str,
@@ -328,7 +328,7 @@ impl Row {
         json!({
             "what": self.what,
             "weft": self.weft,
-            "yardstick": self.yardstick,
+            "baseline": self.baseline,
             "ratio": self.ratio,
             "reach": self.reach,
             "met": self.met,
@@ -350,7 +350,7 @@ fn print_table(rows: &[Row]) {
         };
         println!(
             "{:<56} {:>26} {:>54} {ratio:>7}  {met}{}",
-            row.what, row.weft, row.yardstick, row.reach
+            row.what, row.weft, row.baseline, row.reach
         );
     }
 }

@@ -11,7 +11,7 @@ use crate::cbor::{Read, Reader, Unreadable, Write, Writer, put, put_case, record
 
 /// The strings that backends use to name a limit or the reason for a rollback. An unknown string is decoded as the last
 /// entry.
-const WHATS: &[&str] = &[
+const LIMIT_NAMES: &[&str] = &[
     "key",
     "value",
     "batch of keys",
@@ -226,7 +226,7 @@ impl Read for KeyValueError {
             "access-denied" => nothing(Self::AccessDenied, from),
             "empty-key" => nothing(Self::EmptyKey, from),
             "too-large" => from.payload(len).map(|limit: Limit| Self::TooLarge {
-                what: word(&limit.what, WHATS),
+                what: word(&limit.what, LIMIT_NAMES),
                 len: size(limit.len),
                 len_max: size(limit.max),
             }),
@@ -339,7 +339,7 @@ impl Read for SqlError {
             "busy" => nothing(Self::Busy, from),
             "deadline-exceeded" => nothing(Self::DeadlineExceeded, from),
             "too-large" => from.payload(len).map(|limit: Bound| Self::TooLarge {
-                what: word(&limit.what, WHATS),
+                what: word(&limit.what, LIMIT_NAMES),
                 len_max: size(limit.max),
             }),
             "denied" => from.payload(len).map(|what| Self::Denied { what }),

@@ -17,9 +17,9 @@ use crate::error::{self, OpenError};
 use crate::job::JobState;
 
 /// Steps of SQLite's virtual machine between two checks of the deadline: some 20 us.
-const STEPS_PER_LOOK: i32 = 1_000;
+const STEPS_PER_CHECK: i32 = 1_000;
 /// Checks after which a statement has run too long for its caller's thread: some 0.5 ms.
-const INLINE_LOOKS: u32 = 20;
+const INLINE_CHECKS: u32 = 20;
 /// The pause between two attempts to get a lock that another process holds.
 const BUSY_PAUSE: Duration = Duration::from_millis(2);
 /// The size to which the log shrinks after a checkpoint, if a long read made it grow.
@@ -157,7 +157,7 @@ impl Connection {
         work: impl FnOnce(&Self) -> T,
     ) -> (T, Option<Stop>) {
         *self.watch.lock() = Watch {
-            looks_left: job_state.is_none().then_some(INLINE_LOOKS),
+            looks_left: job_state.is_none().then_some(INLINE_CHECKS),
             deadline,
             job_state,
             stopped: None,
@@ -256,7 +256,7 @@ fn set_up(
 
     let stop = watch.clone();
     sqlite.progress_handler(
-        STEPS_PER_LOOK,
+        STEPS_PER_CHECK,
         Some(move || {
             let mut watch = stop.lock();
             watch.stopped = watch.look();

@@ -101,7 +101,7 @@ pub fn begin(
     };
     delete_parts(current, &mut change);
     let is_new = |name: &ProviderName| {
-        !current.providers.contains_key(&key::provider(name)) || current.is_of_rollout(name)
+        !current.providers.contains_key(&key::provider(name)) || current.is_added_by_rollout(name)
     };
     for (key, value) in deploy.puts {
         match key::parse(&key) {
@@ -208,7 +208,7 @@ pub fn undo(
 ) -> Change {
     let mut change = Change::default();
     for (key, provider) in &current.providers {
-        if current.is_of_rollout(&provider.record.name) && !in_use(&provider.record.name) {
+        if current.is_added_by_rollout(&provider.record.name) && !in_use(&provider.record.name) {
             change.delete(key, provider.revision);
         }
     }
@@ -281,7 +281,7 @@ impl CurrentApp {
     }
 
     /// Whether `provider` exists only in the revision that is being rolled out.
-    pub(super) fn is_of_rollout(&self, provider: &ProviderName) -> bool {
+    pub(super) fn is_added_by_rollout(&self, provider: &ProviderName) -> bool {
         self.active_rollout()
             .is_some_and(|active| active.providers.contains(provider))
     }

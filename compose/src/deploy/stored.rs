@@ -50,7 +50,7 @@ impl CurrentApp {
             }
         }
         let providers = self.providers.values().map(|stored| &stored.record);
-        let providers = providers.filter(|provider| !self.is_of_rollout(&provider.name));
+        let providers = providers.filter(|provider| !self.is_added_by_rollout(&provider.name));
         let providers = providers.map(|provider| {
             let declared = Provider {
                 name: provider.name.clone().into(),

@@ -348,8 +348,10 @@ impl Reader {
             .get("instanceConcurrency")
             .filter(|_| limits.instance_concurrency > limits.reuse)
         {
-            let text = "the value must not exceed `reuse`, the total number of requests that an instance serves: \
-                raise `reuse`".to_owned();
+            let text =
+                "the value must not exceed `reuse`, the total number of requests that an instance serves: \
+                raise `reuse`"
+                    .to_owned();
             self.checked::<()>(&entry.key, &entry.node, Err(text));
         }
         limits

@@ -43,8 +43,13 @@ impl<'a> Converter<'a> {
             .text()
             .or_else(|| self.required(at, "target.name"))?;
         let Some(&target) = self.components.get(target) else {
-            self.task(at, format!("the link to {target} is left out, because the file has no such component: link \
-                {package} by hand"));
+            self.task(
+                at,
+                format!(
+                    "the link to {target} is left out, because the file has no such component: link \
+                {package} by hand"
+                ),
+            );
             return None;
         };
         let (actor, other, end) = if is_actor(source) {
@@ -53,8 +58,14 @@ impl<'a> Converter<'a> {
             (target, source, "source")
         };
         if !is_actor(actor) || shared_name(actor).is_some() {
-            self.task(at, format!("the link of {package} is left out, because {} is not an actor of this app: declare \
-                the link in that actor's app", name_of(actor)));
+            self.task(
+                at,
+                format!(
+                    "the link of {package} is left out, because {} is not an actor of this app: declare \
+                the link in that actor's app",
+                    name_of(actor)
+                ),
+            );
             return None;
         }
         if is_actor(other) {
@@ -218,8 +229,13 @@ impl<'a> Converter<'a> {
             .as_array()
             .is_some_and(|routes| routes.iter().any(is_taken))
         {
-            self.task(*at, format!("{actor} is served at /{actor} instead of on a separate port: change its clients, \
-                or give its route a `host`"));
+            self.task(
+                *at,
+                format!(
+                    "{actor} is served at /{actor} instead of on a separate port: change its clients, \
+                or give its route a `host`"
+                ),
+            );
             route = json!({ "path": format!("/{actor}"), "actor": actor, "stripPrefix": true });
         }
         self.put_trigger("routes", route);

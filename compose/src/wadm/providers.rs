@@ -43,8 +43,13 @@ impl<'a> Converter<'a> {
             json!({ "capability": capability, "backend": backend, "config": config }),
         );
         if matches!(capability, KeyValue | BlobStore) {
-            self.note(link.provider, format!("{first} begins empty, because each app has a separate space in a store: \
-                copy the data that wasmCloud stored"));
+            self.note(
+                link.provider,
+                format!(
+                    "{first} begins empty, because each app has a separate space in a store: \
+                copy the data that wasmCloud stored"
+                ),
+            );
         }
         let (mut name, mut count) = (first.clone(), 1);
         while self.manifest["providers"]

@@ -67,7 +67,7 @@ impl From<DataError> for Failure {
 
 impl From<ComponentError> for Failure {
     fn from(error: ComponentError) -> Self {
-        let exit = match error.is_the_machines() {
+        let exit = match error.is_host_error() {
             true => Exit::Environment,
             false => Exit::Input,
         };

@@ -115,9 +115,9 @@ enum Command {
     ///
     /// Actors that already run on the host stay there. Actors without a placement run on every host, including a
     /// cordoned host. To move actors off the host, use `weft drain`.
-    Cordon(cordon::OfHost),
+    Cordon(cordon::HostNameArgs),
     /// Allow actors to be placed on a cordoned or drained host again.
-    Uncordon(cordon::OfHost),
+    Uncordon(cordon::HostNameArgs),
     /// Create, list and revoke access tokens for the admin API.
     #[command(subcommand)]
     Token(token::Command),

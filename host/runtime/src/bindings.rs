@@ -93,7 +93,7 @@ pub(crate) fn add_imported(
             "wasmcloud:messaging" if version == "0.3.0" => {
                 messaging::add(&mut linker.instance(name)?, interface)?
             }
-            _ if weft_compose::platform::is_of_spin(package) => match spin::is_refused(interface) {
+            _ if weft_compose::platform::is_for_spin(package) => match spin::is_refused(interface) {
                 true => spin::add_refused(
                     &mut linker.instance(name)?,
                     name,

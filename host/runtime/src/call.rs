@@ -30,7 +30,7 @@ use crate::component::imports::ActorImport;
 use crate::component::inspect::is_replaceable;
 use crate::error::{CallError, ErrorKind};
 use crate::instance::{LiveInstance, watch_threads};
-use crate::invocation::{Call, Metered};
+use crate::invocation::{Invocation, Metered};
 use crate::link::{Import, Linked};
 use crate::record::{Record, classify};
 use crate::rollout::CanaryCall;
@@ -256,7 +256,12 @@ struct ReflectedImport {
 }
 
 impl ReflectedImport {
-    async fn call(&self, caller: Arc<Call>, params: &[Val], results: &mut [Val]) -> wasmtime::Result<()> {
+    async fn call(
+        &self,
+        caller: Arc<Invocation>,
+        params: &[Val],
+        results: &mut [Val],
+    ) -> wasmtime::Result<()> {
         let Self {
             at,
             signature,
@@ -280,7 +285,7 @@ impl ReflectedImport {
 
 /// Makes a call on behalf of a guest. A failure traps the guest, because the imported interface cannot return it.
 async fn call<S: SerializableStep>(
-    caller: Arc<Call>,
+    caller: Arc<Invocation>,
     at: ImportedFunction,
     signature: &LazySignature,
     step: S,
@@ -292,7 +297,7 @@ async fn call<S: SerializableStep>(
 }
 
 async fn resolve_and_run<'a, S: SerializableStep>(
-    caller: &'a Call,
+    caller: &'a Invocation,
     at: ImportedFunction,
     signature: &LazySignature,
     step: S,
@@ -362,7 +367,7 @@ async fn resolve_and_run<'a, S: SerializableStep>(
 /// Chooses the target of a call. A call into another app that is being rolled out may go to the new revision, and then
 /// counts toward that revision's statistics.
 fn choose_revision(
-    caller: &Call,
+    caller: &Invocation,
     at: ImportedFunction,
     linked: Linked,
 ) -> Result<(Linked, Option<CanaryCall<'_>>), CallError> {
@@ -403,7 +408,7 @@ fn choose_revision(
 }
 
 /// Awaits a call on another host, whose time is not charged to the caller.
-async fn without_cpu_charge<T>(caller: &Call, mut called: Pin<Box<impl Future<Output = T>>>) -> T {
+async fn without_cpu_charge<T>(caller: &Invocation, mut called: Pin<Box<impl Future<Output = T>>>) -> T {
     poll_fn(|cx| {
         caller.runner().cpu.end_poll();
         let polled = called.as_mut().poll(cx);
@@ -416,8 +421,8 @@ async fn without_cpu_charge<T>(caller: &Call, mut called: Pin<Box<impl Future<Ou
 /// Runs a nested call until it ends or its deadline passes. No timer is set for a deadline that the call shares with
 /// its caller, because the code that runs the caller enforces that deadline.
 async fn within_deadline<S: Step>(
-    caller: &Call,
-    call: Arc<Call>,
+    caller: &Invocation,
+    call: Arc<Invocation>,
     function: usize,
     step: S,
 ) -> Result<S::Output, CallError> {
@@ -450,7 +455,7 @@ async fn within_deadline<S: Step>(
 ///
 /// # Errors
 /// [`CallError`], which has been logged and counted.
-pub async fn run<S: Step>(call: Arc<Call>, function: usize, step: S) -> Result<S::Output, CallError> {
+pub async fn run<S: Step>(call: Arc<Invocation>, function: usize, step: S) -> Result<S::Output, CallError> {
     let mut record = Record::new(call.clone());
     let admission = &call.target().actor.admission;
     let _permit = match admission.admit(call.hops == 0).await {
@@ -486,7 +491,7 @@ pub async fn run<S: Step>(call: Arc<Call>, function: usize, step: S) -> Result<S
 ///
 /// # Errors
 /// [`CallError`]
-pub async fn instantiate(call: Arc<Call>) -> Result<(), CallError> {
+pub async fn instantiate(call: Arc<Invocation>) -> Result<(), CallError> {
     let actor = &call.target().actor;
     let _permit = actor.admission.admit(true).await.map_err(CallError::shed)?;
     let component = actor.component.get().await?;

@@ -126,7 +126,7 @@ pub enum ComponentError {
 impl ComponentError {
     /// Whether the machine caused the error, by not granting the resources to compile, and the component is not at
     /// fault.
-    pub fn is_the_machines(&self) -> bool {
+    pub fn is_host_error(&self) -> bool {
         let Self::Aot { source, .. } = self else {
             return matches!(self, Self::Engine(_));
         };

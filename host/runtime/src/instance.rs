@@ -20,12 +20,12 @@ use wasmtime_wasi_http::p2::bindings::Proxy;
 use weft_observability::metrics::DiscardReason;
 
 use crate::artifact::lazy::ComponentGuard;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::loader::LoadedComponent;
 use crate::memory::guests::{self, Share};
 use crate::memory::restored::{RestoredSlot, drop_restored};
 use crate::restore::Restorer;
-pub use crate::restore::faults::{RanOn, watch_threads};
+pub use crate::restore::faults::{InvocationThread, watch_threads};
 use crate::store::{InstanceState, new_store};
 use idle::{Holds, Policy, ReusableSlot, ReusableSlots};
 
@@ -62,7 +62,7 @@ impl Drop for LiveInstance {
 
 impl LiveInstance {
     /// Takes an idle instance of the invoked actor, or else creates a store that has no instance yet.
-    pub fn of(call: &Arc<Call>, component: &LoadedComponent) -> Self {
+    pub fn of(call: &Arc<Invocation>, component: &LoadedComponent) -> Self {
         let idle = call.target().actor.idle.take(call);
         // If the component was reloaded, drop the idle instance, because the export indices have changed.
         let Some(mut live) = idle.filter(|live| live.component == component.id) else {
@@ -78,7 +78,7 @@ impl LiveInstance {
     }
 
     /// Creates a store that has no instance yet.
-    pub(crate) fn new(call: &Arc<Call>, component: &LoadedComponent) -> Self {
+    pub(crate) fn new(call: &Arc<Invocation>, component: &LoadedComponent) -> Self {
         Self {
             store: new_store(component.pre.engine(), component.reserve(), call.clone()),
             component: component.id,
@@ -163,7 +163,7 @@ impl LiveInstance {
 
     /// Keeps the instance for another invocation if possible, and otherwise drops it. Returns the peak memory of
     /// `call`. Call this only after the invocation has succeeded.
-    pub fn keep(mut self, call: &Call, ran_on: RanOn) -> u64 {
+    pub fn keep(mut self, call: &Invocation, ran_on: InvocationThread) -> u64 {
         let idle = &call.target().actor.idle;
         let holds = match &idle.policy {
             Policy::Drop => None,
@@ -182,7 +182,7 @@ impl LiveInstance {
         peak_memory
     }
 
-    fn restore(&mut self, ran_on: RanOn) -> Result<Holds, DiscardReason> {
+    fn restore(&mut self, ran_on: InvocationThread) -> Result<Holds, DiscardReason> {
         let restorer = self.restorer.as_ref().ok_or(DiscardReason::Component)?;
         let slot = RestoredSlot::take().filter(|_| guests::have_room());
         let _slot = slot.ok_or(DiscardReason::Full)?;
@@ -191,7 +191,7 @@ impl LiveInstance {
         Ok(Holds::Nothing { _slot })
     }
 
-    fn may_be_reused(&mut self, call: &Call, slots: &ReusableSlots) -> bool {
+    fn may_be_reused(&mut self, call: &Invocation, slots: &ReusableSlots) -> bool {
         self.served += 1;
         if self.slot.is_none() {
             self.slot = slots.take();

@@ -28,7 +28,7 @@ use crate::callee::ActorIndex;
 use crate::engine::EPOCH_TICK;
 use crate::error::{CallError, ErrorKind};
 use crate::link::{Import, Links, SelectedLinks};
-use crate::state::{ActorState, State};
+use crate::snapshot::{ActorState, Snapshot};
 
 /// The longest allowed chain of calls between actors. Real chains have three or four calls. A much longer chain means
 /// that actors call each other in a loop, and each call occupies an instance.
@@ -66,13 +66,13 @@ pub struct RemoteCall {
 }
 
 /// The state that all parts of a running invocation share.
-pub struct Call {
+pub struct Invocation {
     /// Its ID.
     pub id: InvocationId,
     /// The called actor.
     pub actor: Arc<ActorInfo>,
     /// The snapshot that was current when the invocation, or its root call, arrived. The invocation uses no other.
-    pub state: Arc<State>,
+    pub state: Arc<Snapshot>,
     at: ActorIndex,
     /// Its caller; `None` for a root call.
     pub caller: Option<Caller>,
@@ -93,7 +93,7 @@ pub struct Call {
     /// The spans that its guest records itself.
     pub(crate) guest_spans: OnceLock<Box<GuestSpans>>,
     /// The invocation that runs the instance, if this request shares its instance with other requests.
-    instance: OnceLock<Arc<Call>>,
+    instance: OnceLock<Arc<Invocation>>,
     new_calls: NewCalls,
     expired: AtomicBool,
     failed: AtomicBool,
@@ -101,14 +101,14 @@ pub struct Call {
     log_was_truncated: AtomicBool,
 }
 
-impl Call {
+impl Invocation {
     /// A root call of the actor at `at`, which arrived when its span started.
-    pub fn root(state: Arc<State>, at: ActorIndex, span: Span) -> Arc<Self> {
+    pub fn root(state: Arc<Snapshot>, at: ActorIndex, span: Span) -> Arc<Self> {
         Arc::new(Self::new(state, at, None, span))
     }
 
     /// A call of the actor at `at` from another host.
-    pub fn remote(state: Arc<State>, at: ActorIndex, from: RemoteCall) -> Arc<Self> {
+    pub fn remote(state: Arc<Snapshot>, at: ActorIndex, from: RemoteCall) -> Arc<Self> {
         Arc::new(Self {
             hops: from.hops,
             caller: Some(Caller::Remote(from.caller.into())),
@@ -194,7 +194,7 @@ impl Call {
         }))
     }
 
-    fn new(state: Arc<State>, at: ActorIndex, due: Option<Instant>, span: Span) -> Self {
+    fn new(state: Arc<Snapshot>, at: ActorIndex, due: Option<Instant>, span: Span) -> Self {
         let (actor, arrived) = (state.actor(at).actor.info.clone(), span.started());
         let own_deadline = arrived + actor.limits.timeout;
         Self {
@@ -433,14 +433,14 @@ fn since_start_ns(now: Instant) -> u64 {
 
 /// A future that charges its polls to an invocation's processor-time account, and runs them in the invocation's span.
 pub struct Metered<F> {
-    call: Arc<Call>,
+    call: Arc<Invocation>,
     future: F,
     nested: NestedCalls,
 }
 
 impl<F> Metered<F> {
     /// Charges `future` to `call`.
-    pub fn new(call: Arc<Call>, future: F) -> Self {
+    pub fn new(call: Arc<Invocation>, future: F) -> Self {
         Self {
             call,
             future,

@@ -12,7 +12,7 @@
 //! - [`store`], [`bindings`]: the host's data for an instance, and the interfaces that the instance imports.
 //! - [`loader`], [`artifact`]: components that can be instantiated, and their files.
 //! - [`instance`], [`service`]: the instance for an invocation, which `restore` resets afterwards.
-//! - [`actor`], [`state`]: the actors of a host, and the snapshot that contains them.
+//! - [`actor`], [`snapshot`]: the actors of a host, and the snapshot that contains them.
 //! - [`call`]: runs an invocation, including calls between actors. [`reclaim`]: releases idle instances and memory.
 
 pub mod actor;
@@ -46,8 +46,8 @@ pub mod rollout;
 pub mod routes;
 mod server_pools;
 pub mod service;
+pub mod snapshot;
 pub mod spy;
-pub mod state;
 pub mod step;
 pub mod store;
 pub mod system;

@@ -1,6 +1,6 @@
 //! Links: the targets that an actor's imports resolve to.
 //!
-//! Each actor has one link table in each snapshot ([`crate::state`]), which is built from link records. A table is
+//! Each actor has one link table in each snapshot ([`crate::snapshot`]), which is built from link records. A table is
 //! immutable: changing a link creates a new table in a new snapshot. See [`check`] for how types are compared, and
 //! `selected` for links that a guest selects by name.
 
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use weft_capabilities::{BlobStore, KeyValue, Messaging, Scope, Sql};
-use weft_compose::platform::{Need, is_of_spin, need};
+use weft_compose::platform::{Need, is_for_spin, need};
 use weft_compose::record::LinkRecord;
 use weft_compose::{
     ActorName, Capability, DEFAULT_LINK, InterfacePattern, LinkTarget, ProviderName, check_link_conflict,
@@ -295,7 +295,7 @@ impl LinkTable {
         }
         config.sort();
         let is_label = |link: &LinkRecord| {
-            is_of_spin(&link.interface.interface.package())
+            is_for_spin(&link.interface.interface.package())
                 && need(&link.interface.interface) == Need::Provider(Capability::KeyValue)
         };
         let table = Self {

@@ -699,13 +699,13 @@ fn cloud_options(record: &ProviderRecord) -> Result<CloudOptions, String> {
                 None => None,
             },
             session_token: owned("sessionToken"),
-            is_virtual_hosted: is_second(record, "addressing", ["path", "virtual-host"])?,
+            is_virtual_hosted: is_other_choice(record, "addressing", ["path", "virtual-host"])?,
         },
     };
     let mut options = CloudOptions::new(service, needed("bucket")?);
     options.endpoint = owned("endpoint");
     options.prefix = owned("prefix").unwrap_or_default();
-    options.is_plain = is_second(record, "layout", ["weft", "plain"])?;
+    options.is_plain = is_other_choice(record, "layout", ["weft", "plain"])?;
     options.ca_file = owned("caFile").map(PathBuf::from);
     if let Some(bytes) = object_bytes(record)? {
         options.object_size_max = bytes;
@@ -714,7 +714,7 @@ fn cloud_options(record: &ProviderRecord) -> Result<CloudOptions, String> {
 }
 
 /// Whether an option with two allowed values is set to the second value. The first value is the default.
-fn is_second(record: &ProviderRecord, key: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
+fn is_other_choice(record: &ProviderRecord, key: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
     match text(record, key).unwrap_or(first) {
         value if value == first || value == second => Ok(value == second),
         other => Err(format!("{key} is `{other}`, expected {first} or {second}")),

@@ -26,7 +26,7 @@ use crate::engine::{Engine, WARM_SLOTS_MAX};
 use crate::instance::idle;
 use crate::loader::LoadedComponent;
 use crate::memory::guests;
-use crate::state::State;
+use crate::snapshot::Snapshot;
 use crate::system::{self, SystemFacts};
 
 /// How often instances that were idle for too long are dropped.
@@ -187,7 +187,7 @@ impl Recent {
 }
 
 /// Drops idle instances and connections of all actors when their idle time is over, until `stop`.
-pub async fn sweep_idle(state: Arc<ArcSwap<State>>, stop: CancellationToken) {
+pub async fn sweep_idle(state: Arc<ArcSwap<Snapshot>>, stop: CancellationToken) {
     let mut every = tokio::time::interval(SWEEP_EVERY);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while stop.run_until_cancelled(every.tick()).await.is_some() {

@@ -9,14 +9,14 @@ use wasmtime::{PoolConcurrencyLimitError, Store};
 use weft_observability::metrics::{InvocationRecord, Outcome, ShedReason, nanos};
 
 use crate::error::{CallError, ErrorKind};
-use crate::invocation::{Call, Caller};
+use crate::invocation::{Caller, Invocation};
 use crate::spy::Capture;
 use crate::store::InstanceState;
 
 /// Measurements of one invocation, recorded when it ends, even if it is dropped.
 pub struct Record {
     /// The invocation.
-    pub call: Arc<Call>,
+    pub call: Arc<Invocation>,
     /// Time from its arrival until it got a slot.
     pub admitted: Option<Duration>,
     /// Time from its arrival until it had an instance.
@@ -32,7 +32,7 @@ pub struct Record {
 
 impl Record {
     /// Creates a record that is written on drop, unless it was written before.
-    pub fn new(call: Arc<Call>) -> Self {
+    pub fn new(call: Arc<Invocation>) -> Self {
         Self {
             capture: Capture::of(&call),
             call,
@@ -117,7 +117,7 @@ impl Drop for Record {
     }
 }
 
-fn log_failure(call: &Call, kind: ErrorKind, detail: &str) {
+fn log_failure(call: &Invocation, kind: ErrorKind, detail: &str) {
     if !call.actor.may_log_failure() {
         return;
     }

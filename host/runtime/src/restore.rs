@@ -58,7 +58,7 @@ use weft_observability::metrics::DiscardReason;
 
 use crate::component::rewrite::{EXPORT_PREFIX, PAGE_LEN};
 use crate::store::{HANDLES_MAX, InstanceState};
-use faults::RanOn;
+use faults::InvocationThread;
 use image::{DirtyPages, Image};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -164,7 +164,7 @@ impl Restorer {
     pub(crate) fn restore(
         &self,
         store: &mut Store<InstanceState>,
-        ran_on: RanOn,
+        ran_on: InvocationThread,
     ) -> Result<(), DiscardReason> {
         if store.data().memory.has_grown() {
             return Err(DiscardReason::Grown);
@@ -185,7 +185,11 @@ impl Restorer {
     }
 
     /// Calls the added function. Returns the number of reserve pages that the last invocation used.
-    fn call(&self, store: &mut Store<InstanceState>, ran_on: Option<RanOn>) -> wasmtime::Result<u32> {
+    fn call(
+        &self,
+        store: &mut Store<InstanceState>,
+        ran_on: Option<InvocationThread>,
+    ) -> wasmtime::Result<u32> {
         store.set_epoch_deadline(NO_DEADLINE);
         let shared = self.shared.clone();
         let mut call = pin!(self.function.call_async(store, (Argument { shared, ran_on },)));
@@ -207,7 +211,7 @@ impl Shared {
         &self,
         cx: &mut LowerContext<'_, T>,
         resource: TypeResourceTableIndex,
-        ran_on: RanOn,
+        ran_on: InvocationThread,
         progress: &mut Progress,
     ) -> Result<(), DiscardReason> {
         let image = self.component.image.get().ok_or(DiscardReason::Failed)?;
@@ -255,7 +259,7 @@ fn count_handles<T>(
 struct Argument {
     shared: Arc<Shared>,
     /// The thread of the last invocation, or `None` if the instance has not run yet.
-    ran_on: Option<RanOn>,
+    ran_on: Option<InvocationThread>,
 }
 
 // SAFETY: `ComponentType` requires that `Lower` is laid out as a sequence of `ValRaw`s, and that `Lower` and `ABI`

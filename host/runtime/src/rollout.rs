@@ -112,7 +112,7 @@ impl CanaryStats {
     }
 
     /// Counts a failure for a call that was counted as successful when the head of its response was sent.
-    pub fn broke_off(&self) {
+    pub fn body_failed(&self) {
         self.errors.fetch_add(1, Relaxed);
     }
 

@@ -211,7 +211,7 @@ mod tests {
     use weft_compose::ActorName;
 
     use super::*;
-    use crate::state::indices;
+    use crate::snapshot::indices;
 
     fn route(
         target: usize,

@@ -22,7 +22,7 @@ use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _, p3};
 
 use crate::artifact::lazy::ComponentGuard;
 use crate::instance::LiveInstance;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::record::Record;
 use crate::store::InstanceState;
 
@@ -70,7 +70,7 @@ async fn handler(live: &mut LiveInstance, component: ComponentGuard) -> wasmtime
 async fn exchange(
     accessor: &Accessor<InstanceState>,
     handler: Handler,
-    call: &Arc<Call>,
+    call: &Arc<Invocation>,
     (scheme, request): Request,
     respond: impl FnOnce(Answer) + Send,
 ) -> wasmtime::Result<()> {
@@ -132,7 +132,7 @@ async fn exchange(
 }
 
 /// Marks a call whose guest ends in the middle of the response.
-struct FailOnDrop<'a>(Option<&'a Call>);
+struct FailOnDrop<'a>(Option<&'a Invocation>);
 
 impl Drop for FailOnDrop<'_> {
     fn drop(&mut self) {

@@ -19,7 +19,7 @@ use weft_observability::Outcome;
 pub use self::json::{PAYLOAD_LEN_MAX, json_of_bytes};
 pub(crate) use self::json::{json_of_val, json_of_value};
 use crate::actor_info::Rate;
-use crate::invocation::{Call, InvocationId};
+use crate::invocation::{Invocation, InvocationId};
 
 /// The most spies on a host at once.
 pub const SPIES_MAX: usize = 16;
@@ -95,7 +95,7 @@ impl Drop for Spy {
 
 impl Capture {
     /// A capture of `call`, if a spy wants it.
-    pub(crate) fn of(call: &Call) -> Option<Arc<Self>> {
+    pub(crate) fn of(call: &Invocation) -> Option<Arc<Self>> {
         if !HAS_TAPS.load(Relaxed) {
             return None;
         }

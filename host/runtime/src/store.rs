@@ -21,7 +21,7 @@ use crate::bindings::key_value::OpenBucket;
 use crate::bindings::lattice::CallTarget;
 use crate::bindings::otel::Exported;
 use crate::engine::{CORE_INSTANCES_MAX, TABLE_ELEMENTS_MAX};
-use crate::invocation::{Call, CpuCheck};
+use crate::invocation::{CpuCheck, Invocation};
 use crate::memory::guests::Share;
 use crate::profiler;
 
@@ -57,7 +57,7 @@ pub struct InstanceState {
     /// The host memory that asynchronous operations and messages occupy.
     pub(crate) host_bytes: HostBytes,
     /// The requests that share the instance, by their tasks.
-    pub(crate) requests: Vec<(GuestTaskId, Arc<Call>)>,
+    pub(crate) requests: Vec<(GuestTaskId, Arc<Invocation>)>,
     /// The totals of the guest's own metrics at their last export.
     pub(crate) exported: Option<Box<Exported>>,
     /// Whether the instance must not serve another invocation.
@@ -101,12 +101,12 @@ impl InstanceState {
     }
 
     /// The invocation that this instance serves.
-    pub fn call(&self) -> &Arc<Call> {
+    pub fn call(&self) -> &Arc<Invocation> {
         self.hooks.call()
     }
 
     /// Starts an invocation.
-    pub fn begin(&mut self, call: Arc<Call>) {
+    pub fn begin(&mut self, call: Arc<Invocation>) {
         self.memory.begin();
         if let Some(wasi) = &self.wasi {
             wasi.begin(call.clone());
@@ -175,7 +175,7 @@ impl InstanceState {
 
 /// The invocation for which the guest calls a host function.
 #[inline]
-pub(crate) fn current_call(context: &mut StoreContextMut<'_, InstanceState>) -> Arc<Call> {
+pub(crate) fn current_call(context: &mut StoreContextMut<'_, InstanceState>) -> Arc<Invocation> {
     if !context.data().requests.is_empty()
         && let Some(task) = context.async_call_stack().ok().and_then(Iterator::last)
         && let Some((_, call)) = context.data().requests.iter().find(|(own, _)| *own == task)
@@ -187,7 +187,11 @@ pub(crate) fn current_call(context: &mut StoreContextMut<'_, InstanceState>) -> 
 
 /// Creates a store for one invocation, with all limits set. `reserve` is the bytes that the rewrite added to the
 /// memory.
-pub(crate) fn new_store(engine: &wasmtime::Engine, reserve: u64, call: Arc<Call>) -> Store<InstanceState> {
+pub(crate) fn new_store(
+    engine: &wasmtime::Engine,
+    reserve: u64,
+    call: Arc<Invocation>,
+) -> Store<InstanceState> {
     let host_call_bytes =
         (call.actor.limits.memory_bytes / 2).clamp(*HOST_CALL_BYTES.start(), *HOST_CALL_BYTES.end());
     let host_call_bytes = usize::try_from(host_call_bytes).unwrap_or(usize::MAX);

@@ -90,7 +90,7 @@ static DOCUMENT: LazyLock<String> = LazyLock::new(|| weft_api::document().to_str
 /// The parts of a host that the admin API reads and changes.
 pub(crate) struct Services {
     /// The snapshot that new invocations use.
-    pub(crate) state: Arc<ArcSwap<weft_runtime::state::State>>,
+    pub(crate) state: Arc<ArcSwap<weft_runtime::snapshot::Snapshot>>,
     /// The slots of the instance pool, by app.
     pub(crate) pool_slots: PoolSlots,
     /// Makes changes, and knows the desired state.

@@ -807,7 +807,7 @@ fn transaction(change: &Change, by: &str) -> Transaction {
 }
 
 /// Routes each actor of `manifest` at `/NAME`. This is used for a bare component whose route belongs to another app.
-pub fn below_name(manifest: &mut Manifest) {
+pub fn route_under_name(manifest: &mut Manifest) {
     for declared in &mut manifest.triggers {
         if let Trigger::Route(route) = &mut declared.trigger {
             route.path = format!("/{}", route.actor.name());

@@ -203,7 +203,7 @@ impl Host {
             if by == BY_COMPONENT
                 && let Some(holder) = deployer.route_holder(&manifest).await?
             {
-                deploy::below_name(&mut manifest);
+                deploy::route_under_name(&mut manifest);
                 let name = manifest.app.value.app();
                 tracing::warn!(
                     "{name} is served at /{name}, because {holder} has its route: delete that app with `weft delete \

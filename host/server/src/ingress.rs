@@ -1,7 +1,7 @@
 //! The entry point of calls from outside: HTTP requests, messages and key changes.
 //!
 //! This module owns the listeners and connections, and handles a request until it reaches an actor. It must not depend
-//! on how a component runs, beyond passing a [`weft_runtime::invocation::Call`]. See [`listener`] for connections,
+//! on how a component runs, beyond passing a [`weft_runtime::invocation::Invocation`]. See [`listener`] for connections,
 //! [`handler`] for requests, [`invoke`] for the call into the guest, and [`triggers`] for messages and key changes.
 
 pub mod answer;

@@ -78,7 +78,7 @@ const SETTLED_AFTER: Duration = Duration::from_secs(10);
 /// How long a silent host is suspect before its own region reports it gone.
 const LOST_AFTER: Duration = Duration::from_secs(3);
 /// How often a new host checks whether others have reported.
-const KNOWN_LOOK: Duration = Duration::from_millis(20);
+const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A host of the lattice.
 #[derive(Debug, Clone)]
@@ -102,7 +102,7 @@ impl Member {
     }
 
     /// Whether the member is neither leaving nor lost.
-    fn is_there(&self) -> bool {
+    fn is_available(&self) -> bool {
         self.standing != Standing::Leaving && !self.is_lost()
     }
 }
@@ -144,7 +144,7 @@ struct ClientTraffic {
     /// Calls of actors.
     calls: RequestCounts,
     /// Requests of tools to the admin API.
-    tools: RequestCounts,
+    admin_requests: RequestCounts,
     /// The parts of long responses that their clients have not read yet.
     continuations: Continuations,
 }
@@ -266,7 +266,7 @@ impl Mesh {
         let mut members = Vec::clone(&self.members());
         members.retain(|member| {
             // An empty HTTP address means that the member's details have not arrived yet.
-            member.is_there() && member.details.refuses.is_none() && !member.details.http.is_empty()
+            member.is_available() && member.details.refuses.is_none() && !member.details.http.is_empty()
         });
         // If a restarted host is listed twice, the live run sorts last and replaces the other run in the map.
         members.sort_by_key(|member| member.standing == Standing::Alive);
@@ -299,7 +299,7 @@ impl Mesh {
         let members = self.members();
         let mut runs = members
             .iter()
-            .filter(|member| member.host.name == name.as_str() && member.is_there());
+            .filter(|member| member.host.name == name.as_str() && member.is_available());
         runs.clone().next().is_some() && runs.all(|run| run.details.level < level)
     }
 
@@ -307,7 +307,7 @@ impl Mesh {
     /// second.
     pub(crate) async fn wait_for_hosts(&self) {
         while !self.knows_others() {
-            tokio::time::sleep(KNOWN_LOOK).await;
+            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
         }
     }
 
@@ -324,7 +324,7 @@ impl Mesh {
     /// Waits until this host has caught up with the control store.
     pub(crate) async fn wait_until_caught_up(&self) {
         while !self.has_caught_up() {
-            tokio::time::sleep(KNOWN_LOOK).await;
+            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
         }
     }
 

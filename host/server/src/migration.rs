@@ -56,7 +56,7 @@ use crate::progress::Progress;
 /// How often the other hosts are checked while a migration waits for them.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a controller checks whether it has become the leader, which drives migrations.
-const LEADER_LOOK: Duration = Duration::from_secs(1);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failure. It doubles with each one, up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
@@ -251,7 +251,7 @@ impl Migrator {
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = self.progress.changed() => if changed.is_err() { return },
-                () = sleep(LEADER_LOOK), if !leads => {}
+                () = sleep(LEADER_POLL_INTERVAL), if !leads => {}
                 Some(ended) = driven.join_next() => if let Ok(name) = ended {
                     self.migrations.with_reports(|reports| reports.remove(&name));
                     active.remove(&name);

@@ -1,7 +1,7 @@
 //! The reconciler: applies the desired state in the control store to this host.
 //!
 //! The reconciler owns the open providers and the running actors, and is the only place that creates snapshots
-//! ([`weft_runtime::state`]). It compares states instead of processing events. After each change of the control store,
+//! ([`weft_runtime::snapshot`]). It compares states instead of processing events. After each change of the control store,
 //! it reads the changed records and runs a *round* over the whole desired state:
 //!
 //! 1. It opens providers within the quota on [`connections`], and applies the current step of [`migrations`].
@@ -48,7 +48,7 @@ use weft_runtime::artifact::Components;
 use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::provider::{Backend, MEMORY, Provider, ProviderError, SecretValues, data_path};
 use weft_runtime::quota::{Quota, Quotas};
-use weft_runtime::state::State;
+use weft_runtime::snapshot::Snapshot;
 
 pub(crate) use self::files::{Replacement, refuse_during_migration};
 use self::placing::PlacementTracker;
@@ -98,7 +98,7 @@ pub(crate) struct Reconciler {
     reusable_slots: ReusableSlots,
     provider_folder: PathBuf,
     http: HttpClient,
-    state: Arc<ArcSwap<State>>,
+    state: Arc<ArcSwap<Snapshot>>,
     progress: watch::Sender<Progress>,
     providers: HashMap<ProviderName, (ProviderRecord, Arc<Provider>)>,
     /// Providers that are no longer desired, until their last invocation has ended. Their files can't be opened twice.
@@ -138,7 +138,7 @@ pub(crate) struct Parts {
     /// The folder for files of embedded backends.
     pub provider_folder: PathBuf,
     /// The current snapshot, which the reconciler replaces.
-    pub state: Arc<ArcSwap<State>>,
+    pub state: Arc<ArcSwap<Snapshot>>,
     /// The context that all event triggers share.
     pub triggers: Arc<Context>,
     /// The processes of external providers, if this host is in a lattice.
@@ -519,7 +519,9 @@ impl Reconciler {
                  start with an empty store by running `weft provider move {name} --to {host} --no-copy`",
                 host = mesh.name
             ),
-            (None, Some(host)) => format!("its data is on the host {host}, and this host is not in a lattice"),
+            (None, Some(host)) => {
+                format!("its data is on the host {host}, and this host is not in a lattice")
+            }
             (None, None) => {
                 format!(
                     "its data is missing ({path}): restore a backup with `weft provider restore {name} --from FILE`; to \

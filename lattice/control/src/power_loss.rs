@@ -88,7 +88,7 @@ impl Disk {
     }
 
     /// Restores the power without a restart. This simulates a disk that was full for a while.
-    pub fn mend(&self) {
+    pub fn restore_power(&self) {
         self.lock().cut_at = None;
     }
 

@@ -222,13 +222,14 @@ impl Replica {
         let moment = {
             let mut copy = self.0.copy.write();
             let old = &copy.position;
-            let goes_on = old.store.is_empty() || old.store == position.store && position.index > old.index;
+            let continues_history =
+                old.store.is_empty() || old.store == position.store && position.index > old.index;
             *copy = Copy {
                 position,
                 entries,
                 replaced,
                 voters,
-                generation: copy.generation + u64::from(!goes_on),
+                generation: copy.generation + u64::from(!continues_history),
             };
             let moment = copy.moment();
             self.0.history.reset(moment);

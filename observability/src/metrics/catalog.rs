@@ -153,7 +153,7 @@ catalog! {
     "Instances and components" {
         POOL_SLOTS: Gauge, count("{slot}"), "weft.pool.slots", [WEFT_POOL_STATE],
             "Slots of the instance pool: `limit` (all), `live` (in use), `kept` (held by instances that are reused), `restored` (held by restored instances until a call needs them).";
-        APP_PLACES: Gauge, count("{place}"), "weft.app.places", [WEFT_APP, WEFT_CALL_KIND, WEFT_PLACE_STATE],
+        APP_SLOTS: Gauge, count("{place}"), "weft.app.places", [WEFT_APP, WEFT_CALL_KIND, WEFT_SLOT_STATE],
             "Slots of the pool by app, for calls from outside (`root`) and for calls between actors (`nested`): `reserved` for the app, `used` by it. At most 1,024 apps have series.";
         INSTANCE_START_DURATION: Histogram, SECONDS, "weft.instance.start.duration", [WEFT_ACTOR],
             "Time to instantiate the component.";

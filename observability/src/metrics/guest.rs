@@ -83,7 +83,9 @@ impl SeriesKey {
                 attributes,
                 unit: Unit(unit.to_owned()),
             }),
-            false => Err("the name of an attribute must begin with a letter, and must not be `le` or `weft.*`"),
+            false => {
+                Err("the name of an attribute must begin with a letter, and must not be `le` or `weft.*`")
+            }
         }
     }
 }

@@ -481,13 +481,13 @@ impl HostMetrics {
                 let attributes = vec![
                     (WEFT_APP, Value::Shared(Arc::clone(&app))),
                     (WEFT_CALL_KIND, Value::Static(kind)),
-                    (WEFT_PLACE_STATE, Value::Static(state)),
+                    (WEFT_SLOT_STATE, Value::Static(state)),
                 ];
                 number(attributes, slots)
             })
         };
         family(
-            &APP_PLACES,
+            &APP_SLOTS,
             app_slots.iter().take(APPS_MAX).flat_map(each).collect(),
         );
         family(
@@ -587,7 +587,7 @@ impl HostMetrics {
     }
 
     /// The series that guests have recorded themselves.
-    pub(crate) fn of_guests(&self) -> Vec<GuestSeries> {
+    pub(crate) fn guest_series(&self) -> Vec<GuestSeries> {
         let actors: Vec<_> = self.0.actors.lock().values().filter_map(Weak::upgrade).collect();
         actors.iter().filter_map(|actor| actor.guest_series()).collect()
     }

@@ -68,9 +68,9 @@ pub struct MeshReport {
     /// Set on a controller: whether it is the leader, the number of voters, and the Raft term.
     pub controller: Option<(bool, u64, u64)>,
     /// Calls of NATS clients to actors: `ok` and `failed`.
-    pub fronts: [(&'static str, u64); 2],
+    pub client_calls: [(&'static str, u64); 2],
     /// Admin requests over NATS by clients that are restricted to a namespace: `ok` and `failed`.
-    pub tools: [(&'static str, u64); 2],
+    pub admin_requests: [(&'static str, u64); 2],
     /// Long responses to admin requests over NATS whose remainder this host holds until the client requests it.
     pub answers_kept: u64,
 }
@@ -129,8 +129,8 @@ impl MeshReport {
             (&ARTIFACT_FETCHES, by(WEFT_OUTCOME, &self.fetched)),
             (&ARTIFACT_SENT, plain(self.artifact_bytes)),
             (&ARTIFACT_SINGLE, plain(self.single_copies)),
-            (&FRONT_CALLS, by(WEFT_OUTCOME, &self.fronts)),
-            (&FRONT_REQUESTS, by(WEFT_OUTCOME, &self.tools)),
+            (&FRONT_CALLS, by(WEFT_OUTCOME, &self.client_calls)),
+            (&FRONT_REQUESTS, by(WEFT_OUTCOME, &self.admin_requests)),
             (&FRONT_ANSWERS_KEPT, plain(self.answers_kept)),
         ];
         families

@@ -27,12 +27,12 @@ use weft_runtime::component::aot::AotCache;
 use weft_runtime::component::compile::Compiler;
 use weft_runtime::engine::{Engine, Profile};
 use weft_runtime::instance::idle::ReusableSlots;
-use weft_runtime::invocation::{Call, Metered};
+use weft_runtime::invocation::{Invocation, Metered};
 use weft_runtime::link::{LinkTable, Targets};
 use weft_runtime::loader::Loader;
 use weft_runtime::provider::Provider;
 use weft_runtime::routes::Routes;
-use weft_runtime::state::{ActorState, State, indices};
+use weft_runtime::snapshot::{ActorState, Snapshot, indices};
 use weft_runtime::step::Step;
 use weft_runtime::store::InstanceState;
 use weft_runtime::system::SystemFacts;
@@ -91,7 +91,7 @@ impl Weft {
         Ok(LazyComponent::pinned(loaded, description))
     }
 
-    /// Compiles a guest as it was built, without what the host adds to restore it. Returns the file of its machine code.
+    /// Compiles a guest without the host's rewriting for restored instances. Returns the path of the machine code.
     pub(crate) fn compile_original(&self, guest: &str) -> Result<PathBuf> {
         let component = std::fs::read(self.guests.join(format!("{guest}.wasm")))?;
         let file = self.data.aot().with_file_name(format!("{guest}.cwasm"));
@@ -105,7 +105,7 @@ impl Weft {
         guests: Vec<(&str, Arc<LazyComponent>)>,
         links: &[Link<'_>],
         providers: &Providers,
-    ) -> Result<Arc<State>> {
+    ) -> Result<Arc<Snapshot>> {
         let places = PoolSlots::of_pool(self.engine.slots());
         let kept = ReusableSlots::of_pool(self.engine.slots()).restoring(SystemFacts::read().pagemap_scan);
         let mut actors = Vec::new();
@@ -142,7 +142,7 @@ impl Weft {
                 allow_from: Vec::new(),
             });
         }
-        Ok(Arc::new(State::new(states, Vec::new(), Routes::default())))
+        Ok(Arc::new(Snapshot::new(states, Vec::new(), Routes::default())))
     }
 }
 
@@ -178,7 +178,7 @@ pub(crate) fn function(component: &Component, interface: &str, name: &str) -> Re
 
 /// A function of an actor.
 pub(crate) struct Target {
-    state: Arc<State>,
+    state: Arc<Snapshot>,
     at: ActorIndex,
     function: usize,
     tracer: Tracer,
@@ -187,7 +187,7 @@ pub(crate) struct Target {
 impl Target {
     pub(crate) fn new(
         weft: &Weft,
-        state: &Arc<State>,
+        state: &Arc<Snapshot>,
         guest: &str,
         (interface, name): (&str, &str),
     ) -> Result<Self> {
@@ -218,7 +218,7 @@ impl Target {
             Name::Request("GET"),
             Instant::now(),
         );
-        let call = Call::root(self.state.clone(), self.at, span);
+        let call = Invocation::root(self.state.clone(), self.at, span);
         let step = Typed(params, PhantomData);
         Ok(Metered::new(call.clone(), run(call, self.function, step)).await?)
     }

@@ -106,7 +106,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     rows.push(Row {
         what: "change of what is deployed, one controller".to_owned(),
         weft: format!("{one:.2} ms"),
-        yardstick: format!("one sync of the disk {sync:.2} ms"),
+        baseline: format!("one sync of the disk {sync:.2} ms"),
         ratio: Some(to_sync),
         reach: "",
         met: None,
@@ -114,7 +114,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     rows.push(Row {
         what: "the same, three controllers".to_owned(),
         weft: format!("{three:.2} ms"),
-        yardstick: format!("one controller {one:.2} ms"),
+        baseline: format!("one controller {one:.2} ms"),
         ratio: Some(to_one),
         reach: "at most 2 times",
         met: Some(to_one <= 2.0),
@@ -123,7 +123,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         rows.push(Row {
             what: "the same, one controller".to_owned(),
             weft: format!("{one:.2} ms"),
-            yardstick: format!("the other build {before:.2} ms"),
+            baseline: format!("the other build {before:.2} ms"),
             ratio: Some(to_before),
             reach: "at most 1.1 times",
             met: Some(to_before <= 1.1),

@@ -76,7 +76,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     rows.push(Row {
         what: format!("hello while {count} components compile, p99"),
         weft: figure(&during),
-        yardstick: format!("before {}", figure(&before)),
+        baseline: format!("before {}", figure(&before)),
         ratio: Some(during.at(0.99) / before.at(0.99)),
         reach: "no request fails",
         met: Some(true),
@@ -84,7 +84,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     rows.push(Row {
         what: format!("deploy of {count} components of 53 KB"),
         weft: format!("{took:.1} s"),
-        yardstick: String::new(),
+        baseline: String::new(),
         ratio: None,
         reach: "",
         met: None,

@@ -52,7 +52,7 @@ pub(super) fn measure(project: &Project, subjects: &Subjects, rows: &mut Vec<Row
         let row = |what: &str, times: &[f64]| Row {
             what: what.to_owned(),
             weft: format!("{:.1} us", median(times.to_vec())),
-            yardstick: format!("native {:.1} us", median(theirs.clone())),
+            baseline: format!("native {:.1} us", median(theirs.clone())),
             ratio: Some(median(
                 std::iter::zip(&theirs, times)
                     .map(|(theirs, us)| theirs / us)

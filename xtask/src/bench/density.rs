@@ -144,7 +144,7 @@ fn row(what: String, weft: String, reach: &'static str, met: Option<bool>) -> Ro
     Row {
         what,
         weft,
-        yardstick: "-".to_owned(),
+        baseline: "-".to_owned(),
         ratio: None,
         reach,
         met,
@@ -299,7 +299,7 @@ fn held(
     };
     let enough = if profile == "fast" { 9_000.0 } else { 100_000.0 };
     rows.push(Row {
-        yardstick: format!("bare wasmtime {bare_kib:.1} KiB"),
+        baseline: format!("bare wasmtime {bare_kib:.1} KiB"),
         ratio: Some(each / bare_kib),
         ..row(
             format!("instances in flight, {profile}"),

@@ -52,7 +52,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         rows.push(Row {
             what: format!("growth: {what}"),
             weft: format!("{}: {:.1} ms", 10 * size, median(large)),
-            yardstick: format!("{size}: {:.1} ms", median(small)),
+            baseline: format!("{size}: {:.1} ms", median(small)),
             ratio: Some(exponent),
             reach: "an exponent of at most 1.2",
             met: Some(exponent <= EXPONENT_MAX),

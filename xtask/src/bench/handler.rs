@@ -49,7 +49,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     });
     std::fs::write(&manifest, app.to_string())?;
 
-    let (mut weft, mut yardstick) = (Vec::new(), Vec::new());
+    let (mut weft, mut baseline) = (Vec::new(), Vec::new());
     for _ in 0..subjects.rounds() {
         let address = free_address()?;
         let mut serve = wasmtime_serve(subjects.tools.wasmtime.as_ref(), address)?;
@@ -59,7 +59,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         }
         serve.arg(&composed);
         for (kind, mut command, loads) in [
-            (Kind::WasmtimeTuned, serve, &mut yardstick),
+            (Kind::WasmtimeTuned, serve, &mut baseline),
             (
                 Kind::Weft,
                 subjects.up(&manifest, address, "quote-data"),
@@ -75,18 +75,18 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
             loads.push(http::load_with(subjects, &server, CONNECTIONS, REQUEST)?);
         }
     }
-    let ratio = http::ratio(&weft, &yardstick);
+    let ratio = http::ratio(&weft, &baseline);
     rows.push(Row {
         what: "JSON, 3 reads and a call, restored".to_owned(),
         weft: http::figure(&weft),
-        yardstick: format!(
+        baseline: format!(
             "composed, {} {}",
             Kind::WasmtimeTuned.name(),
-            http::figure(&yardstick)
+            http::figure(&baseline)
         ),
         ratio: Some(ratio),
         reach: "at least 3 times",
         met: Some(ratio >= 3.0),
     });
-    Ok(json!({ "weft": http::rounds(&weft), "wasmtime": http::rounds(&yardstick) }))
+    Ok(json!({ "weft": http::rounds(&weft), "wasmtime": http::rounds(&baseline) }))
 }

@@ -90,7 +90,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         rows.push(Row {
             what: format!("hello beside {callers} of {path}, p99"),
             weft: format!("{with_p99:.0} us (p50 {with_p50:.0})"),
-            yardstick: format!("alone {p99:.0} us (p50 {p50:.0})"),
+            baseline: format!("alone {p99:.0} us (p50 {p50:.0})"),
             ratio: Some(ratio_p99),
             reach: "",
             met: None,

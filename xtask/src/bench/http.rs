@@ -83,9 +83,9 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
                 std::iter::zip(KINDS, &by_kind).find(|(kind, loads)| *kind == wanted && !loads.is_empty());
             found.map(|(_, loads)| loads)
         };
-        for (ours, yardstick) in PAIRS {
-            if let Some((weft, theirs)) = loads(ours).zip(loads(yardstick)) {
-                rows.push(row(connections, yardstick, theirs, ours, weft));
+        for (ours, baseline) in PAIRS {
+            if let Some((weft, theirs)) = loads(ours).zip(loads(baseline)) {
+                rows.push(row(connections, baseline, theirs, ours, weft));
             }
         }
         results.push(by_kind);
@@ -178,13 +178,13 @@ pub(super) fn figure(loads: &[Load]) -> String {
 }
 
 /// The median of the ratios of neighbouring rounds.
-pub(super) fn ratio(weft: &[Load], yardstick: &[Load]) -> f64 {
-    let ratios = std::iter::zip(weft, yardstick).map(|(weft, it)| weft.requests_per_s / it.requests_per_s);
+pub(super) fn ratio(weft: &[Load], baseline: &[Load]) -> f64 {
+    let ratios = std::iter::zip(weft, baseline).map(|(weft, it)| weft.requests_per_s / it.requests_per_s);
     median(ratios.collect())
 }
 
-fn row(connections: u32, kind: Kind, yardstick: &[Load], ours: Kind, weft: &[Load]) -> Row {
-    let ratio = ratio(weft, yardstick);
+fn row(connections: u32, kind: Kind, baseline: &[Load], ours: Kind, weft: &[Load]) -> Row {
+    let ratio = ratio(weft, baseline);
     let (reach, least) = match (connections, kind, ours) {
         (MAIN_CONNECTIONS, Kind::WasmtimeTuned | Kind::WasmtimeNewest, Kind::Weft) => {
             ("at least 3 times", Some(3.0))
@@ -201,7 +201,7 @@ fn row(connections: u32, kind: Kind, yardstick: &[Load], ours: Kind, weft: &[Loa
     Row {
         what: format!("HTTP hello, {connections} at once, {instances}"),
         weft: figure(weft),
-        yardstick: format!("{} {}", kind.name(), figure(yardstick)),
+        baseline: format!("{} {}", kind.name(), figure(baseline)),
         ratio: Some(ratio),
         reach,
         met: least.map(|least| ratio >= least),

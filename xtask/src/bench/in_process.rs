@@ -40,12 +40,12 @@ fn number(value: &Value, name: &str) -> f64 {
 }
 
 /// A row with the times of both sides in microseconds.
-fn row(what: String, yardstick: &str, times: &Value) -> Row {
+fn row(what: String, baseline: &str, times: &Value) -> Row {
     let us = |side| format!("{:.2} us", number(times, side));
     Row {
         what,
         weft: us("weft"),
-        yardstick: format!("{yardstick} {}", us("bare")),
+        baseline: format!("{baseline} {}", us("bare")),
         ratio: Some(number(times, "ratio")),
         reach: "",
         met: None,
@@ -115,7 +115,7 @@ pub(super) fn calls(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<
 
 pub(super) fn capabilities(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
     let result = run(subjects, "capabilities")?;
-    for (what, yardstick, name) in [
+    for (what, baseline, name) in [
         ("get from redb by an actor", "bare redb", "redb_get_us"),
         (
             "select from SQLite by an actor",
@@ -128,7 +128,7 @@ pub(super) fn capabilities(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::
         rows.push(Row {
             reach: "at most 2 us more",
             met: Some(more <= 2.0),
-            ..row(format!("{what}, {more:+.2} us"), yardstick, times)
+            ..row(format!("{what}, {more:+.2} us"), baseline, times)
         });
     }
     Ok(result)
@@ -136,7 +136,7 @@ pub(super) fn capabilities(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::
 
 pub(super) fn servers(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
     let result = run(subjects, "servers")?;
-    for (what, yardstick, name) in [
+    for (what, baseline, name) in [
         ("get from Redis by an actor", "bare redis", "redis_get"),
         ("set in Redis by an actor", "bare redis", "redis_set"),
         (
@@ -150,7 +150,7 @@ pub(super) fn servers(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         rows.push(Row {
             reach: "at most 1.3 times",
             met: Some(ratio <= 1.3),
-            ..row(what.to_owned(), yardstick, alone)
+            ..row(what.to_owned(), baseline, alone)
         });
         let rate = |side| {
             let cpu = number(&result[name]["many_cpu_us"], side);
@@ -164,7 +164,7 @@ pub(super) fn servers(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         rows.push(Row {
             what: "the same, 16 invocations at once".to_owned(),
             weft: rate("weft"),
-            yardstick: format!("{yardstick} {}", rate("bare")),
+            baseline: format!("{baseline} {}", rate("bare")),
             ratio: Some(ratio),
             reach,
             met: Some(ratio >= least),
@@ -181,7 +181,7 @@ pub(super) fn objects(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     rows.push(Row {
         what: "read of 64 MiB from S3 by an actor".to_owned(),
         weft: mib_per_s("weft"),
-        yardstick: format!("bare hyper {}", mib_per_s("bare")),
+        baseline: format!("bare hyper {}", mib_per_s("bare")),
         ratio: Some(ratio),
         reach: "at least 0.8 times",
         met: Some(ratio >= 0.8),

@@ -220,7 +220,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
             rows.push(Row {
                 what: format!("call over NATS to {what}, {len} B, p50"),
                 weft: format!("{p50:.0} us, p99 {p99:.0}"),
-                yardstick: format!("bare async-nats {:.0} us, p99 {:.0}", bare.p50, bare.p99),
+                baseline: format!("bare async-nats {:.0} us, p99 {:.0}", bare.p50, bare.p99),
                 ratio: Some(ratios[0]),
                 reach: "at most 1.25 times",
                 met: Some(ratios[0] <= 1.25),
@@ -228,7 +228,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
             rows.push(Row {
                 what: "the same, calls a second".to_owned(),
                 weft: format!("{:.1}k/s, {cpu:.1} us cpu", rate / 1e3),
-                yardstick: format!(
+                baseline: format!(
                     "bare async-nats {:.1}k/s, {:.1} us cpu",
                     bare.rate / 1e3,
                     bare.cpu
@@ -266,7 +266,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         rows.push(Row {
             what: format!("actor to actor over NATS, {len} B, one at a time"),
             weft: format!("{each:.0} us"),
-            yardstick: format!("bare async-nats {:.0} us", bare.p50),
+            baseline: format!("bare async-nats {:.0} us", bare.p50),
             ratio: Some(each / bare.p50),
             reach: "",
             met: None,
@@ -289,7 +289,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     rows.push(Row {
         what: "HTTP hello by way of another host, 32 connections".to_owned(),
         weft: format!("{:.1}k/s", forwarded / 1e3),
-        yardstick: format!("where it runs {:.1}k/s", direct / 1e3),
+        baseline: format!("where it runs {:.1}k/s", direct / 1e3),
         ratio: Some(ratio),
         reach: "",
         met: None,
@@ -317,7 +317,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     rows.push(Row {
         what: "200 MB to an actor on another host and back".to_owned(),
         weft: format!("{rate:.0} MB/s each way, memory +{grown:.0} MiB"),
-        yardstick: String::new(),
+        baseline: String::new(),
         ratio: None,
         reach: "in bounded memory",
         met: Some(grown <= 32.0),
@@ -359,7 +359,7 @@ fn stores(lattice: &Lattice, subjects: &Subjects, bare: f64, rows: &mut Vec<Row>
         rows.push(Row {
             what: format!("{what} on another host, one at a time"),
             weft: format!("{each:.0} us"),
-            yardstick: format!("bare async-nats {bare:.0} us"),
+            baseline: format!("bare async-nats {bare:.0} us"),
             ratio: Some(each / bare),
             reach: "",
             met: None,
@@ -390,7 +390,7 @@ fn object(lattice: &Lattice, subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow
     rows.push(Row {
         what: format!("read of an object of {OBJECT_MIB} MiB in a folder of another host"),
         weft: format!("{far:.0} MB/s"),
-        yardstick: format!("on that host {near:.0} MB/s"),
+        baseline: format!("on that host {near:.0} MB/s"),
         ratio: Some(ratio),
         reach: "",
         met: None,

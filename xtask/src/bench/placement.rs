@@ -32,7 +32,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         rows.push(Row {
             what: what.to_owned(),
             weft: format!("{ms:.1} ms"),
-            yardstick: String::new(),
+            baseline: String::new(),
             ratio: None,
             reach,
             met: Some(ms <= bound),

@@ -293,7 +293,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     rows.push(Row {
         what: "process start to first 200, p50".to_owned(),
         weft: format!("{weft:.1} ms"),
-        yardstick: format!("wasmtime serve {wasmtime:.1} ms"),
+        baseline: format!("wasmtime serve {wasmtime:.1} ms"),
         ratio: Some(weft / wasmtime),
         reach: "at most 30 ms",
         met: Some(weft <= 30.0),
@@ -322,7 +322,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         rows.push(Row {
             what: what.to_owned(),
             weft: format!("{weft:.1} MiB, {own:.1} anonymous"),
-            yardstick: format!("wasmtime serve tuned {wasmtime:.1} MiB, {its_own:.1} anonymous"),
+            baseline: format!("wasmtime serve tuned {wasmtime:.1} MiB, {its_own:.1} anonymous"),
             ratio: Some(weft / wasmtime),
             reach: if when == "idle" { "at most 28 MiB" } else { "" },
             met: (when == "idle").then_some(weft <= 28.0),

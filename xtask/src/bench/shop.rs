@@ -15,7 +15,7 @@ const LOAD_SECONDS_QUICK: u64 = 2;
 
 #[derive(Default)]
 struct Weights {
-    yardstick: Vec<f64>,
+    baseline: Vec<f64>,
     rss_idle: Vec<f64>,
     pss_idle: Vec<f64>,
     rss_loaded: Vec<f64>,
@@ -35,9 +35,9 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     drop(Server::start(Kind::Shop, subjects)?);
     let mut weights = Weights::default();
     for _ in 0..rounds {
-        let yardstick = Server::start(Kind::WasmtimeTuned, subjects)?;
-        weights.yardstick.push(yardstick.resident_mib()?);
-        drop(yardstick);
+        let baseline = Server::start(Kind::WasmtimeTuned, subjects)?;
+        weights.baseline.push(baseline.resident_mib()?);
+        drop(baseline);
 
         let shop = Server::start(Kind::Shop, subjects)?;
         weights.rss_idle.push(shop.resident_mib()?);
@@ -51,14 +51,14 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         weights.rss_loaded.push(shop.resident_mib()?);
         weights.pss_loaded.push(shop.proportional_mib()?);
     }
-    let yardstick = median(weights.yardstick);
+    let baseline = median(weights.baseline);
     let mut row = |what: &str, rss: Vec<f64>, pss: Vec<f64>, mib_max: Option<f64>| {
         let (rss, pss) = (median(rss), median(pss));
         rows.push(Row {
             what: what.to_owned(),
             weft: format!("{rss:.1} MiB (PSS {pss:.1})"),
-            yardstick: format!("wasmtime serve, hello {yardstick:.1} MiB"),
-            ratio: Some(rss / yardstick),
+            baseline: format!("wasmtime serve, hello {baseline:.1} MiB"),
+            ratio: Some(rss / baseline),
             reach: if mib_max.is_some() { "at most 40 MiB" } else { "" },
             met: mib_max.map(|most| rss <= most),
         });
@@ -76,5 +76,5 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         weights.pss_loaded,
         None,
     );
-    Ok(json!({ "idle_mib": idle, "after_load_mib": loaded, "wasmtime_serve_hello_mib": yardstick }))
+    Ok(json!({ "idle_mib": idle, "after_load_mib": loaded, "wasmtime_serve_hello_mib": baseline }))
 }

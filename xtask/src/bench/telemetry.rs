@@ -82,7 +82,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         rows.push(Row {
             what: format!("HTTP hello, {}", case.name),
             weft,
-            yardstick: format!("telemetry off {:.1} us cpu", median(off.clone())),
+            baseline: format!("telemetry off {:.1} us cpu", median(off.clone())),
             ratio: Some(ratio),
             reach: if has_target { "at most 1.08 times" } else { "" },
             met: has_target.then_some(ratio <= 1.08),

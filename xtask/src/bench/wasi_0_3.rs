@@ -24,7 +24,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
             "routes": [{ "actor": "hello" }],
         });
         std::fs::write(&manifest, app.to_string())?;
-        let (mut weft, mut yardstick) = (Vec::new(), Vec::new());
+        let (mut weft, mut baseline) = (Vec::new(), Vec::new());
         for _ in 0..subjects.rounds() {
             let address = free_address()?;
             let mut serve = wasmtime_serve(subjects.tools.wasmtime.as_ref(), address)?;
@@ -35,7 +35,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
                 .arg(&component);
             let mut up = subjects.up(&manifest, address, "async-data");
             for (kind, command, loads) in [
-                (Kind::WasmtimeTuned, &mut serve, &mut yardstick),
+                (Kind::WasmtimeTuned, &mut serve, &mut baseline),
                 (Kind::Weft, &mut up, &mut weft),
             ] {
                 let server = Server::run(kind, command, address)?;
@@ -45,12 +45,12 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         rows.push(Row {
             what: format!("HTTP hello of WASI 0.3, {name} instances"),
             weft: http::figure(&weft),
-            yardstick: format!("{} {}", Kind::WasmtimeTuned.name(), http::figure(&yardstick)),
-            ratio: Some(http::ratio(&weft, &yardstick)),
+            baseline: format!("{} {}", Kind::WasmtimeTuned.name(), http::figure(&baseline)),
+            ratio: Some(http::ratio(&weft, &baseline)),
             reach: "",
             met: None,
         });
-        let rounds = json!({ "weft": http::rounds(&weft), "wasmtime": http::rounds(&yardstick) });
+        let rounds = json!({ "weft": http::rounds(&weft), "wasmtime": http::rounds(&baseline) });
         raw.insert(name.to_owned(), rounds);
     }
     Ok(raw.into())

@@ -11,7 +11,7 @@ use crate::project::Project;
 
 const CRATES: [&str; 4] = ["compose", "host/cli", "host/runtime", "host/server"];
 
-/// A dependency that closes a cycle which follows from the design.
+/// A dependency that closes a cycle, but is allowed because the design requires it.
 struct Inherent {
     folder: &'static str,
     from: &'static str,
@@ -29,7 +29,7 @@ const INHERENT: [Inherent; 3] = [
     Inherent {
         folder: "host/runtime",
         from: "invocation",
-        to: "state",
+        to: "snapshot",
         reason: "an invocation holds its snapshot, whose actors own the instances in which invocations run",
     },
     Inherent {
@@ -40,7 +40,7 @@ const INHERENT: [Inherent; 3] = [
     },
 ];
 
-/// The top-level modules of the crate in `source`, each with those that it depends on.
+/// Maps each top-level module of the crate in `source` to the modules that it depends on.
 fn graph_of(source: &Path) -> Graph {
     let mut graph = Graph::new();
     let mut folders = vec![source.to_owned()];
@@ -107,7 +107,7 @@ fn modules_of_the_large_crates_have_no_cycles_but_the_inherent_ones() {
     for folder in CRATES {
         let mut graph = graph_of(&project.root().join(folder).join("src"));
         for (module, used) in &graph {
-            // A name that the root exports again would hide the module that it comes from.
+            // A re-export in the crate root would hide which module a name comes from.
             let hidden = used.iter().find(|name| !graph.contains_key(*name));
             assert_eq!(
                 hidden, None,

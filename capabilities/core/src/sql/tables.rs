@@ -253,7 +253,7 @@ pub trait SqlTables: Sql {
             for planned in tables.iter().filter(|planned| planned.create) {
                 for statement in statements(&planned.table, planned.from, self.dialect()) {
                     let done = transaction.execute(&statement, Vec::new()).await;
-                    done.map_err(|error| may_be_refused(&planned.table, error))?;
+                    done.map_err(|error| target_error(&planned.table, error))?;
                 }
             }
             match keep {
@@ -379,7 +379,7 @@ pub trait SqlTables: Sql {
             for rows in batches(table, rows) {
                 let (statement, params) = insert(table, rows, self.overriding());
                 let done = self.execute(&statement, params, None).await;
-                done.map_err(|error| may_be_refused(table, error))?;
+                done.map_err(|error| target_error(table, error))?;
             }
             Ok(())
         }
@@ -578,7 +578,7 @@ fn too_large(table: &Table) -> TablesError {
 
 /// Classifies an error of the target database as temporary or permanent. Violations of unique and foreign keys count as
 /// temporary, because tables are read one after the other.
-fn may_be_refused(table: &Table, error: SqlError) -> TablesError {
+fn target_error(table: &Table, error: SqlError) -> TablesError {
     use super::ConstraintKind as C;
     let is_final = match &error {
         SqlError::Constraint { kind, .. } => !matches!(kind, C::Unique | C::ForeignKey),

@@ -41,7 +41,7 @@ const AGE_MIN: Duration = Duration::from_secs(24 * 60 * 60);
 /// The maximum number of objects in a bucket that is swept: the sweep holds their names in memory.
 const OBJECTS_MAX: usize = 500_000;
 /// The maximum number of objects whose metadata one sweep reads one by one, and the most writes that it purges.
-const LOOKS_MAX: usize = 10_000;
+const LOOKUPS_MAX: usize = 10_000;
 /// The maximum time that closing waits for the purges of cancelled writes.
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
 
@@ -276,7 +276,7 @@ impl GarbageCollector {
             .subjects(bucket, &metas, |subject| bucket.object(subject))
             .await?;
         let (mut used, unclear) = users(&nuids, objects);
-        if unclear.len() > LOOKS_MAX {
+        if unclear.len() > LOOKUPS_MAX {
             return Err(Failure::Unreadable(
                 "the metadata of too many objects would have to be read".into(),
             ));
@@ -289,7 +289,7 @@ impl GarbageCollector {
         }
         let waste = nuids.iter().filter(|nuid| is_old(nuid) && !used.contains(*nuid));
         let mut count = 0;
-        for nuid in waste.take(LOOKS_MAX) {
+        for nuid in waste.take(LOOKUPS_MAX) {
             self.purge(bucket, nuid).await?;
             count += 1;
         }

@@ -31,7 +31,7 @@ pub(super) const MARK_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// [`MARK_AGE_MAX`] as a header for the server.
 const MARK_TTL: (&str, &str) = ("Nats-TTL", "24h");
 /// How often a host that deletes keys checks whether keys are watched.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The prefix of the subjects of a bucket's keys.
 pub(super) fn prefix(bucket: &str) -> String {
@@ -155,7 +155,7 @@ impl Stream {
         }
         {
             let mut looked = self.looked.lock();
-            if looked.elapsed() < LOOK_EVERY {
+            if looked.elapsed() < CHECK_INTERVAL {
                 return false;
             }
             *looked = Instant::now();

@@ -158,7 +158,7 @@ async fn calls_go_to_another_instance_of_a_provider_when_one_stops() {
     assert!(second.stop(LONG).await);
     let error = store.increment(&bucket(), "n", 1).await.unwrap_err();
     assert!(
-        matches!(&error, KeyValueError::Unavailable(why) if why.contains("nobody serves")),
+        matches!(&error, KeyValueError::Unavailable(why) if why.contains("no responders on")),
         "{error}"
     );
 }

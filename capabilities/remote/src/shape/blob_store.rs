@@ -9,7 +9,7 @@ use super::{Bound, Limit, RemoteError, size, word};
 use crate::cbor::{Read, Reader, Unreadable, Write, Writer, put_case, record};
 
 /// The strings that backends use to name a limit or an invalid name. An unknown string is decoded as the last entry.
-const WHATS: &[&str] = &[
+const LIMIT_NAMES: &[&str] = &[
     "chunk",
     "object",
     "number of objects",
@@ -204,7 +204,7 @@ impl Read for BlobError {
             "container-exists" => nothing(Self::ContainerExists, from),
             "no-such-object" => nothing(Self::NoSuchObject, from),
             "invalid-name" => from.payload(len).map(|limit: Bound| Self::InvalidName {
-                what: word(&limit.what, WHATS),
+                what: word(&limit.what, LIMIT_NAMES),
                 len_max: size(limit.max),
             }),
             "out-of-range" => from.payload(len).map(|range: Range| Self::OutOfRange {
@@ -214,7 +214,7 @@ impl Read for BlobError {
             }),
             "access-denied" => nothing(Self::AccessDenied, from),
             "too-large" => from.payload(len).map(|limit: Limit| Self::TooLarge {
-                what: word(&limit.what, WHATS),
+                what: word(&limit.what, LIMIT_NAMES),
                 len: limit.len,
                 len_max: limit.max,
             }),

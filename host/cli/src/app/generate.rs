@@ -11,7 +11,7 @@ use weft_compose::LinkTarget;
 use weft_compose::capability::LATTICE;
 use weft_compose::manifest::{Actor, ComponentRef, HostSelector, Link, Manifest, Provider};
 use weft_compose::name::{DEFAULT_NAMESPACE, label_from};
-use weft_compose::platform::{Need, is_of_spin, need, only_backend};
+use weft_compose::platform::{Need, is_for_spin, need, only_backend};
 use weft_compose::{
     ActorName, AllowPattern, Capability, InterfacePattern, Limits, NameError, ProviderName, RouteRecord,
     Trigger,
@@ -124,7 +124,7 @@ pub(crate) fn manifest(
         let route = RouteRecord {
             path: route.to_owned(),
             strip_prefix: route != "/",
-            spin_headers: imports.iter().any(|import| is_of_spin(&import.name)),
+            spin_headers: imports.iter().any(|import| is_for_spin(&import.name)),
             ..RouteRecord::new(actor.name.value.clone())
         };
         manifest.triggers.push(Trigger::Route(route).into());

@@ -198,7 +198,10 @@ async fn try_pull(reference: &Reference, registries: &Registries) -> Result<Comp
             .map(|layer| layer.media_type.as_str())
             .collect();
         return Err(Problem::Layout(match (&types[..], wasm.len()) {
-            ([], _) => format!("it has no layers, and its media type is `{}`", manifest.media_type),
+            ([], _) => format!(
+                "it has no layers, and its media type is `{}`",
+                manifest.media_type
+            ),
             (_, 0) => format!("its layers have the types {}", types.join(", ")),
             (_, count) => format!("it has {count} layers with components"),
         }));

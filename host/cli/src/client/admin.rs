@@ -76,15 +76,15 @@ struct HostFlags {
 impl FromArgMatches for HostArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut flags = HostFlags::from_arg_matches(matches)?;
-        let is_said = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-        if !is_said("server") && (is_said("data") || is_said("nats")) {
+        let is_on_command_line = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        if !is_on_command_line("server") && (is_on_command_line("data") || is_on_command_line("nats")) {
             flags.server = None;
         }
-        if is_said("data") || flags.server.is_some() {
-            if !is_said("nats") {
+        if is_on_command_line("data") || flags.server.is_some() {
+            if !is_on_command_line("nats") {
                 flags.lattice.clear_servers();
             }
-            if !is_said("namespace") {
+            if !is_on_command_line("namespace") {
                 flags.namespace = None;
             }
         }
@@ -241,7 +241,7 @@ impl AdminClient {
     }
 
     /// Like [`Self::get`], but retries while hosts restart or the leader changes. For commands that poll for progress.
-    pub(crate) fn get_patiently<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+    pub(crate) fn get_with_retries<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         let started = Instant::now();
         loop {
             match self.get(path) {
@@ -529,7 +529,10 @@ fn connection_failed(error: hyper::Error) -> Failure {
 }
 
 fn incomplete_response(error: axum::Error) -> Failure {
-    Failure::text(Exit::Unreachable, format!("the host's response was cut off: {error}"))
+    Failure::text(
+        Exit::Unreachable,
+        format!("the host's response was cut off: {error}"),
+    )
 }
 
 /// Reads the body of a response to its end.

@@ -16,7 +16,7 @@ use http::{HeaderValue, Method, Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use tokio::time::{Instant, sleep, timeout};
 use wasmtime_wasi_http::Error;
-use weft_host::admin::forward::is_made_once;
+use weft_host::admin::forward::is_deduplicated;
 use weft_host::deploy::repeat::{REQUEST_ID, RequestId};
 use weft_host::lattice_http::send;
 use weft_host::mesh::continuation::{CONTINUATION, CONTINUATION_FUNCTION, PARTS};
@@ -141,7 +141,7 @@ async fn send_to_controller(
     }
     // A PUT, such as the upload of a component, is idempotent.
     let is_repeatable =
-        reads || *request.method() == Method::PUT || is_made_once(request.method(), request.uri().path());
+        reads || *request.method() == Method::PUT || is_deduplicated(request.method(), request.uri().path());
     let mut silent_since: Option<(Instant, String)> = None;
     loop {
         let targets = controller(connection, settings, reads).await;

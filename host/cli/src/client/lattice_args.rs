@@ -47,8 +47,8 @@ struct LatticeFlags {
 impl FromArgMatches for LatticeArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut flags = LatticeFlags::from_arg_matches(matches)?;
-        let is_said = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-        match (is_said("nats_creds"), is_said("nats_nkey")) {
+        let is_on_command_line = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        match (is_on_command_line("nats_creds"), is_on_command_line("nats_nkey")) {
             (true, false) => flags.nats_nkey = None,
             (false, true) => flags.nats_creds = None,
             // Both are from the same source, or there is at most one.

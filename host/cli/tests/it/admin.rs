@@ -179,7 +179,7 @@ fn failed_call_reports_the_reason_and_whether_the_actor_may_have_run() {
     assert_eq!(unknown, "weft: test:call/echo has no `sums`; did you mean `sum`?");
     assert_eq!(
         fails(3, "deep", "\"three\""),
-        "weft: the arguments don't fit `deep`: invalid value type at `\"three\"`; it is func(n: u32) -> u32"
+        "weft: the arguments don't fit `deep`: invalid value type at `\"three\"`; its signature is func(n: u32) -> u32"
     );
     assert!(fails(3, "deep", "1, 2").contains("more param(s) than expected"));
     assert!(fails(3, "deep", "").contains("1 required"));
@@ -187,7 +187,7 @@ fn failed_call_reports_the_reason_and_whether_the_actor_may_have_run() {
     let other = shop.fails(3, &["call", "back", "test:other/echo.deep", "1"]);
     assert_eq!(
         other,
-        "weft: it exports no test:other/echo; it exports test:call/echo"
+        "weft: the actor exports no test:other/echo; it exports test:call/echo"
     );
     let unknown = shop.fails(3, &["call", "bakc", "test:call/echo.deep", "1"]);
     assert_eq!(unknown, "weft: no actor `bakc` is deployed; did you mean `back`?");

@@ -117,7 +117,7 @@ fn refuses_a_component_with_an_import_that_nothing_provides() {
         &path,
         &[
             "wasi:http/outgoing-handler@0.3.0",
-            "known here in the versions 0.2.x",
+            "supported versions: 0.2.x",
             "weft inspect",
         ],
     );
@@ -270,7 +270,7 @@ fn all_faults_of_a_configuration_are_reported_at_once() {
         "--connections",
         "--head-timeout",
         "--idle-timeout",
-        "6 fault(s)",
+        "6 error(s)",
     ] {
         assert!(error.contains(fault), "{error}");
     }

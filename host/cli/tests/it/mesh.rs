@@ -627,7 +627,7 @@ async fn placement_on_missing_hosts_is_a_condition() {
     lattice.deploy(&one("hello", HELLO)).await;
     lattice.cli(&["actor", "place", "hello", "--host", "h3"]);
     for host in &lattice.hosts {
-        let told = ["hello/hello", "no host is there that it is placed on (h3)"];
+        let told = ["hello/hello", "none of the hosts that it is placed on (h3)"];
         conditions(host, &told, true).await;
     }
     assert_eq!(lattice.hosts[1].get("/").await.status, 503);

@@ -299,7 +299,7 @@ fn inspect_lists_imports_and_whether_the_host_provides_them() {
     let output = weft(&["inspect", guest(REPLY).to_str().unwrap()]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(
-        text.contains("weft:test/reply") && text.contains("nothing that answers HTTP"),
+        text.contains("weft:test/reply") && text.contains("no HTTP handler"),
         "{text}"
     );
 }

@@ -99,7 +99,7 @@ fn private_authority_is_named_or_in_the_folder_of_the_registry() {
         )
     };
     trusting(&files).unwrap();
-    assert_has(&trusting(&wrong).unwrap_err(), "private authority");
+    assert_has(&trusting(&wrong).unwrap_err(), "private CA");
     let file = format!(".config/containers/certs.d/{}/ca.crt", registry.address());
     push(
         home_with(&file, std::fs::read(&files.authority).unwrap()).path(),

@@ -74,7 +74,7 @@ enum Turn {
     /// A call got a slot.
     Served,
     /// No root slot is free.
-    NoPlace,
+    NoSlot,
     /// The app has no more calls that lack only a root slot.
     Over,
 }
@@ -167,7 +167,7 @@ impl CallQueues {
     pub(super) fn serve_apps(&mut self, answers: &mut Answers) {
         while let Some(&app) = self.apps.front() {
             match self.turn(app, true, answers) {
-                Turn::NoPlace => return,
+                Turn::NoSlot => return,
                 Turn::Over => {}
                 Turn::Served if self.apps.front() == Some(&app) => self.apps.rotate_left(1),
                 Turn::Served => {}
@@ -191,7 +191,7 @@ impl CallQueues {
             }
             if admission.take_root(may_share) == Taken::No {
                 admission.running.free();
-                return Turn::NoPlace;
+                return Turn::NoSlot;
             }
             self.leave_ring(&admission);
             self.answer(&admission, true, Ok(Share::Root), answers);

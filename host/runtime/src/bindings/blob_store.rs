@@ -17,7 +17,7 @@ use weft_observability::metrics::Operation;
 
 use super::operation::observed;
 use crate::clock::unix_seconds;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::link::{Import, NameIndex};
 use crate::store::{InstanceState, current_call};
 
@@ -113,12 +113,12 @@ fn error_text(error: BlobError) -> String {
 }
 
 /// The container that a guest's name refers to.
-fn named(call: &Call, name: &str) -> Result<ContainerRef, BlobError> {
+fn named(call: &Invocation, name: &str) -> Result<ContainerRef, BlobError> {
     linked(call, call.selected.of(BLOB_STORE), name)
 }
 
 /// The container that a name refers to through a link.
-fn linked(call: &Call, link: NameIndex, name: &str) -> Result<ContainerRef, BlobError> {
+fn linked(call: &Invocation, link: NameIndex, name: &str) -> Result<ContainerRef, BlobError> {
     let links = call.target().links.by(link);
     let Some(link) = &links.blob_store else {
         if links.denies(Capability::BlobStore) {
@@ -142,7 +142,7 @@ fn linked(call: &Call, link: NameIndex, name: &str) -> Result<ContainerRef, Blob
 /// Creates a handle of an existing container.
 fn push(
     context: &mut Context<'_>,
-    call: &Call,
+    call: &Invocation,
     name: String,
     at: ContainerRef,
 ) -> wasmtime::Result<Resource<OpenContainer>> {
@@ -153,7 +153,7 @@ fn push(
         .push(OpenContainer { at, name, link })?)
 }
 
-fn object(call: &Call, id: &ObjectId) -> Result<(Arc<dyn BlobStore>, Object), BlobError> {
+fn object(call: &Invocation, id: &ObjectId) -> Result<(Arc<dyn BlobStore>, Object), BlobError> {
     let ContainerRef { store, container } = named(call, &id.container)?;
     Ok((store, container.object(&id.object)?))
 }
@@ -163,7 +163,7 @@ fn object(call: &Call, id: &ObjectId) -> Result<(Arc<dyn BlobStore>, Object), Bl
 fn opened(
     context: &mut Context<'_>,
     handle: &Resource<OpenContainer>,
-) -> wasmtime::Result<(Arc<Call>, Result<ContainerRef, BlobError>)> {
+) -> wasmtime::Result<(Arc<Invocation>, Result<ContainerRef, BlobError>)> {
     let call = current_call(context);
     let link = call.selected.of(CONTAINER);
     let container = context.data_mut().table().get(handle)?;

@@ -8,7 +8,7 @@ use wasmtime_wasi::{FsPerms, WasiCtx, WasiCtxBuilder};
 
 use super::sockets::SocketPolicy;
 use super::stdio::Stdio;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 
 /// Random bytes that one call may request.
 const RANDOM_LEN_MAX: u64 = 64 << 10;
@@ -29,7 +29,7 @@ pub(crate) struct Wasi {
 }
 
 impl Wasi {
-    pub(crate) fn new(call: &Arc<Call>) -> Box<Self> {
+    pub(crate) fn new(call: &Arc<Invocation>) -> Box<Self> {
         let (target, stdio, sockets) = (call.target(), Stdio::new(call.clone()), SocketPolicy::of(call));
         let mut builder = WasiCtxBuilder::new();
         builder
@@ -67,7 +67,7 @@ impl Wasi {
     }
 
     /// Starts the next invocation of its instance.
-    pub(crate) fn begin(&self, call: Arc<Call>) {
+    pub(crate) fn begin(&self, call: Arc<Invocation>) {
         self.stdio.begin(call);
         if let Some(sockets) = &self.sockets {
             sockets.forget_names();

@@ -18,7 +18,7 @@ use wasmtime::component::{
 use wasmtime::{AsContextMut as _, StoreContextMut};
 
 use crate::engine::Abi;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::store::{InstanceState, current_call};
 
 /// The host memory that an instance can use even if its memory limit is lower: a few results of the largest size.
@@ -41,7 +41,7 @@ pub(super) fn define<P, T, R>(
     abi: Abi,
     name: &str,
     finish: fn(Context<'_>, T) -> wasmtime::Result<R>,
-    start: fn(Context<'_>, Arc<Call>, P) -> Started<T>,
+    start: fn(Context<'_>, Arc<Invocation>, P) -> Started<T>,
 ) -> wasmtime::Result<()>
 where
     P: ComponentNamedList + Lift + HeapLen + 'static,
@@ -163,7 +163,7 @@ pub(super) fn resource<T: 'static>(interface: &mut Interface<'_>, name: &str) ->
 pub(crate) fn begin_async(
     accessor: &Accessor<InstanceState>,
     params: &impl HeapLen,
-) -> wasmtime::Result<(Arc<Call>, Held)> {
+) -> wasmtime::Result<(Arc<Invocation>, Held)> {
     accessor.with(|mut store| {
         Ok((
             current_call(&mut store.as_context_mut()),

@@ -29,7 +29,7 @@ use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p2::types::{HostOutgoingRequest, HostOutgoingResponse};
 use wasmtime_wasi_http::{Error, FieldMap};
 
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::store::{InstanceState, current_call};
 
 /// The interface in the version that wasmtime links. This module reopens the linker instance with that name.
@@ -103,7 +103,7 @@ impl Side {
 }
 
 struct Pipe {
-    call: Arc<Call>,
+    call: Arc<Invocation>,
     side: Side,
     /// Its `content-length`.
     announced: Option<u64>,
@@ -465,7 +465,7 @@ impl Drop for Reader {
 }
 
 /// Creates a body whose head has `fields`, and its reader; `None` if they announce an invalid length.
-fn pipe(call: Arc<Call>, side: Side, fields: &HeaderMap) -> Option<(OutgoingBody, Reader)> {
+fn pipe(call: Arc<Invocation>, side: Side, fields: &HeaderMap) -> Option<(OutgoingBody, Reader)> {
     let announced = match fields.get(CONTENT_LENGTH) {
         Some(len) => Some(len.to_str().ok()?.parse().ok()?),
         None => None,

@@ -18,7 +18,7 @@ use weft_observability::metrics::Operation;
 
 use super::function::begin_async;
 use super::operation::Running;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::link::{HttpLink, Import};
 use crate::store::InstanceState;
 
@@ -86,14 +86,14 @@ impl Policy for HttpLink {
 #[derive(Default)]
 pub(crate) struct HttpHooks {
     /// The invocation that the instance serves; `None` while it is idle.
-    call: Option<Arc<Call>>,
+    call: Option<Arc<Invocation>>,
     /// The invocation whose `wasi:http/client.send` is about to reach these hooks.
-    sender: Option<Arc<Call>>,
+    sender: Option<Arc<Invocation>>,
 }
 
 impl HttpHooks {
     /// For the instance that serves `call`.
-    pub(crate) fn new(call: Arc<Call>) -> Self {
+    pub(crate) fn new(call: Arc<Invocation>) -> Self {
         Self {
             call: Some(call),
             sender: None,
@@ -101,7 +101,7 @@ impl HttpHooks {
     }
 
     /// The invocation that the instance serves.
-    pub(crate) fn call(&self) -> &Arc<Call> {
+    pub(crate) fn call(&self) -> &Arc<Invocation> {
         self.call
             .as_ref()
             .expect("a guest runs only within an invocation")
@@ -162,7 +162,7 @@ impl WasiHttpHooks for HttpHooks {
 }
 
 async fn send(
-    call: &Call,
+    call: &Invocation,
     import: Import,
     request: Request<WasiBody>,
     options: Option<RequestOptions>,
@@ -177,7 +177,7 @@ async fn send(
         first_byte_timeout: given(|o| o.first_byte_timeout).unwrap_or(defaults.first_byte_timeout),
         between_bytes_timeout: given(|o| o.between_bytes_timeout).unwrap_or(defaults.between_bytes_timeout),
     };
-    let place = call
+    let slot = call
         .actor
         .outgoing
         .clone()
@@ -186,7 +186,7 @@ async fn send(
     let response = link.client.send(&link, request, options).await?;
     // The permit is held for as long as the body, which holds a connection.
     let to_guest = move |error| {
-        let _held = &place;
+        let _held = &slot;
         to_guest(error)
     };
     let response = response.map(|body| body.map_err(to_guest).boxed_unsync());
@@ -194,7 +194,7 @@ async fn send(
 }
 
 /// Logs how to allow a denied request. The guest only learns that it was denied.
-fn log_denial(call: &Call, to: &Uri, error: &HttpError) {
+fn log_denial(call: &Invocation, to: &Uri, error: &HttpError) {
     let address = match error {
         HttpError::HttpRequestDenied => None,
         HttpError::DestinationIpProhibited(address) => *address,

@@ -15,7 +15,7 @@ use weft_observability::metrics::Operation;
 
 use super::operation::observed;
 use super::spin;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::link::{Import, Links, NameIndex};
 use crate::store::{InstanceState, current_call};
 
@@ -219,7 +219,7 @@ fn open(
 }
 
 /// The bucket that a name refers to through a link.
-fn named(call: &Call, link: NameIndex, name: &str) -> Result<BucketRef, KeyValueError> {
+fn named(call: &Invocation, link: NameIndex, name: &str) -> Result<BucketRef, KeyValueError> {
     match &call.target().links {
         table if table.has_labels => by_label(call, name),
         table => bucket_of(table.by(link), name),
@@ -227,7 +227,7 @@ fn named(call: &Call, link: NameIndex, name: &str) -> Result<BucketRef, KeyValue
 }
 
 /// Opens a bucket as Spin does: `label` is the name of a link.
-pub(super) fn by_label(call: &Call, label: &str) -> Result<BucketRef, KeyValueError> {
+pub(super) fn by_label(call: &Invocation, label: &str) -> Result<BucketRef, KeyValueError> {
     let links = spin::labelled(call, "spin:key-value", label, |links| {
         links.key_value.as_ref().map(|_| links)
     });
@@ -260,7 +260,7 @@ fn opened(
     context: &mut Context<'_>,
     handle: &Resource<OpenBucket>,
     import: Import,
-) -> wasmtime::Result<(Arc<Call>, Result<BucketRef, KeyValueError>)> {
+) -> wasmtime::Result<(Arc<Invocation>, Result<BucketRef, KeyValueError>)> {
     let call = current_call(context);
     let link = call.selected.of(import);
     let bucket = context.data_mut().table().get(handle)?;

@@ -18,7 +18,7 @@ use weft_observability::trace::{Parent, Position, Span};
 
 use super::function::Interface;
 use super::operation::Running;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::link::{Import, Links, MessagingLink};
 use crate::store::{InstanceState, current_call};
 use crate::trace_context::{context_of, wire_trace};
@@ -113,7 +113,7 @@ enum SendError {
     Backend(#[from] MessagingError),
 }
 
-async fn publish(call: &Call, links: &Links, message: Message) -> Result<(), SendError> {
+async fn publish(call: &Invocation, links: &Links, message: Message) -> Result<(), SendError> {
     send(
         call,
         Operation::MessagingPublish,
@@ -125,7 +125,7 @@ async fn publish(call: &Call, links: &Links, message: Message) -> Result<(), Sen
 }
 
 async fn request(
-    call: &Call,
+    call: &Invocation,
     links: &Links,
     message: Message,
     timeout_ms: Option<u32>,
@@ -144,14 +144,14 @@ async fn request(
 }
 
 /// The time to wait for a reply. It ends with the invocation, because nothing could receive a later reply.
-fn timeout(call: &Call, timeout_ms: Option<u32>) -> Duration {
+fn timeout(call: &Invocation, timeout_ms: Option<u32>) -> Duration {
     let wanted = timeout_ms.map_or(REPLY_WAIT, |ms| Duration::from_millis(ms.into()));
     wanted.min(call.deadline.saturating_duration_since(Instant::now()))
 }
 
 /// Sends a message with the backend function `by`, after checking the quota and adding the trace context.
 async fn send<'a, T, F>(
-    call: &Call,
+    call: &Invocation,
     operation: Operation,
     links: &'a Links,
     mut message: Message,

@@ -9,11 +9,11 @@ use weft_observability::metrics::{Operation, OperationOutcome, Outcome};
 use weft_observability::trace::{Kind, Name, Span, current};
 use weft_remote::called_by;
 
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 
 /// Runs one operation of `call`. A provider on another host gets the caller's name.
 pub(super) async fn observed<T, E: Display>(
-    call: &Call,
+    call: &Invocation,
     operation: Operation,
     future: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
@@ -24,13 +24,13 @@ pub(super) async fn observed<T, E: Display>(
 
 /// An operation that has started.
 pub(super) struct Running<'a> {
-    call: &'a Call,
+    call: &'a Invocation,
     operation: Operation,
     pub(super) span: Span,
 }
 
 impl<'a> Running<'a> {
-    pub(super) fn start(call: &'a Call, operation: Operation) -> Self {
+    pub(super) fn start(call: &'a Invocation, operation: Operation) -> Self {
         let kind = if operation == Operation::MessagingPublish {
             Kind::Producer
         } else {

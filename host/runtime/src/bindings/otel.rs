@@ -18,7 +18,7 @@ use self::wit::wasi::otel::logs::LogRecord;
 use self::wit::wasi::otel::tracing::{SpanContext, SpanData, SpanKind, Status, TraceFlags};
 use self::wit::wasi::otel::types::KeyValue;
 use super::function::Interface;
-use crate::invocation::{Call, LogLine};
+use crate::invocation::{Invocation, LogLine};
 use crate::store::current_call;
 
 /// The most guest spans of one invocation. All invocations share one ring buffer for spans.
@@ -68,7 +68,7 @@ pub(super) fn add(interface: &mut Interface<'_>, name: &str) -> wasmtime::Result
 
 /// The invocation's span context. It is always marked as sampled, because slow or failed requests are retained, and
 /// that is known only at the end.
-fn outer(call: &Call) -> SpanContext {
+fn outer(call: &Invocation) -> SpanContext {
     let at = call.span.at();
     SpanContext {
         trace_id: format!("{:032x}", call.span.trace_id().unwrap_or(at.root.0)),
@@ -84,7 +84,7 @@ fn span_id(text: &str) -> Option<u64> {
 }
 
 /// Returns the index of a span within the invocation, or `None` if the span is invalid or exceeds [`SPANS_MAX`].
-fn start(call: &Call, span: &SpanContext) -> Option<usize> {
+fn start(call: &Invocation, span: &SpanContext) -> Option<usize> {
     let id = span_id(&span.span_id).filter(|id| *id != call.span.at().span_id)?;
     let mut spans = call.guest_spans.get_or_init(Box::default).lock();
     if spans.len() < SPANS_MAX && spans.iter().all(|(known, _)| *known != id) {
@@ -94,7 +94,7 @@ fn start(call: &Call, span: &SpanContext) -> Option<usize> {
 }
 
 /// `None` if the span is dropped.
-fn end(call: &Call, span: SpanData) -> Option<()> {
+fn end(call: &Invocation, span: SpanData) -> Option<()> {
     let at = start(call, &span.span_context)?;
     let mut spans = call.guest_spans.get()?.lock();
     if std::mem::replace(&mut spans[at].1, true) {
@@ -172,7 +172,7 @@ fn value(json: &str) -> Value {
     }
 }
 
-fn log(call: &Call, record: LogRecord) {
+fn log(call: &Invocation, record: LogRecord) {
     let level = match record.severity_number {
         Some(1..=4) => tracing::Level::TRACE,
         Some(5..=8) => tracing::Level::DEBUG,

@@ -22,7 +22,7 @@ use self::wit::wasmcloud::postgres::types::{PgValue, QueryError, ResultRowEntry}
 use super::operation::observed;
 use super::sql::control::Control;
 use super::sql::database;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::link::Import;
 use crate::store::InstanceState;
 
@@ -156,7 +156,7 @@ impl Prepared for InstanceState {
 
 /// Runs the statements atomically, up to each `COMMIT`. A single statement runs without an explicit transaction,
 /// because some statements are not allowed in a transaction.
-async fn execute_all(database: &dyn Sql, call: &Call, statements: &[&str]) -> Result<(), Failure> {
+async fn execute_all(database: &dyn Sql, call: &Invocation, statements: &[&str]) -> Result<(), Failure> {
     if let [statement] = statements {
         database
             .execute(statement, Vec::new(), Some(call.deadline))

@@ -12,7 +12,7 @@ use weft_secrets::Secret;
 use super::function::{Interface, begin_async, define, handle, method, plain, resource};
 use super::operation::observed;
 use crate::engine::Abi;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 
 #[derive(Debug, ComponentType, Lift, Lower)]
 #[component(variant)]
@@ -96,7 +96,7 @@ pub(super) fn add_labelled(interface: &mut Interface<'_>, key: &str) -> wasmtime
     })
 }
 
-async fn get(call: &Call, key: String) -> Result<Secret, GetError> {
+async fn get(call: &Invocation, key: String) -> Result<Secret, GetError> {
     observed(call, Operation::SecretsGet, async {
         find(&call.target().links.secrets, key)
     })
@@ -114,7 +114,7 @@ fn find(secrets: &BTreeMap<String, Result<Secret, String>>, key: String) -> Resu
     }
 }
 
-async fn reveal(call: &Call, secret: Secret) -> Value {
+async fn reveal(call: &Invocation, secret: Secret) -> Value {
     let revealed = async {
         Ok::<_, Infallible>(match secret.reveal_text() {
             Some(text) => Value::String(text.to_owned()),

@@ -20,7 +20,7 @@ use super::function::{Context, Started, define, handle, resource};
 use super::operation::observed;
 use crate::actor_info::ActorInfo;
 use crate::engine::Abi;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::link::{HttpLink, NameIndex};
 use crate::store::InstanceState;
 
@@ -36,7 +36,7 @@ pub(super) struct SocketPolicy {
 
 impl SocketPolicy {
     /// Returns the policy of the invoked actor, or `None` if the actor has no allowed destinations for sockets.
-    pub(super) fn of(call: &Call) -> Option<Arc<Self>> {
+    pub(super) fn of(call: &Invocation) -> Option<Arc<Self>> {
         let link = call.target().links.by(NameIndex::DEFAULT).http.as_ref()?;
         link.allow
             .iter()
@@ -99,7 +99,7 @@ pub(super) fn log_denial(actor: &ActorInfo, destination: &str) {
 
 fn lookup(
     mut context: Context<'_>,
-    call: Arc<Call>,
+    call: Arc<Invocation>,
     name: String,
 ) -> Started<Result<Vec<IpAddr>, ErrorCode>> {
     let policy = context.data_mut().wasi().sockets.clone();

@@ -17,7 +17,7 @@ use weft_compose::text::excerpt;
 use super::function::{Interface, resource};
 use crate::component::inspect::is_variables;
 use crate::engine::Abi;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::link::Links;
 
 /// Generated bindings, used only for their types. Later versions use the types of version 2, except for Postgres.
@@ -69,7 +69,7 @@ fn forms(abi: Abi) -> &'static [(Abi, &'static str)] {
 
 /// Applies `pick` to the links named `label`. If it finds nothing, logs which link to add.
 pub(super) fn labelled<'a, T>(
-    call: &'a Call,
+    call: &'a Invocation,
     package: &str,
     label: &str,
     pick: impl FnOnce(&'a Links) -> Option<T>,
@@ -149,7 +149,12 @@ impl Fallback {
         }
     }
 
-    pub(crate) fn answer(&self, call: &Call, params: &[Val], results: &mut [Val]) -> wasmtime::Result<()> {
+    pub(crate) fn answer(
+        &self,
+        call: &Invocation,
+        params: &[Val],
+        results: &mut [Val],
+    ) -> wasmtime::Result<()> {
         let answer = match (self, params) {
             (Self::Variables, [Val::String(name)]) => variable(call, name),
             (Self::Variables, _) => wasmtime::bail!("it imports Spin's variables with other types"),
@@ -171,7 +176,7 @@ impl Fallback {
 
 /// Looks up a value in the actor's `config`, then in its `secrets`. An error is the name of a case of the interface's
 /// error, and a message.
-fn variable(call: &Call, name: &str) -> Result<String, (&'static str, String)> {
+fn variable(call: &Invocation, name: &str) -> Result<String, (&'static str, String)> {
     let is_word =
         |word: &str| !word.is_empty() && word.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
     if !name.starts_with(|c: char| c.is_ascii_lowercase()) || !name.split('_').all(is_word) {

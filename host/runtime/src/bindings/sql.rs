@@ -14,7 +14,7 @@ use weft_compose::{Capability, platform};
 use weft_observability::metrics::Operation;
 
 use super::operation::observed;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::link::Import;
 use crate::store::{InstanceState, current_call};
 
@@ -124,14 +124,14 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Res
 }
 
 /// The database that the running actor is linked to.
-fn linked(context: &mut Context<'_>) -> (Arc<Call>, Result<Arc<dyn Sql>, SqlError>) {
+fn linked(context: &mut Context<'_>) -> (Arc<Invocation>, Result<Arc<dyn Sql>, SqlError>) {
     let call = current_call(context);
     let database = database(&call, DATABASE);
     (call, database)
 }
 
 /// The database that an import is linked to.
-pub(super) fn database(call: &Call, import: Import) -> Result<Arc<dyn Sql>, SqlError> {
+pub(super) fn database(call: &Invocation, import: Import) -> Result<Arc<dyn Sql>, SqlError> {
     let links = call.links(import);
     let database = links.sql.as_ref().map(|link| link.database.clone());
     database.ok_or_else(|| match links.denies(Capability::Sql) {

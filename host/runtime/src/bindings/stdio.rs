@@ -14,7 +14,7 @@ use tokio::io::AsyncWrite;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream, Pollable, StreamResult};
 
-use crate::invocation::{Call, LogLine};
+use crate::invocation::{Invocation, LogLine};
 
 /// A longer line is cut into pieces of this length, so that one line can't fill the log.
 const LINE_LEN_MAX: usize = 8 << 10;
@@ -26,7 +26,7 @@ pub(crate) struct Stdio(Mutex<Lines>);
 
 struct Lines {
     /// The invocation that the lines belong to; `None` while the instance is idle.
-    call: Option<Arc<Call>>,
+    call: Option<Arc<Invocation>>,
     /// The beginnings of lines that have not ended, by [`Source`].
     started: [Vec<u8>; 2],
 }
@@ -46,7 +46,7 @@ pub(crate) struct GuestStream {
 
 impl Stdio {
     /// For an instance that serves `call`.
-    pub(crate) fn new(call: Arc<Call>) -> Arc<Self> {
+    pub(crate) fn new(call: Arc<Invocation>) -> Arc<Self> {
         Arc::new(Self(Mutex::new(Lines {
             call: Some(call),
             started: Default::default(),
@@ -64,7 +64,7 @@ impl Stdio {
     }
 
     /// Attributes all further output to `call`.
-    pub(crate) fn begin(&self, call: Arc<Call>) {
+    pub(crate) fn begin(&self, call: Arc<Invocation>) {
         self.lines().call = Some(call);
     }
 

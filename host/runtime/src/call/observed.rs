@@ -8,11 +8,11 @@ use weft_observability::trace::{Kind, Name, Span, service_name};
 use super::ImportedFunction;
 use crate::actor_info::ActorInfo;
 use crate::error::CallError;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 
 /// A call that is recorded when it is dropped.
 pub(super) struct Observed<'a> {
-    caller: &'a Call,
+    caller: &'a Invocation,
     pub(super) name: &'a Name,
     pub(super) span: Span,
     /// `None` if nothing is linked.
@@ -22,7 +22,7 @@ pub(super) struct Observed<'a> {
 }
 
 impl<'a> Observed<'a> {
-    pub(super) fn start(caller: &'a Call, at: ImportedFunction) -> Self {
+    pub(super) fn start(caller: &'a Invocation, at: ImportedFunction) -> Self {
         let name = caller.target().actor.call_name(at.import, at.function);
         let span = caller.child_span(Kind::Client, name);
         Self {

@@ -11,7 +11,7 @@ use weft_observability::trace::Span;
 use super::SerializableStep;
 use crate::error::{CallError, ErrorKind};
 use crate::group::RemoteActor;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::trace_context::wire_trace;
 use crate::value::wire::LazySignature;
 
@@ -20,7 +20,7 @@ use crate::value::wire::LazySignature;
 /// # Errors
 /// [`CallError`]
 pub(super) async fn run<S: SerializableStep>(
-    caller: &Call,
+    caller: &Invocation,
     callee: &RemoteActor,
     interface: &str,
     function: &str,

@@ -208,10 +208,10 @@ impl Description {
     }
 
     /// Whether it imports an interface of Spin.
-    pub fn is_of_spin(&self) -> bool {
+    pub fn is_for_spin(&self) -> bool {
         self.imports
             .iter()
-            .any(|import| weft_compose::platform::is_of_spin(&import.name))
+            .any(|import| weft_compose::platform::is_for_spin(&import.name))
     }
 
     /// Whether it can select links by name.

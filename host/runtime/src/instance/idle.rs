@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use weft_compose::Limits;
 
 use super::LiveInstance;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::memory::restored::{self, RestoredSlot, own_shard};
 
 /// The percentage of the pool that reusable instances can occupy, so that idle instances leave room for running ones.
@@ -147,7 +147,7 @@ impl IdleInstances {
     }
 
     /// Takes the most recently idle instance of this thread, or else an instance of another thread.
-    pub(super) fn take(&self, call: &Call) -> Option<LiveInstance> {
+    pub(super) fn take(&self, call: &Invocation) -> Option<LiveInstance> {
         let (before, from) = self.shards.get()?.split_at(own_shard());
         from.iter().chain(before).find_map(|shard| {
             let idle = shard.lock().pop_back()?;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::Call;
+use super::Invocation;
 
 /// One log line of a guest.
 #[derive(Debug, Clone, Copy)]
@@ -19,7 +19,7 @@ pub struct LogLine<'a> {
 
 impl LogLine<'_> {
     /// Logs it with the identity of `call`.
-    pub(crate) fn emit(self, call: &Call) {
+    pub(crate) fn emit(self, call: &Invocation) {
         let _entered = call.span.enter();
         macro_rules! event {
             ($level:expr) => {

@@ -15,7 +15,7 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::Call;
+use super::Invocation;
 
 /// The calls that were started during the current poll.
 #[derive(Default)]
@@ -25,7 +25,7 @@ pub(super) struct NewCalls(OnceLock<Mutex<Vec<BoxFuture<'static, ()>>>>);
 #[derive(Default)]
 pub(super) struct NestedCalls(Option<FuturesUnordered<BoxFuture<'static, ()>>>);
 
-impl Call {
+impl Invocation {
     /// Runs `call` outside the guest's event loop. Call this from inside that loop. Dropping the future cancels the
     /// call.
     pub(crate) async fn outside<T: Send + 'static>(

@@ -27,24 +27,24 @@ fn this_thread() -> ThreadId {
     ID.with(|id| *id)
 }
 
-static ARE_CONCLUSIVE: LazyLock<bool> = LazyLock::new(|| {
+static COUNTS_ARE_RELIABLE: LazyLock<bool> = LazyLock::new(|| {
     // Every running thread has had page faults. A count of 0 means that a sandbox emulates Linux without counting.
     platform::are_huge_pages_off() && platform::thread_page_faults().is_some_and(|count| count > 0)
 });
 
 /// The thread on which an invocation ran, or `None` if it ran on several threads.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct RanOn(Option<ThreadId>);
+pub struct InvocationThread(Option<ThreadId>);
 
 /// Runs `work` and reports which thread polled it. `work` must include all that the invocation does with its instance.
-pub async fn watch_threads<F: Future>(mut work: Pin<&mut F>) -> (F::Output, RanOn) {
+pub async fn watch_threads<F: Future>(mut work: Pin<&mut F>) -> (F::Output, InvocationThread) {
     let mut only = Some(this_thread());
     let output = poll_fn(|cx| {
         only = only.filter(|first| *first == this_thread());
         work.as_mut().poll(cx)
     })
     .await;
-    (output, RanOn(only))
+    (output, InvocationThread(only))
 }
 
 /// A thread and its page fault count at one moment.
@@ -56,8 +56,8 @@ pub(super) struct Faults {
 
 impl Faults {
     /// Reads the current thread's count. Returns `None` if the count could miss a write by the invocation.
-    pub(super) fn after(ran_on: RanOn) -> Option<Self> {
-        let is_here = |thread: &ThreadId| *ARE_CONCLUSIVE && *thread == this_thread();
+    pub(super) fn after(ran_on: InvocationThread) -> Option<Self> {
+        let is_here = |thread: &ThreadId| *COUNTS_ARE_RELIABLE && *thread == this_thread();
         Some(Self {
             thread: ran_on.0.filter(is_here)?,
             count: platform::thread_page_faults()?,
@@ -75,8 +75,8 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// Returns the `RanOn` of an invocation that ran on this thread.
-    pub(in crate::restore) fn here() -> RanOn {
+    /// Returns the `InvocationThread` of an invocation that ran on this thread.
+    pub(in crate::restore) fn here() -> InvocationThread {
         rustix::thread::disable_transparent_huge_pages(true).unwrap();
         watch_threads(pin!(async {})).now_or_never().unwrap().1
     }

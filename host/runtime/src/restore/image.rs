@@ -17,7 +17,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use weft_observability::metrics::DiscardReason;
 
-use super::faults::{Faults, RanOn};
+use super::faults::{Faults, InvocationThread};
 use crate::platform::{Region, revert_to_mapping, scan_private_pages};
 
 /// The most dirty bytes that an instance can have and still be restored. This also bounds the memory of an idle
@@ -63,7 +63,7 @@ impl Image {
         &self,
         memory: &mut [u8],
         dirty: &mut DirtyPages,
-        ran_on: RanOn,
+        ran_on: InvocationThread,
     ) -> Result<usize, DiscardReason> {
         let page_len = *PAGE_LEN;
         if memory.len() != self.pages.len() * page_len {
@@ -176,7 +176,7 @@ mod tests {
             this
         }
 
-        fn assert_restored(&mut self, ran_on: RanOn) {
+        fn assert_restored(&mut self, ran_on: InvocationThread) {
             self.image.write_to(self.memory, &mut self.dirty, ran_on).unwrap();
             assert!(self.memory.iter().all(|byte| *byte == 0));
         }
@@ -212,7 +212,7 @@ mod tests {
             std::thread::scope(|scope| {
                 scope.spawn(|| *byte = 1);
             });
-            restored.assert_restored(RanOn::default());
+            restored.assert_restored(InvocationThread::default());
         }
     }
 }

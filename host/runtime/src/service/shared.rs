@@ -19,8 +19,8 @@ use wasmtime::component::Accessor;
 use super::{Answer, Handler, Request, exchange, handler};
 use crate::artifact::lazy::ComponentGuard;
 use crate::error::{CallError, ErrorKind};
-use crate::instance::{LiveInstance, RanOn};
-use crate::invocation::Call;
+use crate::instance::{InvocationThread, LiveInstance};
+use crate::invocation::Invocation;
 use crate::record::{Record, classify};
 use crate::store::InstanceState;
 
@@ -50,7 +50,7 @@ struct Shared {
 }
 
 struct Job {
-    call: Arc<Call>,
+    call: Arc<Invocation>,
     request: Request,
     head: oneshot::Sender<Answer>,
     /// Dropped if the request ends with the instance.
@@ -68,7 +68,7 @@ enum Done {
 /// The task of a new instance.
 pub struct InstanceTask {
     /// The invocation that is charged for the instance, and that sets its deadline.
-    pub call: Arc<Call>,
+    pub call: Arc<Invocation>,
     /// Runs the instance. Its requests report any failure.
     pub future: BoxFuture<'static, ()>,
     /// Cancelled when its last request has ended.
@@ -136,7 +136,7 @@ impl SharedInstances {
 
 /// Whether the requests of this actor share instances. They do not if the actor can select links, because one request's
 /// selection would affect the other requests.
-pub fn is_shared(call: &Call) -> bool {
+pub fn is_shared(call: &Invocation) -> bool {
     call.actor.limits.instance_concurrency > 1 && !call.target().actor.component.description.selects_links()
 }
 
@@ -206,7 +206,7 @@ async fn run(
         Ok((further, last)) => {
             let call = live.store.data().call().clone();
             live.served += further;
-            release(last, live.keep(&call, RanOn::default()));
+            release(last, live.keep(&call, InvocationThread::default()));
             None
         }
         Err(error) => Some(classify(error, &live.store)).map(|error| (error.kind, error.detail())),

@@ -330,7 +330,7 @@ async fn plan(mesh: &Mesh, store: &Store, import: &Import) -> Result<(u64, TakeO
     let own = &store.origin().store;
     let losing = others
         .clone()
-        .find(|other| has_others(&other.details, own, import));
+        .find(|other| has_unarchived_records(&other.details, own, import));
     if !import.replace
         && let Some(Member { host, details, .. }) = losing
     {
@@ -347,7 +347,7 @@ async fn plan(mesh: &Mesh, store: &Store, import: &Import) -> Result<(u64, TakeO
 }
 
 /// Whether a host has records that come neither from the archive nor from the store `own`.
-fn has_others(host: &Details, own: &str, import: &Import) -> bool {
+fn has_unarchived_records(host: &Details, own: &str, import: &Import) -> bool {
     let store = host.store.as_deref();
     let is_archived = store == Some(import.store.as_str()) && host.applied <= import.index;
     host.applied > 0 && !is_archived && store != Some(own)
@@ -452,7 +452,7 @@ mod tests {
             (None, 0, false),
             (None, 1, true),
         ] {
-            let lost = has_others(&host(store, applied), "own", &import(false));
+            let lost = has_unarchived_records(&host(store, applied), "own", &import(false));
             assert_eq!(lost, expected, "{store:?} {applied}");
         }
     }

@@ -69,8 +69,11 @@ async fn forward(
     mut request: Request,
 ) -> Result<Response, Problem> {
     let mesh = admin.status.mesh.as_ref();
-    let mesh =
-        mesh.ok_or_else(|| refused(format!("this host is not in a lattice, so there is no host {host}")))?;
+    let mesh = mesh.ok_or_else(|| {
+        refused(format!(
+            "this host is not in a lattice, so there is no host {host}"
+        ))
+    })?;
     if request
         .headers_mut()
         .insert(FORWARDED, HeaderValue::from_static("+"))
@@ -87,7 +90,7 @@ async fn forward(
     }
     let reach = reach_soon(&mesh.host(host))
         .await
-        .ok_or_else(|| unavailable(mesh.homes().not_there(host)))?;
+        .ok_or_else(|| unavailable(mesh.homes().unknown_host_message(host)))?;
     Ok(forward_to_host(&reach, HOST_TARGET, sender.as_str(), request).await)
 }
 
@@ -167,13 +170,13 @@ pub(super) async fn restore(
             ))
         })?;
         match &wanted {
-            None if !mesh.homes().is_there(&home) => {
+            None if !mesh.homes().is_available(&home) => {
                 return Err(unavailable(format!(
                     "{home}, which has the data of {name}, can't be reached: start it again, or, if it is lost permanently, name \
                      another host with --to"
                 )));
             }
-            Some(other) if *other != home && mesh.homes().is_there(&home) && !request.force => {
+            Some(other) if *other != home && mesh.homes().is_available(&home) && !request.force => {
                 let detail = format!(
                     "{home}, which has the data of {name}, is running: leave out --to to restore it there, or add --force to leave \
                      the current data behind on {home}"

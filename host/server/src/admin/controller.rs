@@ -21,7 +21,7 @@ pub(super) async fn restore(
     JsonBody(request): JsonBody<Restore>,
 ) -> Answer {
     let mesh = mesh_of(&admin)?;
-    told(&sender, mesh.records().restore(request.from.as_deref()).await)
+    takeover_response(&sender, mesh.records().restore(request.from.as_deref()).await)
 }
 
 /// Replaces the records of all hosts with the controller's.
@@ -34,7 +34,7 @@ pub(super) async fn reset(
     let files = homes::ask_hosts(mesh, &admin.services.backups).await;
     let agreed = homes::check_homes_agree(&admin.services.deployer.progress().desired, &mesh.name, &files);
     agreed.map_err(|detail| Problem::new(StatusCode::CONFLICT, "records", detail))?;
-    told(&sender, mesh.records().reset().await)
+    takeover_response(&sender, mesh.records().reset().await)
 }
 
 fn mesh_of(admin: &Admin) -> Result<&Mesh, Problem> {
@@ -46,7 +46,7 @@ fn mesh_of(admin: &Admin) -> Result<&Mesh, Problem> {
     admin.status.mesh.as_deref().ok_or_else(alone)
 }
 
-fn told(sender: &Sender, taken: Result<TakenOver, TakeOverError>) -> Answer {
+fn takeover_response(sender: &Sender, taken: Result<TakenOver, TakeOverError>) -> Answer {
     match taken {
         Ok(taken) => {
             tracing::info!(by = sender.as_str(), ?taken, "replaced records in the lattice");

@@ -84,7 +84,10 @@ pub(super) async fn transfer(
     let (mesh, status) = status_of(&admin)?;
     let next = find(&status, &request.name)?;
     if next.role == Role::Learner || next.is_active == Some(false) {
-        let detail = format!("{} can't become the leader: it must be a reachable voter", next.name);
+        let detail = format!(
+            "{} can't become the leader: it must be a reachable voter",
+            next.name
+        );
         return Err(Problem::new(StatusCode::CONFLICT, "controllers", detail));
     }
     let store = mesh.controllers().store().ok_or_else(no_controller)?;
@@ -116,9 +119,9 @@ fn status_of(admin: &Admin) -> Result<(&Mesh, Status), Problem> {
     for member in &mut status.members {
         // A stopping host announces its departure before Raft marks it as inactive.
         let mut named = others.iter().filter(|other| other.host.name == member.name);
-        let is_there = named.any(|other| matches!(other.standing, Standing::Alive | Standing::Suspect))
+        let is_available = named.any(|other| matches!(other.standing, Standing::Alive | Standing::Suspect))
             || member.name == mesh.name.as_str();
-        member.is_active = member.is_active.map(|is_active| is_active && is_there);
+        member.is_active = member.is_active.map(|is_active| is_active && is_available);
     }
     Ok((mesh, status))
 }
@@ -171,7 +174,8 @@ async fn change(admin: &Admin, sender: &Sender, removed: &[NodeId], added: &[Nod
     let (mesh, status) = status_of(admin)?;
     let store = mesh.controllers().store().ok_or_else(no_controller)?;
     if removed.iter().any(|node| status.node == Some(*node)) {
-        let detail = "this controller is the leader: run `weft controller transfer NAME` first, then try again";
+        let detail =
+            "this controller is the leader: run `weft controller transfer NAME` first, then try again";
         return Err(Problem::new(StatusCode::CONFLICT, "controllers", detail));
     }
     if !store.replace(removed, added).await {

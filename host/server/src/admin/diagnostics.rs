@@ -124,7 +124,9 @@ fn check(facts: &HostFacts, reference: &str) -> Vec<Found> {
             .map(|seconds| seconds / 86_400)
         {
             None => format!("the certificate of {name} has expired"),
-            Some(days @ ..CERTIFICATE_MIN_DAYS) => format!("the certificate of {name} expires in {days} days"),
+            Some(days @ ..CERTIFICATE_MIN_DAYS) => {
+                format!("the certificate of {name} expires in {days} days")
+            }
             Some(_) => continue,
         };
         found.push((

@@ -37,7 +37,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Whether requests to this route are deduplicated by request id, so that they are safe to resend.
 #[must_use]
-pub fn is_made_once(method: &Method, path: &str) -> bool {
+pub fn is_deduplicated(method: &Method, path: &str) -> bool {
     let is_plain = [
         "/v1/links",
         "/v1/placements",
@@ -55,16 +55,16 @@ pub fn is_made_once(method: &Method, path: &str) -> bool {
 }
 
 /// Handles a change on this host, which is the leader or a single host. A duplicate gets the result of the original.
-pub(super) async fn make_here(admin: &Admin, request: Request, next: Next) -> Response {
+pub(super) async fn handle_locally(admin: &Admin, request: Request, next: Next) -> Response {
     let id = RequestId::of(request.headers());
-    let Some(id) = id.filter(|_| is_made_once(request.method(), request.uri().path())) else {
+    let Some(id) = id.filter(|_| is_deduplicated(request.method(), request.uri().path())) else {
         return next.run(request).await;
     };
     let scope = match Scope::of(request.headers()) {
         Ok(scope) => scope,
         Err(problem) => return problem.into_response(),
     };
-    match admin.services.deployer.made_before(id).await {
+    match admin.services.deployer.previous_result(id).await {
         Ok(None) => {}
         Ok(Some(deployed)) => return Json(Changed::from(scope.shown(deployed))).into_response(),
         Err(error) => return Problem::of_change(&error.into(), "").into_response(),
@@ -102,9 +102,9 @@ pub(super) async fn to_leader(
         return forward_to(CONTROLLER, &reach, api_call(HOST_TARGET, &caller), request).await;
     }
 
-    let is_made_once = is_made_once(request.method(), request.uri().path());
+    let is_deduplicated = is_deduplicated(request.method(), request.uri().path());
     let (mut head, body) = request.into_parts();
-    if is_made_once && RequestId::of(&head.headers).is_none() {
+    if is_deduplicated && RequestId::of(&head.headers).is_none() {
         head.headers.insert(REQUEST_ID, RequestId::random().header());
     }
     let body = match body::read(body, body::JSON_LEN_MAX).await {
@@ -117,7 +117,7 @@ pub(super) async fn to_leader(
             let request = request_of(&head, &body).map(|body| body.map_err(|never| match never {}));
             match send(&reach, api_call(HOST_TARGET, &caller), false, request).await {
                 Ok((response, _)) => return response.map(Body::new),
-                Err(failure) if failure.may_have_started && !is_made_once => {
+                Err(failure) if failure.may_have_started && !is_deduplicated => {
                     return unanswered(CONTROLLER, &failure).into_response();
                 }
                 Err(failure) => {
@@ -138,7 +138,7 @@ pub(super) async fn to_leader(
         sleep(REPEAT_INTERVAL).await;
         leader = mesh.controllers().leader().await;
         if mesh.controllers().leads() {
-            return make_here(admin, request_of(&head, &body).map(Body::new), next).await;
+            return handle_locally(admin, request_of(&head, &body).map(Body::new), next).await;
         }
     }
 }

@@ -28,7 +28,7 @@ use weft_runtime::component::imports::exported_functions;
 use weft_runtime::component::signature::Signature;
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::group::RemoteActor;
-use weft_runtime::invocation::{Call, Metered};
+use weft_runtime::invocation::{Invocation, Metered};
 use weft_runtime::value::signature_of;
 
 use super::access::Sender;
@@ -105,7 +105,7 @@ pub(super) async fn call(
         .services
         .tracer
         .start(parent, Kind::Server, &actor.info.caller, function, arrived);
-    let mut call = Call::root(state.clone(), at, span);
+    let mut call = Invocation::root(state.clone(), at, span);
     if let Some(call) = Arc::get_mut(&mut call) {
         call.deadline = due;
     }
@@ -129,7 +129,7 @@ pub(super) async fn call(
 /// Runs the call until it ends, its deadline passes or the host aborts it. A client that disconnects ends it too.
 async fn within_deadline(
     admin: &Admin,
-    call: &Arc<Call>,
+    call: &Arc<Invocation>,
     function: usize,
     step: ByValue,
 ) -> Result<Option<Val>, CallError> {
@@ -265,7 +265,7 @@ fn as_wave(result: &Val) -> Result<String, Problem> {
     })
 }
 
-fn failed(error: &CallError, call: &Call) -> Problem {
+fn failed(error: &CallError, call: &Invocation) -> Problem {
     let status = match error.kind {
         ErrorKind::Overloaded(_) | ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         ErrorKind::Deadline => StatusCode::GATEWAY_TIMEOUT,

@@ -55,7 +55,7 @@ pub(super) async fn forward_to_controller(
     next: Next,
 ) -> Response {
     let Some(mesh) = admin.status.mesh.clone() else {
-        return forward::make_here(&admin, request, next).await;
+        return forward::handle_locally(&admin, request, next).await;
     };
     let path = request.uri().path();
     if path == "/v1/controllers" && *request.method() == Method::GET {
@@ -64,7 +64,7 @@ pub(super) async fn forward_to_controller(
     let is_component = path.starts_with("/v1/artifacts/");
     let is_stored = ["/v1/controller/records", "/v1/events", "/v1/schedules"].contains(&path);
     if (is_component || is_stored) && *request.method() == Method::GET {
-        return of_a_controller(&mesh, request, next).await;
+        return read_from_controller(&mesh, request, next).await;
     }
     // Components are pushed to the leader, which deploys them. Requests about this host's disk are handled locally.
     let of_controller = match path.strip_prefix("/v1/artifacts/") {
@@ -97,7 +97,7 @@ pub(super) async fn forward_to_controller(
         if !restores && let Some(reason) = mesh.records().settled_empty_store_fault().await {
             return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "records", reason).into_response();
         }
-        return forward::make_here(&admin, request, next).await;
+        return forward::handle_locally(&admin, request, next).await;
     }
     forward::to_leader(&admin, &mesh, leader, request, next).await
 }
@@ -135,7 +135,7 @@ async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
 
 /// Forwards a read of data that only controllers are sure to have: components, the newest records and the journal. If
 /// no controller responds, this host answers from its local data.
-async fn of_a_controller(mesh: &Mesh, request: Request, next: Next) -> Response {
+async fn read_from_controller(mesh: &Mesh, request: Request, next: Next) -> Response {
     let is_passed_on = request.headers().contains_key(FORWARDED);
     let controller = match mesh.controllers().status() {
         None if !is_passed_on => mesh.controller(),

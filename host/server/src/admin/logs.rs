@@ -102,7 +102,7 @@ impl LogFilter {
         let actor = record.actor.as_deref();
         let of = self.actor.as_ref();
         of.is_none_or(|of| actor == Some(of.as_str()))
-            && self.scope.has_lines_of(actor)
+            && self.scope.can_see_actor(actor)
             && self.id.is_none_or(|id| {
                 record
                     .span
@@ -124,8 +124,8 @@ pub(super) fn actor_of(admin: &Admin, scope: &Scope, name: &str) -> Result<Actor
 
 fn known(mesh: &Arc<Mesh>, host: &str) -> Result<HostName, Problem> {
     let members = mesh.members();
-    let is_there = members.iter().any(|member| member.host.name == host);
-    let name = host.parse().ok().filter(|_| is_there);
+    let is_available = members.iter().any(|member| member.host.name == host);
+    let name = host.parse().ok().filter(|_| is_available);
     name.ok_or_else(|| unknown(host))
 }
 

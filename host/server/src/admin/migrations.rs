@@ -132,8 +132,8 @@ fn problem(error: &BeginError) -> Problem {
         | BeginError::NoLattice
         | BeginError::NoHome(..) => (StatusCode::UNPROCESSABLE_ENTITY, "cannot-move"),
         BeginError::Unknown(_) | BeginError::UnknownHost(..) => (StatusCode::NOT_FOUND, "unknown-name"),
-        BeginError::HomeIsAway(..) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
-        BeginError::HomeIsThere(..)
+        BeginError::HomeUnreachable(..) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+        BeginError::HomeAvailable(..)
         | BeginError::Running(..)
         | BeginError::Rollout(..)
         | BeginError::Commit(CommitError::Conflict { .. }) => (StatusCode::CONFLICT, "conflict"),

@@ -142,7 +142,7 @@ impl From<DeployError> for Problem {
 impl From<&ArtifactError> for Problem {
     fn from(error: &ArtifactError) -> Self {
         let (status, code) = match error {
-            ArtifactError::Component(error) if !error.is_the_machines() => {
+            ArtifactError::Component(error) if !error.is_host_error() => {
                 (StatusCode::UNPROCESSABLE_ENTITY, "component")
             }
             _ => (StatusCode::INTERNAL_SERVER_ERROR, "artifact"),

@@ -71,7 +71,8 @@ impl Rights {
         if !self.sees_payloads {
             return Err(denied(
                 "viewing payloads requires the permissions of a host, or a token from \
-                 `weft token create --payloads`".to_owned(),
+                 `weft token create --payloads`"
+                    .to_owned(),
             ));
         }
         let access = DataAccess {

@@ -67,7 +67,8 @@ async fn refuse_unless_ready(admin: &Admin, app: &AppName) -> Result<(), Problem
     else {
         return Ok(());
     };
-    let detail = format!("the new revision is not ready ({reason}): `weft rollout status {app}` shows its progress");
+    let detail =
+        format!("the new revision is not ready ({reason}): `weft rollout status {app}` shows its progress");
     Err(Problem::new(StatusCode::CONFLICT, "conflict", detail))
 }
 

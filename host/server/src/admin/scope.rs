@@ -153,7 +153,7 @@ impl Scope {
     }
 
     /// Whether log lines, spans and counts of `actor` are visible; `None` means the host's own lines.
-    pub(super) fn has_lines_of(&self, actor: Option<&str>) -> bool {
+    pub(super) fn can_see_actor(&self, actor: Option<&str>) -> bool {
         match (&self.namespace, actor) {
             (None, _) => true,
             (Some(own), Some(actor)) => actor.split('/').next() == Some(own),

@@ -72,7 +72,7 @@ impl Sums {
                 .as_deref()
                 .is_none_or(|only| name == only || app_of(name) == only)
         };
-        let is_wanted = |name: &str| scope.has_lines_of(Some(name)) && is_named(name);
+        let is_wanted = |name: &str| scope.can_see_actor(Some(name)) && is_named(name);
         let now = jiff::Timestamp::now().as_millisecond() as f64 / 1e3;
         let until = query.until.unwrap_or(u64::MAX).min(now as u64 + 1);
         let mut samples = admin.services.monitoring.samples();

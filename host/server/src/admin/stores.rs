@@ -82,8 +82,11 @@ pub(super) async fn operate(
         ),
     };
     if !is_allowed {
-        return Err(denied("access to stores requires the permissions of a host, or a token from \
-            `weft token create --stores`; writes and SQL also require the role `deployer`".to_owned()));
+        return Err(denied(
+            "access to stores requires the permissions of a host, or a token from \
+            `weft token create --stores`; writes and SQL also require the role `deployer`"
+                .to_owned(),
+        ));
     }
     let progress = admin.progress(&scope);
     let app = scope.complete("app", &request.app, progress.desired.apps.keys())?;

@@ -144,7 +144,7 @@ pub(super) async fn gather(
 /// Returns this host's spans that match `wanted` and are visible in `scope`.
 fn find(admin: &Admin, scope: &Scope, limit: usize, wanted: impl Fn(&SpanRecord) -> bool) -> Vec<Span> {
     let found = admin.services.tracer.find(limit, |span| {
-        wanted(span) && scope.has_lines_of(Some(&span.actor))
+        wanted(span) && scope.can_see_actor(Some(&span.actor))
     });
     let now = (Instant::now(), SystemTime::now());
     let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);

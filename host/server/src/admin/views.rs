@@ -16,7 +16,7 @@ use weft_compose::{LinkTarget, MigrationRecord, RouteRecord, Trigger};
 use weft_lattice::envelope::Standing;
 use weft_runtime::link::{Linked, linked};
 use weft_runtime::provider::health::HealthState;
-use weft_runtime::state::{ActorState, State as Snapshot};
+use weft_runtime::snapshot::{ActorState, Snapshot};
 
 use super::Admin;
 use super::problem::{Checked, Problem};

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use weft_compose::LinkTarget;
 use weft_compose::fault::Collector;
-use weft_compose::platform::is_of_spin;
+use weft_compose::platform::is_for_spin;
 use weft_compose::{ActorName, FaultKind, LinkKey, Manifest};
 use weft_runtime::component::description::Description;
 use weft_runtime::component::inspect::{Provision, is_replaceable, provision};
@@ -76,7 +76,7 @@ pub fn manifest<'a>(
         for (key, link) in actor
             .links
             .iter()
-            .filter(|(key, _)| !key.is_default() && !chooses && !is_of_spin(&key.interface.package()))
+            .filter(|(key, _)| !key.is_default() && !chooses && !is_for_spin(&key.interface.package()))
         {
             faults.push(link.interface.span, || {
                 FaultKind::Found(unselectable_link(name, key))
@@ -107,10 +107,13 @@ pub fn manifest<'a>(
             }
         }
         // Spin's world includes wasi:keyvalue, and an actor is denied the stores that are not linked.
-        let has_spins_world =
-            component.is_of_spin() || actor.links.keys().any(|key| is_of_spin(&key.interface.package()));
+        let has_spins_world = component.is_for_spin()
+            || actor
+                .links
+                .keys()
+                .any(|key| is_for_spin(&key.interface.package()));
         for import in component.provider_imports() {
-            let is_optional = is_of_spin(import) || has_spins_world && import.starts_with("wasi:keyvalue/");
+            let is_optional = is_for_spin(import) || has_spins_world && import.starts_with("wasi:keyvalue/");
             if !is_linked(import) && !is_optional {
                 faults.push(actor.name.span, || {
                     FaultKind::Found(unlinked(name, import, "provider: NAME"))

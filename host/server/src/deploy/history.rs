@@ -142,7 +142,8 @@ impl Deployer {
             ));
         }
         let parts = found.ok_or_else(|| missing(&format!("revision {wanted}")))?;
-        let text = manifest_of(parts).ok_or_else(|| missing(&format!("complete copy of revision {wanted}")))?;
+        let text =
+            manifest_of(parts).ok_or_else(|| missing(&format!("complete copy of revision {wanted}")))?;
         Ok(Retained {
             revision: wanted,
             manifest: parse("the retained manifest", &text).map_err(DeployError::Faults)?,

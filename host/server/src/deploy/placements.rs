@@ -157,10 +157,11 @@ impl Deployer {
                 && desired.placements.get(name).is_none_or(|hosts| !hosts.is_empty());
             if runs && choice.hosts.is_empty() {
                 if is_uncertain {
-                    return Err(
-                        ReadError::Unavailable(format!("its leader cannot reach any host that matches the placement \
-                            of {name}")).into(),
-                    );
+                    return Err(ReadError::Unavailable(format!(
+                        "its leader cannot reach any host that matches the placement \
+                            of {name}"
+                    ))
+                    .into());
                 }
                 let text = format!(
                     "{name} would run nowhere, because {}: start such a host first, or change its placement",
@@ -294,8 +295,8 @@ impl Deployer {
         let desired = self.desired().await?;
         match &self.mesh {
             _ if desired.gone.contains_key(host) || desired.cordons.contains_key(host) => Ok(desired),
-            Some(mesh) if mesh.homes().is_there(host) => Ok(desired),
-            Some(mesh) => Err(DeployError::refused(mesh.homes().not_there(host))),
+            Some(mesh) if mesh.homes().is_available(host) => Ok(desired),
+            Some(mesh) => Err(DeployError::refused(mesh.homes().unknown_host_message(host))),
             None => Err(DeployError::refused(
                 "this host is not in a lattice: it runs every actor",
             )),

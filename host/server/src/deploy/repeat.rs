@@ -78,7 +78,7 @@ impl Deployer {
     ///
     /// # Errors
     /// If no majority of the controllers is reachable, so that the result is unknown.
-    pub(crate) async fn made_before(
+    pub(crate) async fn previous_result(
         &self,
         id: RequestId,
     ) -> Result<Option<Deployed>, weft_lattice::control::ReadError> {

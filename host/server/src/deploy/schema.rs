@@ -29,7 +29,8 @@ use crate::secret::opened::{Expanded, OpenSecrets, redacted};
 pub(crate) const TIME_MAX: Duration = Duration::from_secs(150);
 const SQLITE: &str = "sqlite";
 /// Why schema migrations do not run in a database that is being copied: the copy would miss their changes.
-const IS_BEING_COPIED: &str = "its data is being copied: wait for the copy to finish (see `weft get providers`)";
+const IS_BEING_COPIED: &str =
+    "its data is being copied: wait for the copy to finish (see `weft get providers`)";
 
 /// The resources that are needed to open a database.
 #[derive(Clone)]
@@ -136,7 +137,7 @@ impl Deployer {
         request: &MigrateSchema,
     ) -> Result<MigratedSchema, String> {
         if record.backend != SQLITE {
-            return self.migrate_apart(record, desired, request).await;
+            return self.migrate_standalone(record, desired, request).await;
         }
         if let Some(mesh) = &self.mesh {
             let deployed = desired.providers.get(&record.name);
@@ -163,7 +164,9 @@ impl Deployer {
         }
         if request.is_new {
             let record = record(name, SQLITE, BTreeMap::new());
-            return self.migrate_apart(&record, &Desired::default(), request).await;
+            return self
+                .migrate_standalone(&record, &Desired::default(), request)
+                .await;
         }
         // Wait for the reconciler, because a host that is starting has not opened its providers yet.
         let (_, index) = self
@@ -182,7 +185,7 @@ impl Deployer {
     }
 
     /// Opens the database of `record` separately, runs the migrations, and closes it.
-    async fn migrate_apart(
+    async fn migrate_standalone(
         &self,
         record: &ProviderRecord,
         desired: &Desired,

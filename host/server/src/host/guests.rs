@@ -15,7 +15,7 @@ use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::loader::Loader;
 use weft_runtime::memory::guests::GuestMemoryMonitor;
 use weft_runtime::reclaim::{self, MemoryReclaimer};
-use weft_runtime::state::State;
+use weft_runtime::snapshot::Snapshot;
 use weft_runtime::system::SystemFacts;
 
 use super::{HostError, Setup, cores};
@@ -49,7 +49,7 @@ impl Guests {
         let slots = PoolSlots::of_pool(engine.slots());
         let loader = loader(&engine, setup.data, config.purpose, setup.metrics())?.with_slots(slots.clone());
         let components = open_components(setup, loader, &system)?;
-        let state = Arc::new(ArcSwap::<State>::default());
+        let state = Arc::new(ArcSwap::<Snapshot>::default());
         shutdown
             .servers
             .spawn(reclaim::sweep_idle(state.clone(), shutdown.end.clone()));

@@ -20,7 +20,7 @@ use tokio_util::sync::DropGuard;
 use wasmtime_wasi_http::Error;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use weft_runtime::actor_info::ActorInfo;
-use weft_runtime::invocation::Call;
+use weft_runtime::invocation::Invocation;
 
 use super::IngressLimits;
 use super::streams::{OpenStream, WaitingFor, set_waiting_for};
@@ -211,7 +211,7 @@ pub struct ResponseBody {
 
 /// The guest that writes the body, or wrote it.
 struct Writer {
-    call: Arc<Call>,
+    call: Arc<Invocation>,
     /// Cancels the guest if the body is dropped before its end.
     cancel: Option<DropGuard>,
     announced: Option<u64>,
@@ -234,7 +234,7 @@ impl ResponseBody {
     /// its end cancels the guest with `cancel`.
     pub(crate) fn of_guest(
         inner: HyperOutgoingBody,
-        call: Arc<Call>,
+        call: Arc<Invocation>,
         cancel: Option<DropGuard>,
         announced: Option<u64>,
     ) -> Self {
@@ -258,10 +258,10 @@ impl ResponseBody {
         }
     }
 
-    /// Registers `broke_off` to be called if the body ends with an error.
-    pub(super) fn on_error(&mut self, broke_off: impl Fn() + Send + 'static) {
+    /// Registers `body_failed` to be called if the body ends with an error.
+    pub(super) fn on_error(&mut self, body_failed: impl Fn() + Send + 'static) {
         let inner = std::mem::take(&mut self.inner).map_err(move |error| {
-            broke_off();
+            body_failed();
             error
         });
         self.inner = inner.boxed_unsync();

@@ -21,9 +21,9 @@ use weft_observability::{HostMetrics, Outcome, TraceContext};
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::callee::{ActorIndex, Callee};
 use weft_runtime::group::RemoteActor;
-use weft_runtime::invocation::Call;
+use weft_runtime::invocation::Invocation;
 use weft_runtime::routes::Route;
-use weft_runtime::state::State;
+use weft_runtime::snapshot::Snapshot;
 
 use super::answer::{failed, problem};
 use super::body::{RequestBody, ResponseBody, without_forbidden_content};
@@ -37,7 +37,7 @@ use super::{IngressLimits, spin_headers};
 /// The state that all requests of a host share.
 pub struct Handler {
     /// The snapshot for new requests: actors, links and routes.
-    pub state: Arc<ArcSwap<State>>,
+    pub state: Arc<ArcSwap<Snapshot>>,
     /// Limits on clients.
     pub limits: IngressLimits,
     /// Networks whose clients may name the revision that they get.
@@ -115,7 +115,7 @@ impl Handler {
     /// The route and the actor of a request, unless it can't be served at all.
     fn route<'a>(
         &self,
-        state: &'a State,
+        state: &'a Snapshot,
         peer: &Peer,
         request: &mut Request<Incoming>,
     ) -> Result<(&'a Route, &'a ActorInfo, Option<Box<Choice<'a>>>), Refusal> {
@@ -171,7 +171,7 @@ impl Handler {
     /// Calls the actor. The request is prepared before the future is created, which keeps the future small.
     fn call<'a>(
         &'a self,
-        state: &'a Arc<State>,
+        state: &'a Arc<Snapshot>,
         route: &'a Route,
         peer: &Peer,
         request: Request<Incoming>,
@@ -217,7 +217,7 @@ impl Handler {
         let request = Request::from_parts(head, body);
         match target {
             RequestTarget::Local(at) => {
-                let (call, request) = (Call::root(state.clone(), at, span), Box::new(request));
+                let (call, request) = (Invocation::root(state.clone(), at, span), Box::new(request));
                 Either::Left(async move {
                     let scheme = if secure { Scheme::Https } else { Scheme::Http };
                     let answered = answer(&self.tasks, &call, scheme, request).await;
@@ -310,7 +310,7 @@ enum RequestTarget<'a> {
 
 impl<'a> RequestTarget<'a> {
     /// Prefers this host, but chooses another host if the local actor's queue is full.
-    fn of(state: &'a State, callee: Callee) -> Self {
+    fn of(state: &'a Snapshot, callee: Callee) -> Self {
         match callee {
             Callee::Remote(at) => Self::Remote(state.remote(at)),
             Callee::Local(at) => {
@@ -325,7 +325,7 @@ impl<'a> RequestTarget<'a> {
         }
     }
 
-    fn info<'s>(&self, state: &'s State) -> &'s Arc<ActorInfo>
+    fn info<'s>(&self, state: &'s Snapshot) -> &'s Arc<ActorInfo>
     where
         'a: 's,
     {

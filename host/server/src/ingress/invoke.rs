@@ -31,7 +31,7 @@ use weft_runtime::artifact::lazy::ComponentGuard;
 use weft_runtime::engine::EPOCH_TICK;
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::instance::{LiveInstance, watch_threads};
-use weft_runtime::invocation::{COMPUTED_LONG, Call, Metered};
+use weft_runtime::invocation::{COMPUTED_LONG, Invocation, Metered};
 use weft_runtime::record::{Record, classify};
 use weft_runtime::service::{self, shared};
 use weft_runtime::spy::Capture;
@@ -71,7 +71,7 @@ impl GuestTasks {
     /// [`CallError`]; it has been logged and counted.
     pub fn run<T: Send + 'static>(
         &self,
-        call: &Arc<Call>,
+        call: &Arc<Invocation>,
         guest: impl Future<Output = Result<T, CallError>> + Send + 'static,
     ) -> impl Future<Output = Result<T, CallError>> {
         self.run_boxed(call, Box::pin(Metered::new(call.clone(), guest)))
@@ -79,7 +79,7 @@ impl GuestTasks {
 
     async fn run_boxed<T: Send + 'static>(
         &self,
-        call: &Arc<Call>,
+        call: &Arc<Invocation>,
         mut guest: GuestFuture<Result<T, CallError>>,
     ) -> Result<T, CallError> {
         let mut timer = pin!(tokio::time::sleep_until(call.deadline.into()));
@@ -193,7 +193,7 @@ struct Guest {
     future: GuestFuture<Result<(), CallError>>,
     /// Whether it waits for its turn before each poll, because it computed for long.
     in_turn: bool,
-    call: Arc<Call>,
+    call: Arc<Invocation>,
     cell: ResponseCell,
     /// The deadline timer. It is created lazily, because most guests finish in the first poll.
     timer: Option<Pin<Box<Sleep>>>,
@@ -241,7 +241,7 @@ impl Guest {
 /// [`CallError`]; it has been logged and counted.
 pub(crate) async fn answer(
     tasks: &GuestTasks,
-    call: &Arc<Call>,
+    call: &Arc<Invocation>,
     scheme: Scheme,
     request: Box<Request<RequestBody>>,
 ) -> Result<Response<ResponseBody>, CallError> {
@@ -268,7 +268,7 @@ pub(crate) async fn answer(
 /// [`CallError`]; it has been logged and counted.
 async fn invoke(
     tasks: &GuestTasks,
-    call: &Arc<Call>,
+    call: &Arc<Invocation>,
     scheme: Scheme,
     request: Box<Request<RequestBody>>,
 ) -> Result<Response<ResponseBody>, CallError> {

@@ -29,10 +29,10 @@ use weft_runtime::callee::{ActorIndex, Callee};
 use weft_runtime::component::description::Description;
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::instance::idle::ReusableSlots;
-use weft_runtime::invocation::Call;
+use weft_runtime::invocation::Invocation;
 use weft_runtime::link::LinkTable;
 use weft_runtime::routes::Routes;
-use weft_runtime::state::{ActorState, State};
+use weft_runtime::snapshot::{ActorState, Snapshot};
 
 use super::IngressLimits;
 use super::body::RequestBody;
@@ -57,7 +57,7 @@ pub(crate) enum Purpose {
 #[derive(Clone)]
 pub struct Invoker {
     /// The current snapshot.
-    pub(crate) state: Arc<ArcSwap<State>>,
+    pub(crate) state: Arc<ArcSwap<Snapshot>>,
     pub(crate) tasks: GuestTasks,
     pub(crate) limits: IngressLimits,
     pub(crate) tracer: Tracer,
@@ -138,7 +138,7 @@ impl Invoker {
         self.command(&own_call(self.tracer, state, at, "command")).await
     }
 
-    async fn command(&self, call: &Arc<Call>) -> Result<i32, CallError> {
+    async fn command(&self, call: &Arc<Invocation>) -> Result<i32, CallError> {
         let found = call
             .target()
             .actor
@@ -154,7 +154,7 @@ impl Invoker {
     /// Calls an actor on this host. Returns a short description of the result.
     pub(crate) async fn call_here(
         &self,
-        state: Arc<State>,
+        state: Arc<Snapshot>,
         at: ActorIndex,
         what: &ActorCall,
         purpose: Purpose,
@@ -187,7 +187,7 @@ impl Invoker {
 
     async fn request(
         &self,
-        call: &Arc<Call>,
+        call: &Arc<Invocation>,
         (method, path): (&str, &str),
         agent: &str,
     ) -> Result<String, Failure> {
@@ -213,7 +213,12 @@ impl Invoker {
         }
     }
 
-    async fn function(&self, call: &Arc<Call>, interface: &str, function: &str) -> Result<String, Failure> {
+    async fn function(
+        &self,
+        call: &Arc<Invocation>,
+        interface: &str,
+        function: &str,
+    ) -> Result<String, Failure> {
         let found = call
             .target()
             .actor
@@ -240,7 +245,7 @@ impl Invoker {
     }
 
     /// Makes an instance of an actor, and drops it.
-    pub(crate) async fn instantiate(&self, state: Arc<State>, at: ActorIndex) -> Result<(), Failure> {
+    pub(crate) async fn instantiate(&self, state: Arc<Snapshot>, at: ActorIndex) -> Result<(), Failure> {
         // Load the component first, so that loading does not count against the actor's timeout.
         let loaded = state.actor(at).actor.component.get().await;
         let _loaded = loaded.map_err(|error| failed(&error.into()))?;
@@ -270,14 +275,14 @@ impl Invoker {
             elsewhere: None,
             allow_from: Vec::new(),
         };
-        let state = Arc::new(State::new(vec![actor], Vec::new(), Routes::default()));
+        let state = Arc::new(Snapshot::new(vec![actor], Vec::new(), Routes::default()));
         let Some(at) = state.find(name) else { return false };
         let made = self.instantiate(state, at).await;
         made.is_err_and(|failure| failure.may_have_started)
     }
 }
 
-fn own_call(tracer: Tracer, state: Arc<State>, at: ActorIndex, name: &str) -> Arc<Call> {
+fn own_call(tracer: Tracer, state: Arc<Snapshot>, at: ActorIndex, name: &str) -> Arc<Invocation> {
     let actor = &state.actor(at).actor.info.caller;
     let span = tracer.start(
         None.into(),
@@ -286,7 +291,7 @@ fn own_call(tracer: Tracer, state: Arc<State>, at: ActorIndex, name: &str) -> Ar
         Name::Event(name.into()),
         Instant::now(),
     );
-    Call::root(state, at, span)
+    Invocation::root(state, at, span)
 }
 
 fn failed(error: &CallError) -> Failure {

@@ -124,7 +124,7 @@ impl Ingress {
                 };
                 match accepted {
                     Ok((stream, peer)) => ingress.accept(stream, peer, tls.clone()),
-                    Err(error) if is_the_clients(&error) => {}
+                    Err(error) if is_caused_by_client(&error) => {}
                     Err(error) => {
                         tracing::warn!(%error, "failed to accept a connection");
                         tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -231,7 +231,7 @@ impl Ingress {
 }
 
 /// Whether an `accept` error only means that the client disconnected first, and not that this host has a problem.
-fn is_the_clients(error: &io::Error) -> bool {
+fn is_caused_by_client(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset

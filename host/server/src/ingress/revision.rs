@@ -79,7 +79,7 @@ impl<'s> Choice<'s> {
             let (failed, stats) = (response.status().is_server_error(), self.split.stats.clone());
             counted.end(failed);
             if !failed {
-                response.body_mut().on_error(move || stats.broke_off());
+                response.body_mut().on_error(move || stats.body_failed());
             }
         }
         if let Some((name, value)) = self.header {

@@ -35,7 +35,7 @@ pub(crate) fn listener(trigger: &Trigger, actor: &Actor, provider: &Provider) ->
 /// Returns a message for the operator if `component` lacks the export that `trigger` calls.
 pub(crate) fn missing_export(trigger: &Trigger, component: &Description) -> Option<String> {
     let actor = trigger.actor();
-    let (is_there, lacks) = match trigger {
+    let (is_available, lacks) = match trigger {
         Trigger::Route(_) => (
             component.http,
             format!("no {INCOMING_HANDLER}@0.2 or {HANDLER}@0.3, so it can't answer a route"),
@@ -53,5 +53,5 @@ pub(crate) fn missing_export(trigger: &Trigger, component: &Description) -> Opti
             )
         }
     };
-    (!is_there).then(|| format!("{actor} exports {lacks}; `weft inspect` lists what it exports"))
+    (!is_available).then(|| format!("{actor} exports {lacks}; `weft inspect` lists what it exports"))
 }

@@ -165,7 +165,7 @@ impl Leader {
                 && desired
                     .placements
                     .get(*name)
-                    .is_some_and(|hosts| !hosts.iter().any(|host| mesh.homes().is_there(host)))
+                    .is_some_and(|hosts| !hosts.iter().any(|host| mesh.homes().is_available(host)))
         })?;
         Some(name)
     }

@@ -16,7 +16,7 @@ use weft_observability::trace::{Name, Span};
 use weft_runtime::call::remote::{failed, failure_of, path};
 use weft_runtime::callee::Callee;
 use weft_runtime::group::RemoteActor;
-use weft_runtime::state::State;
+use weft_runtime::snapshot::Snapshot;
 use weft_runtime::trace_context::wire_trace;
 
 use super::continuation::{CONTINUATION, CONTINUATION_FUNCTION, Continuation, PARTS};
@@ -83,7 +83,7 @@ impl HostService {
     /// Handles a tool's request, which reaches one namespace.
     pub(super) async fn tool(&self, invocation: Invocation) -> Result<Bytes, Failure> {
         let answered = self.ask(invocation).await;
-        self.mesh.clients.tools.count(answered.is_ok());
+        self.mesh.clients.admin_requests.count(answered.is_ok());
         answered
     }
 
@@ -156,7 +156,7 @@ impl HostService {
 }
 
 /// The hosts that a call is passed on to; `None` if it runs here.
-fn route(state: &State, callee: Callee) -> Option<&Arc<RemoteActor>> {
+fn route(state: &Snapshot, callee: Callee) -> Option<&Arc<RemoteActor>> {
     let at = match callee {
         Callee::Local(at) => at,
         Callee::Remote(at) => return Some(state.remote(at)),

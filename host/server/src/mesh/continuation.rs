@@ -223,7 +223,10 @@ impl HostService {
             .ok_or_else(|| gone(host))?;
         let part = stored.rest.part(self.mesh.part_len_max()).await;
         let part = part.map_err(|error| {
-            Failure::started(FailureKind::Unavailable, format!("the response was interrupted: {error}"))
+            Failure::started(
+                FailureKind::Unavailable,
+                format!("the response was interrupted: {error}"),
+            )
         })?;
         let (mut head, ()) = Response::new(()).into_parts();
         if !stored.rest.is_over() {
@@ -313,30 +316,30 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn rest_of_a_response_is_given_once_to_its_namespace_and_expires() {
-        let rests = Continuations::default();
-        let name = rests.store("team", Continuation::of(endless())).unwrap();
-        assert!(rests.take("other", &name).is_none());
-        let stored = rests.take("team", &name).unwrap();
-        assert!(rests.take("team", &name).is_none());
-        let again = rests.put(stored);
+        let continuations = Continuations::default();
+        let name = continuations.store("team", Continuation::of(endless())).unwrap();
+        assert!(continuations.take("other", &name).is_none());
+        let stored = continuations.take("team", &name).unwrap();
+        assert!(continuations.take("team", &name).is_none());
+        let again = continuations.put(stored);
         assert_ne!(again, name);
         tokio::time::advance(IDLE_MAX / 2).await;
-        rests.sweep();
-        assert_eq!(rests.count(), 1);
+        continuations.sweep();
+        assert_eq!(continuations.count(), 1);
         tokio::time::advance(IDLE_MAX).await;
-        rests.sweep();
-        assert_eq!(rests.count(), 0);
+        continuations.sweep();
+        assert_eq!(continuations.count(), 0);
     }
 
     #[tokio::test]
     async fn unfinished_responses_over_the_memory_limit_are_refused() {
-        let rests = Continuations::default();
+        let continuations = Continuations::default();
         let all = STORED_KIB_MAX / OPEN_KIB;
         for _ in 0..all {
-            rests.store("team", Continuation::of(endless())).unwrap();
+            continuations.store("team", Continuation::of(endless())).unwrap();
         }
-        assert!(rests.store("team", Continuation::of(endless())).is_none());
-        rests.clear();
-        assert!(rests.store("team", Continuation::of(endless())).is_some());
+        assert!(continuations.store("team", Continuation::of(endless())).is_none());
+        continuations.clear();
+        assert!(continuations.store("team", Continuation::of(endless())).is_some());
     }
 }

@@ -150,10 +150,10 @@ impl Records<'_> {
         let members = self.mesh.members();
         let others = members.iter().filter(|member| {
             // A member with this host's name may be its previous run, whose end was not detected yet.
-            let is_there =
+            let is_available =
                 member.host.name != self.mesh.name.as_str() && member.standing != Standing::Leaving;
             let details = &member.details;
-            is_there && (details.refuses.is_some() || is_empty && details.applied > 0)
+            is_available && (details.refuses.is_some() || is_empty && details.applied > 0)
         });
         others.cloned().collect()
     }

@@ -35,7 +35,7 @@ use super::{Member, Mesh};
 const MESSAGES_MAX: usize = 512;
 
 /// How often a controller without a store looks for one.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long the first controller of a lattice waits for others that start at the same moment. Each controller listens
 /// before it asks for other hosts, so at least one of two controllers hears the other.
@@ -243,11 +243,11 @@ impl<'a> Controllers<'a> {
         let status = self.status()?;
         let others = self.other_controllers();
         // Check the member list too, because a new leader has not heard from every controller yet.
-        let is_there = |name: &str| {
+        let is_available = |name: &str| {
             let mut alive = others.iter().filter(|other| other.standing == Standing::Alive);
             alive.any(|other| other.host.name == name)
         };
-        let mut silent = status.members.iter().filter(|member| !is_there(&member.name));
+        let mut silent = status.members.iter().filter(|member| !is_available(&member.name));
         silent.find_map(|member| silence(&status, member))
     }
 
@@ -279,7 +279,7 @@ impl<'a> Controllers<'a> {
         // found such a process.
         let part = async {
             while self.mesh.joined.load().is_none() {
-                sleep(LOOK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
             part.await;
         };
@@ -298,7 +298,7 @@ impl<'a> Controllers<'a> {
                 self.mesh.records.has_caught_up.store(true, Relaxed);
                 return;
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -338,7 +338,7 @@ impl<'a> Controllers<'a> {
                     }
                     NextStep::Wait => {}
                 }
-                sleep(LOOK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
                 continue;
             }
             if self.is_replaced(&status).await {
@@ -349,7 +349,7 @@ impl<'a> Controllers<'a> {
                 );
                 store.abandon().await;
             }
-            sleep(LOOK_INTERVAL * 10).await;
+            sleep(POLL_INTERVAL * 10).await;
         }
     }
 

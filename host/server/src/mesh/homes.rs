@@ -93,17 +93,17 @@ impl Homes<'_> {
         others: &BTreeMap<HostName, usize>,
     ) -> Result<HostName, String> {
         let members = self.mesh.members();
-        let is_there = |member: &&Member| member.is_there();
+        let is_available = |member: &&Member| member.is_available();
         let chosen = match (&wanted.host, before) {
-            (Some(host), _) if self.is_there(host) => host.clone(),
-            (Some(host), _) => return Err(self.not_there(host)),
+            (Some(host), _) if self.is_available(host) => host.clone(),
+            (Some(host), _) => return Err(self.unknown_host_message(host)),
             (None, Some(before)) => before.clone(),
             (None, None) if wanted.labels.is_empty() => {
-                let first = self.home_of(None).filter(|first| self.is_there(first));
+                let first = self.home_of(None).filter(|first| self.is_available(first));
                 first.unwrap_or_else(|| self.mesh.name.clone())
             }
             (None, None) => {
-                let suitable = members.iter().filter(is_there).filter_map(|member| {
+                let suitable = members.iter().filter(is_available).filter_map(|member| {
                     let name = member.host.name.parse::<HostName>().ok()?;
                     has_labels(&member.details.labels, &wanted.labels)
                         .then(|| (others.get(&name).copied().unwrap_or_default(), name))
@@ -119,18 +119,21 @@ impl Homes<'_> {
     }
 
     /// Whether `host` is running in the lattice.
-    pub(crate) fn is_there(self, host: &HostName) -> bool {
+    pub(crate) fn is_available(self, host: &HostName) -> bool {
         let members = self.mesh.members();
-        let mut there = members.iter().filter(|member| member.is_there());
+        let mut there = members.iter().filter(|member| member.is_available());
         *host == self.mesh.name || there.any(|member| member.host.name == host.as_str())
     }
 
     /// Returns a message that `host` is not in the lattice, with a list of the known hosts.
-    pub(crate) fn not_there(self, host: &HostName) -> String {
+    pub(crate) fn unknown_host_message(self, host: &HostName) -> String {
         let members = self.mesh.members();
         let names: BTreeSet<&str> = members.iter().map(|member| member.host.name.as_str()).collect();
         let names: Vec<&str> = names.into_iter().collect();
-        format!("host `{host}` is not in the lattice; the known hosts are {}", names.join(", "))
+        format!(
+            "host `{host}` is not in the lattice; the known hosts are {}",
+            names.join(", ")
+        )
     }
 
     /// Checks that the version of every host can find data on `host`.
@@ -182,7 +185,7 @@ impl Homes<'_> {
         let knows = joined.is_connected() && joined.since.elapsed() >= super::SETTLED_AFTER;
         knows.then(|| {
             let members = self.mesh.members();
-            let there = members.iter().filter(|member| member.is_there());
+            let there = members.iter().filter(|member| member.is_available());
             there.map(|member| member.host.name.clone()).collect()
         })
     }

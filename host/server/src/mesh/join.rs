@@ -123,8 +123,8 @@ impl Joined {
                     .filter(|member| member.role == weft_control::Role::Voter);
                 (status.is_leader(), voters.count() as u64, status.term)
             }),
-            fronts: mesh.clients.calls.report(),
-            tools: mesh.clients.tools.report(),
+            client_calls: mesh.clients.calls.report(),
+            admin_requests: mesh.clients.admin_requests.report(),
             answers_kept: mesh.clients.continuations.count(),
         }
     }

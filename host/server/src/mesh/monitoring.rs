@@ -78,7 +78,7 @@ impl LatticeMonitor<'_> {
     pub(crate) async fn clock_skew(self) -> Option<Duration> {
         let members = self.mesh.members();
         let first = members.iter().find(|member| {
-            member.host.controller && member.is_there() && member.details.level >= KNOWS_STATS
+            member.host.controller && member.is_available() && member.details.level >= KNOWS_STATS
         })?;
         if first.host.name == self.mesh.name.as_str() {
             return Some(Duration::ZERO);

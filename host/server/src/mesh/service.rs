@@ -16,7 +16,7 @@ use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use weft_compose::{ActorName, FaultKind};
 use weft_lattice::control::{ControlStore, Index, replica};
 use weft_lattice::envelope::{Failure, FailureKind, RecordsRequest};
-use weft_lattice::rpc::{CallOrigin, Invocation, Service};
+use weft_lattice::rpc::{self, CallOrigin, Service};
 use weft_observability::Outcome;
 use weft_observability::trace::{Kind, Name, Span};
 use weft_remote::{BLOB_STORE, KEY_VALUE, MIGRATION, PARTS, SQL, WATCH};
@@ -25,8 +25,8 @@ use weft_runtime::call;
 use weft_runtime::call::remote::failure_of;
 use weft_runtime::callee::ActorIndex;
 use weft_runtime::error::CallError;
-use weft_runtime::invocation::{Call, RemoteCall};
-use weft_runtime::state::{ActorState, State};
+use weft_runtime::invocation::{Invocation, RemoteCall};
+use weft_runtime::snapshot::{ActorState, Snapshot};
 use weft_runtime::trace_context::parent_of;
 
 use super::continuation::CONTINUATION_FUNCTION;
@@ -64,7 +64,7 @@ pub type Api = Arc<dyn Fn(Request<HostBody>, &str) -> BoxFuture<'static, Respons
 /// Handles calls of other hosts.
 pub struct HostService {
     /// The snapshot for new invocations: actors, links and routes.
-    pub state: Arc<ArcSwap<State>>,
+    pub state: Arc<ArcSwap<Snapshot>>,
     /// Where guests run.
     pub tasks: GuestTasks,
     /// Runs schedules.
@@ -90,11 +90,16 @@ pub struct HostService {
 pub struct HostServiceHandle(pub Arc<HostService>);
 
 impl Service for HostServiceHandle {
-    fn call(&self, invocation: Invocation) -> BoxFuture<'static, Result<Bytes, Failure>> {
+    fn call(&self, invocation: rpc::Invocation) -> BoxFuture<'static, Result<Bytes, Failure>> {
         let running = self.0.tasks.tracker.token();
         let answer = AssertUnwindSafe(self.0.clone().answer(invocation)).catch_unwind();
         // The panic hook has logged the panic by then.
-        let broken = || Failure::started(FailureKind::Unavailable, "the host panicked while handling this call");
+        let broken = || {
+            Failure::started(
+                FailureKind::Unavailable,
+                "the host panicked while handling this call",
+            )
+        };
         answer
             .map(move |answered| {
                 drop(running);
@@ -117,7 +122,7 @@ impl Service for HostServiceHandle {
 impl HostService {
     /// Dispatches a call. Each kind of call is boxed separately, because a shared future would be as large as the
     /// largest kind.
-    fn answer(self: Arc<Self>, invocation: Invocation) -> BoxFuture<'static, Result<Bytes, Failure>> {
+    fn answer(self: Arc<Self>, invocation: rpc::Invocation) -> BoxFuture<'static, Result<Bytes, Failure>> {
         if let Err(denied) = permissions::check(invocation.origin, &invocation.caller, &invocation.interface)
         {
             return std::future::ready(Err(denied)).boxed();
@@ -145,7 +150,7 @@ impl HostService {
     }
 
     /// Handles a watch of keys. A drain cancels the watch, because the awaited change may never come.
-    async fn watch(self: Arc<Self>, invocation: Invocation) -> Result<Bytes, Failure> {
+    async fn watch(self: Arc<Self>, invocation: rpc::Invocation) -> Result<Bytes, Failure> {
         let answered = self.drain.run_until_cancelled(self.provider(invocation)).await;
         answered.unwrap_or_else(|| {
             Err(Failure::started(
@@ -155,7 +160,7 @@ impl HostService {
         })
     }
 
-    async fn records(&self, invocation: &Invocation) -> Result<Bytes, Failure> {
+    async fn records(&self, invocation: &rpc::Invocation) -> Result<Bytes, Failure> {
         let refused = |kind, detail: String| Failure::not_started(kind, detail);
         let has_store = self
             .mesh
@@ -185,7 +190,7 @@ impl HostService {
         answered.map_err(|error| Failure::not_started(FailureKind::Unavailable, error.to_string()))
     }
 
-    async fn provider(&self, invocation: Invocation) -> Result<Bytes, Failure> {
+    async fn provider(&self, invocation: rpc::Invocation) -> Result<Bytes, Failure> {
         let served = retry_while_denied(invocation.deadline, || {
             let served = self.mesh.providers().served_provider(&invocation.target);
             let served = served.ok_or_else(|| {
@@ -205,7 +210,7 @@ impl HostService {
         Ok(Bytes::copy_from_slice(address.as_bytes()))
     }
 
-    async fn api(&self, invocation: Invocation) -> Result<Bytes, Failure> {
+    async fn api(&self, invocation: rpc::Invocation) -> Result<Bytes, Failure> {
         let Some(api) = self.api.get() else {
             let detail = "this host is still starting";
             return Err(Failure::not_started(FailureKind::Unavailable, detail));
@@ -219,7 +224,7 @@ impl HostService {
     }
 
     /// Finds the called actor, which must run here.
-    fn find(&self, state: &State, invocation: &Invocation) -> Result<ActorIndex, Failure> {
+    fn find(&self, state: &Snapshot, invocation: &rpc::Invocation) -> Result<ActorIndex, Failure> {
         let target = &invocation.target;
         let not_here = || {
             let detail = format!("`{target}` does not run on this host");
@@ -231,7 +236,7 @@ impl HostService {
     }
 
     /// Starts the span of a call that has arrived.
-    pub(super) fn span_of(&self, invocation: &Invocation, actor: &Arc<str>, name: Name) -> Span {
+    pub(super) fn span_of(&self, invocation: &rpc::Invocation, actor: &Arc<str>, name: Name) -> Span {
         self.invoker.tracer.start(
             parent_of(invocation.trace.as_ref()),
             Kind::Server,
@@ -241,17 +246,23 @@ impl HostService {
         )
     }
 
-    fn call_of(&self, state: Arc<State>, at: ActorIndex, invocation: &Invocation, name: Name) -> Arc<Call> {
+    fn call_of(
+        &self,
+        state: Arc<Snapshot>,
+        at: ActorIndex,
+        invocation: &rpc::Invocation,
+        name: Name,
+    ) -> Arc<Invocation> {
         let from = RemoteCall {
             caller: invocation.caller.clone(),
             hops: invocation.hops,
             deadline: invocation.deadline.into_std(),
             span: self.span_of(invocation, &state.actor(at).actor.info.caller, name),
         };
-        Call::remote(state, at, from)
+        Invocation::remote(state, at, from)
     }
 
-    async fn schedule(&self, invocation: &Invocation) -> Result<Bytes, Failure> {
+    async fn schedule(&self, invocation: &rpc::Invocation) -> Result<Bytes, Failure> {
         let state = self.state.load_full();
         let at = self.find(&state, invocation)?;
         let call = String::from_utf8_lossy(&invocation.body).parse();
@@ -262,7 +273,7 @@ impl HostService {
             .map(Bytes::from)
     }
 
-    async fn http(self: Arc<Self>, mut invocation: Invocation) -> Result<Bytes, Failure> {
+    async fn http(self: Arc<Self>, mut invocation: rpc::Invocation) -> Result<Bytes, Failure> {
         let state = self.state.load_full();
         let at = self.find(&state, &invocation)?;
         let IncomingRequest {
@@ -326,7 +337,7 @@ impl HostService {
         Ok(response_of(&head, None))
     }
 
-    pub(super) async fn actor(self: Arc<Self>, invocation: Invocation) -> Result<Bytes, Failure> {
+    pub(super) async fn actor(self: Arc<Self>, invocation: rpc::Invocation) -> Result<Bytes, Failure> {
         let allowed = retry_while_denied(invocation.deadline, || {
             let state = self.state.load_full();
             let at = self.find(&state, &invocation)?;

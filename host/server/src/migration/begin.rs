@@ -76,13 +76,13 @@ pub(crate) enum BeginError {
     #[error(
         "{1}, the host of {0}, is running: leave out --no-copy to copy the data, or add --force to leave it behind"
     )]
-    HomeIsThere(ProviderName, HostName),
+    HomeAvailable(ProviderName, HostName),
     /// The current home is unreachable, so the data cannot be copied.
     #[error(
         "{1}, which has the data of {0}, can't be reached: start it again; if it is permanently lost, restore a backup \
          on {2}, or use --no-copy to continue there without the data"
     )]
-    HomeIsAway(ProviderName, HostName, HostName),
+    HomeUnreachable(ProviderName, HostName, HostName),
     /// There is nothing to cancel.
     #[error("the data of {0} is not being migrated, or its migration can't be cancelled any more")]
     NotRunning(ProviderName),
@@ -270,8 +270,8 @@ impl Migrator {
         let from = self.here(&record);
         match from.host.clone() {
             Some(home) if home == *host => return Ok(Vec::new()),
-            Some(home) if !self.is_there(&home) => {
-                return Err(BeginError::HomeIsAway(name.clone(), home, host.clone()));
+            Some(home) if !self.is_available(&home) => {
+                return Err(BeginError::HomeUnreachable(name.clone(), home, host.clone()));
             }
             _ => {}
         }
@@ -305,9 +305,9 @@ impl Migrator {
         if let Some(home) = self.here(&record).host
             && home != *host
             && !force
-            && self.is_there(&home)
+            && self.is_available(&home)
         {
-            return Err(BeginError::HomeIsThere(name.clone(), home));
+            return Err(BeginError::HomeAvailable(name.clone(), home));
         }
         let (migration, before) = self.stored(name).await?;
         if let Some(before) = before.filter(MigrationRecord::is_active) {
@@ -394,16 +394,18 @@ impl Migrator {
             return Err(BeginError::Shared(name.clone(), record.backend));
         }
         let mesh = self.mesh.as_ref().ok_or(BeginError::NoLattice)?;
-        if !self.is_there(host) {
-            return Err(BeginError::UnknownHost(mesh.homes().not_there(host)));
+        if !self.is_available(host) {
+            return Err(BeginError::UnknownHost(mesh.homes().unknown_host_message(host)));
         }
         let known = mesh.homes().check_home_is_known(host);
         known.map_err(|reason| BeginError::NoHome(name.clone(), reason))?;
         Ok((record, stored))
     }
 
-    fn is_there(&self, host: &HostName) -> bool {
-        self.mesh.as_ref().is_some_and(|mesh| mesh.homes().is_there(host))
+    fn is_available(&self, host: &HostName) -> bool {
+        self.mesh
+            .as_ref()
+            .is_some_and(|mesh| mesh.homes().is_available(host))
     }
 
     /// Adds the start of a migration to `beginning`.

@@ -11,7 +11,7 @@ use weft_capabilities::sql::schema::HISTORY_TABLE;
 use weft_capabilities::sql::tables::{Dialect, SqlTables, Table, TablePlan, TablesError, plan};
 use weft_capabilities::sql::{ConstraintKind, SqlError, SqlValue};
 
-use super::values::check_are_kept;
+use super::values::check_lossless;
 use crate::copy::keys::Copied;
 
 /// Rows that are compared at once.
@@ -209,7 +209,7 @@ impl Copy<'_> {
                     .retain(|row| known.get(&name(&table.key_of(row))) != Some(row));
             }
             if let Some(there) = in_postgres {
-                check_are_kept(table, there, &page.rows)?;
+                check_lossless(table, there, &page.rows)?;
             }
             self.ignore_conflicts(self.to.write(table, &page.rows).await)?;
             self.copied.changed.fetch_add(page.rows.len() as u64, Relaxed);
@@ -349,13 +349,13 @@ mod tests {
     async fn value_that_the_new_database_refuses_is_named_with_table_and_column() {
         let both = Both::start();
         for (column, value, named) in [
-            ("a INTEGER", "'x'", "no whole number"),
+            ("a INTEGER", "'x'", "not an integer"),
             ("a TEXT", "CAST(x'ff' AS TEXT)", "not UTF-8"),
-            ("a TEXT", "x'00'", "no text"),
+            ("a TEXT", "x'00'", "not text"),
             ("a TEXT", "'a' || char(0)", "NUL"),
-            ("a BLOB", "'text'", "no bytes"),
+            ("a BLOB", "'text'", "not a blob"),
             ("a BOOLEAN", "7", "neither true nor false"),
-            ("a NUMERIC", "'x'", "no number"),
+            ("a NUMERIC", "'x'", "not a number"),
             ("a TEXT PRIMARY KEY", "NULL", "no value"),
         ] {
             both.run(&format!("CREATE TABLE t ({column})")).await;

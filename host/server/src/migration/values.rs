@@ -8,7 +8,7 @@ use weft_capabilities::sql::tables::Table;
 ///
 /// # Errors
 /// [`TablesError::Refused`] names the column.
-pub(super) fn check_are_kept(
+pub(super) fn check_lossless(
     table: &Table,
     there: &Table,
     rows: &[Vec<SqlValue>],

@@ -50,8 +50,9 @@ pub(super) fn is_switch(
     // The migration may have ended before this host saw that. Writes that its gate has paused must still go to the new
     // backend.
     let is_late = || {
-        let is_there = target.is_some_and(|target| BackendConfig::of(target) == BackendConfig::of(record));
-        !is_migrating(desired, &record.name) && gate.is_paused() && is_there
+        let is_available =
+            target.is_some_and(|target| BackendConfig::of(target) == BackendConfig::of(record));
+        !is_migrating(desired, &record.name) && gate.is_paused() && is_available
     };
     desired.migrations.get(&record.name).is_some_and(is_it) || is_late()
 }

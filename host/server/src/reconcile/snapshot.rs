@@ -16,7 +16,7 @@ use weft_runtime::group::RemoteActor;
 use weft_runtime::link::{LinkTable, Targets};
 use weft_runtime::rollout::Split;
 use weft_runtime::routes::{Route, Routes};
-use weft_runtime::state::{ActorState, State, indices, remote_indices};
+use weft_runtime::snapshot::{ActorState, Snapshot, indices, remote_indices};
 
 use super::placing::Hosts;
 use super::rollouts::SideRevision;
@@ -25,7 +25,7 @@ use super::{NewCondition, Reconciler, link_subject, triggers};
 use crate::desired::Desired;
 
 impl Reconciler {
-    pub(super) fn snapshot(&self, desired: &Desired, found: &mut Vec<NewCondition>) -> State {
+    pub(super) fn snapshot(&self, desired: &Desired, found: &mut Vec<NewCondition>) -> Snapshot {
         let remote = |record: &ActorRecord, here: Option<&Actor>| {
             let name = &record.name;
             self.remote(
@@ -74,7 +74,7 @@ impl Reconciler {
             &callees(&targets),
             found,
         );
-        let mut state = State::new(states, remotes.into_values().collect(), routes);
+        let mut state = Snapshot::new(states, remotes.into_values().collect(), routes);
         self.add_rollouts(&mut state, desired, &targets, found);
         state
     }
@@ -82,7 +82,7 @@ impl Reconciler {
     /// Adds the revisions that are being rolled out or have just ended.
     fn add_rollouts(
         &self,
-        state: &mut State,
+        state: &mut Snapshot,
         desired: &Desired,
         current: &Targets<'_>,
         found: &mut Vec<NewCondition>,
@@ -144,7 +144,7 @@ impl Reconciler {
     /// actors.
     fn add_revision(
         &self,
-        state: &mut State,
+        state: &mut Snapshot,
         desired: &Desired,
         revision: &SideRevision,
         current: &Targets<'_>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use weft_compose::{ActorName, FaultKind, ProviderName, Trigger};
 use weft_runtime::provider::Provider;
-use weft_runtime::state::State;
+use weft_runtime::snapshot::Snapshot;
 
 use super::{NewCondition, Reconciler};
 use crate::desired::Desired;
@@ -16,7 +16,7 @@ impl Reconciler {
     pub(super) async fn run_triggers(
         &mut self,
         desired: &Desired,
-        before: &Arc<State>,
+        before: &Arc<Snapshot>,
         found: &mut Vec<NewCondition>,
     ) {
         let mut listeners = BTreeMap::new();

@@ -187,7 +187,7 @@ fn fails_and_goes_on(step: u64) -> bool {
             assert!(block_on(store.commit(transaction("3"))).is_err());
         }
     }
-    disk.mend();
+    disk.restore_power();
     let give_up = Instant::now() + Duration::from_secs(30);
     let answer = loop {
         match block_on(store.commit(second.clone())) {

@@ -113,10 +113,10 @@ impl Log {
     }
 
     /// Returns the index and term up to which the log should be compacted, or `None` if compaction is not yet
-    /// worthwhile. `is_only` says that there is no other controller, so no applied entry has to be retained.
-    pub(super) fn deletable(&self, applied: u64, is_only: bool) -> Option<(u64, u64)> {
+    /// worthwhile. `is_sole_member` says that there is no other controller, so no applied entry has to be retained.
+    pub(super) fn compaction_point(&self, applied: u64, is_sole_member: bool) -> Option<(u64, u64)> {
         let known = usize::try_from(applied.saturating_sub(self.before.0)).unwrap_or(usize::MAX);
-        let last = if is_only {
+        let last = if is_sole_member {
             applied
         } else if known >= 2 * KEPT_LEN {
             applied - KEPT_LEN as u64

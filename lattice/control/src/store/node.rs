@@ -287,7 +287,7 @@ impl Node {
             digests,
             unsynced: None,
         };
-        if node.is_only() {
+        if node.is_sole_member() {
             node.raft.campaign()?;
         }
         node.run()?;
@@ -308,13 +308,13 @@ impl Node {
     }
 
     /// Whether this is the only controller.
-    pub(super) fn is_only(&self) -> bool {
-        self.consensus().members.is_only(self.id())
+    pub(super) fn is_sole_member(&self) -> bool {
+        self.consensus().members.is_sole_member(self.id())
     }
 
     /// Whether this node needs no ticks: it is the only controller, it leads, and no change or read is waiting.
     pub(super) fn is_idle(&self) -> bool {
-        self.is_only() && self.is_leader() && self.waiting.is_empty() && self.reads.is_empty()
+        self.is_sole_member() && self.is_leader() && self.waiting.is_empty() && self.reads.is_empty()
     }
 
     /// Whether `node` is this node, or has sent a message recently. The `recent_active` flag of raft-rs is unsuitable,
@@ -413,7 +413,7 @@ impl Node {
         let command = Command::Commit { epoch, transaction }.encode();
         // raft-rs never splits an entry, so an entry that fits into no message would block all later entries. A
         // controller without peers sends no entries, but other hosts still have to copy each row.
-        let len = if self.is_only() {
+        let len = if self.is_sole_member() {
             longest_row
         } else {
             command.len()
@@ -764,7 +764,7 @@ impl Node {
     /// Makes this store replace other stores. Rejected if there are other controllers, because they would continue with
     /// the old store.
     pub(super) fn take_over(&mut self, wanted: &TakeOver) -> Result<Answer> {
-        if self.is_formed() && !self.is_only() {
+        if self.is_formed() && !self.is_sole_member() {
             let reason = "it has several controllers: remove the others first".to_owned();
             return Ok(Err(CommitError::Unavailable(reason)));
         }

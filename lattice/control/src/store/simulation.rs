@@ -547,7 +547,7 @@ fn run(seed: u64, count: usize, faults: Faults) -> Run {
     };
     run.hosts.iter_mut().for_each(|host| {
         (host.side, host.down_until) = (0, 0);
-        host.disk.mend();
+        host.disk.restore_power();
         host.is_failing = false;
     });
     let end = run.step + HEAL_STEPS;

@@ -284,7 +284,7 @@ pub(super) fn begin_append(db: &Database) -> Result<WriteTransaction> {
 
 /// Begins a transaction without an fsync, which a crash loses unless a durable transaction follows. Used to apply
 /// entries that the log can replay.
-pub(super) fn begin_repeatable(db: &Database) -> Result<WriteTransaction> {
+pub(super) fn begin_unsynced(db: &Database) -> Result<WriteTransaction> {
     let mut txn = db.begin_write()?;
     txn.set_durability(Durability::None)?;
     Ok(txn)
@@ -427,7 +427,7 @@ impl Members {
     }
 
     /// Whether `node` is the only controller.
-    pub(super) fn is_only(&self, node: u64) -> bool {
+    pub(super) fn is_sole_member(&self, node: u64) -> bool {
         let roles = self.roles();
         roles.len() == 1 && roles.get(&node) == Some(&VOTER)
     }

@@ -245,7 +245,9 @@ async fn step<'a>(
         let reply = call(request.encode(), FOLLOW_WAIT + REPLY_WAIT).await?;
         let reply = RecordsReply::decode(&reply)?;
         match &reply.records {
-            Records::Events(events) if goes_on(&copy, &reply.store, reply.relation, copy.index)? => {
+            Records::Events(events)
+                if continues_history(&copy, &reply.store, reply.relation, copy.index)? =>
+            {
                 if events.is_empty() {
                     return Ok(false);
                 }
@@ -265,7 +267,12 @@ async fn step<'a>(
 ///
 /// # Errors
 /// If the store has an unrelated history, which the copy must not follow.
-fn goes_on(copy: &Position, store: &str, told: Option<Relation>, at: Index) -> Result<bool, FollowError> {
+fn continues_history(
+    copy: &Position,
+    store: &str,
+    told: Option<Relation>,
+    at: Index,
+) -> Result<bool, FollowError> {
     // Weft 0.1.0 does not send the relation: then the id must be the same, and the index not lower.
     let relation = told.unwrap_or_else(|| {
         let is_earlier = store == copy.store && copy.index <= at || copy.index == Index(0);
@@ -344,7 +351,7 @@ async fn read_pages<'a>(
         else {
             return Err(FollowError::Other);
         };
-        goes_on(copy, &reply.store, reply.relation, at)?;
+        continues_history(copy, &reply.store, reply.relation, at)?;
         let now = Position {
             store: reply.store,
             epoch: reply.epoch,

@@ -354,8 +354,9 @@ fn describe_failure(error: HttpError, scheme: &'static str, registry: &str, is_o
 }
 
 fn header(text: &str) -> Result<http::HeaderValue, Problem> {
-    text.parse()
-        .map_err(|_| Problem::Unexpected("a header can't be sent because it contains control characters".to_owned()))
+    text.parse().map_err(|_| {
+        Problem::Unexpected("a header can't be sent because it contains control characters".to_owned())
+    })
 }
 
 fn location(url: &Url, headers: &HeaderMap) -> Result<Url, Problem> {

@@ -9,7 +9,7 @@ use weft_capabilities::sql::tables::Dialect;
 use weft_runtime::digest::Digest;
 
 /// The comments with which migration tools begin a part, as lower-case words. Options may follow them.
-const OF_TOOLS: [(&str, Marker); 10] = [
+const TOOL_MARKERS: [(&str, Marker); 10] = [
     ("+goose up", Marker::Up),
     ("+goose down", Marker::Down),
     ("+migrate up", Marker::Up),
@@ -63,7 +63,7 @@ fn marker(comment: &str) -> Option<Marker> {
     let is_prose = |start: &str| {
         start.starts_with("migrate") && words != start && !comment.to_lowercase().contains("migrate:")
     };
-    let of_tool = OF_TOOLS
+    let of_tool = TOOL_MARKERS
         .iter()
         .find(|(start, _)| begins(start) && !is_prose(start));
     match words.as_str() {

@@ -129,9 +129,9 @@ pub(crate) fn request(
     let (mut deployment, mut text) = files::one(file, overrides, registries)?;
     files::check(&deployment, &text)?;
     if deployment.by == BY_COMPONENT
-        && let Some(holder) = root_holder(client, &deployment.manifest.app.value)?
+        && let Some(holder) = app_with_root_route(client, &deployment.manifest.app.value)?
     {
-        deploy::below_name(&mut deployment.manifest);
+        deploy::route_under_name(&mut deployment.manifest);
         text = deployment.manifest.to_yaml();
         let name = deployment.manifest.app.value.app();
         print_stderr(&format!(
@@ -173,7 +173,7 @@ pub(crate) fn pushed(
 }
 
 /// Returns the name of another app that has a catch-all route, if there is one.
-fn root_holder(client: &AdminClient, own: &AppName) -> Result<Option<String>, Failure> {
+fn app_with_root_route(client: &AdminClient, own: &AppName) -> Result<Option<String>, Failure> {
     let Apps { apps, .. } = client.get("/v1/apps")?;
     let takes_all = |route: &Route| {
         route.path == "/" && route.host.is_none() && route.methods.is_empty() && route.headers.is_empty()

@@ -44,7 +44,7 @@ enum What {
     /// Remove a host that is permanently offline from the host list.
     ///
     /// Otherwise, `weft get hosts` lists the host for one day.
-    Host(crate::commands::operate::cordon::OfHost),
+    Host(crate::commands::operate::cordon::HostNameArgs),
 }
 
 pub(crate) fn run(delete: &Delete, output: Output) -> Result<(), Failure> {

@@ -121,14 +121,14 @@ pub(crate) fn follow(
     let (began, mut reported) = (Instant::now(), None::<(String, Instant)>);
     loop {
         sleep(began.elapsed().clamp(POLL_MIN, POLL_MAX));
-        let mut known: Rollouts = client.get_patiently(&format!("/v1/rollouts?hosts=true&name={app}"))?;
+        let mut known: Rollouts = client.get_with_retries(&format!("/v1/rollouts?hosts=true&name={app}"))?;
         let rollout = match known.rollouts.pop() {
             Some(rollout) if rollout.revision == *revision => rollout,
             // The host that answers has not applied the start yet.
             _ if known.index < index => continue,
             _ => {
                 let Revisions { revisions, .. } =
-                    client.get_patiently(&format!("/v1/revisions?name={app}"))?;
+                    client.get_with_retries(&format!("/v1/revisions?name={app}"))?;
                 if revisions.iter().any(|deployed| deployed.revision == *revision) {
                     break;
                 }

@@ -52,7 +52,7 @@ pub(crate) fn run(args: &EventsArgs, output: Output) -> Result<(), Failure> {
             }
             _ => return Ok(()),
         }
-        known = client.get_patiently(&format!("/v1/events?after={}{name}", known.index))?;
+        known = client.get_with_retries(&format!("/v1/events?after={}{name}", known.index))?;
     }
 }
 

@@ -75,7 +75,9 @@ pub(crate) fn run(args: &ProfileArgs, output: Output) -> Result<(), Failure> {
     if samples == 0 {
         return Err(Failure::text(
             Exit::Failed,
-            format!("{actor} used too little processor time for a sample: send it requests while this command runs"),
+            format!(
+                "{actor} used too little processor time for a sample: send it requests while this command runs"
+            ),
         ));
     }
     let file = args

@@ -99,7 +99,8 @@ fn readable(call: &SpiedCall) -> String {
         timestamp.get(11..23).unwrap_or(timestamp),
         micros(call.duration_us as f64),
     );
-    let mut lines = Vec::from_iter((*skipped > 0).then(|| format!("({skipped} calls on {host} are not shown)")));
+    let mut lines =
+        Vec::from_iter((*skipped > 0).then(|| format!("({skipped} calls on {host} are not shown)")));
     lines.push(format!(
         "{time} {host} {root_id:.12} {function}{caller}: {outcome}, {took}"
     ));

@@ -59,11 +59,9 @@ enum Command {
         host: HostArgs,
     },
     /// Replace a permanently lost controller with a new controller.
-    #[command(
-        after_help = "Examples:\n  weft controller replace eu-2 eu-4\n\n\
+    #[command(after_help = "Examples:\n  weft controller replace eu-2 eu-4\n\n\
             First start the new host with --controller. `weft get controllers` then shows it as a learner (a\n\
-            controller that does not vote yet). It is safe to run this command again."
-    )]
+            controller that does not vote yet). It is safe to run this command again.")]
     Replace {
         /// Name of the lost controller.
         #[arg(value_name = "DEAD")]
@@ -82,11 +80,9 @@ enum Command {
     /// Choose the host with the newest records (the highest APPLIED in `weft get hosts`), stop it, and run this command
     /// on its machine. The host does not need to have been a controller. Changes that only the lost controllers stored
     /// are lost.
-    #[command(
-        after_help = "Examples:\n  weft controller recover --data /var/lib/weft\n\n\
+    #[command(after_help = "Examples:\n  weft controller recover --data /var/lib/weft\n\n\
             Then start the host again with --controller. Controllers that come back join this host, and save\n\
-            their previous records in control.redb.before."
-    )]
+            their previous records in control.redb.before.")]
     Recover {
         /// Data folder of the stopped host.
         #[arg(long, value_name = "DIR", env = "WEFT_DATA")]
@@ -97,11 +93,9 @@ enum Command {
         from: Option<RecordsFile>,
     },
     /// Remove a host from the set of controllers.
-    #[command(
-        after_help = "Examples:\n  weft controller remove eu-2\n\n\
+    #[command(after_help = "Examples:\n  weft controller remove eu-2\n\n\
             The host keeps running as an ordinary host, with a copy of the control store. It becomes a\n\
-            controller again if you restart it with --controller."
-    )]
+            controller again if you restart it with --controller.")]
     Remove {
         /// Name of the host.
         name: String,
@@ -136,11 +130,9 @@ enum Command {
     /// Overwrite the records of all other hosts with the controller's.
     ///
     /// Use this to start over with an empty controller, or to add a host that belonged to another lattice.
-    #[command(
-        after_help = "Examples:\n  weft controller reset\n\n\
+    #[command(after_help = "Examples:\n  weft controller reset\n\n\
             This removes all apps, secrets and tokens that the controller does not know. Each of the other\n\
-            hosts saves its previous records in the file records.before."
-    )]
+            hosts saves its previous records in the file records.before.")]
     Reset {
         #[command(flatten)]
         host: HostArgs,
@@ -242,7 +234,10 @@ pub(crate) fn run(controller: &Controller, output: Output) -> Result<(), Failure
         Some(from) => format!("the controller took {records} records from {from}"),
         None => {
             let hosts: Vec<_> = hosts.into_iter().collect();
-            format!("{} now use the {records} records of the controller", hosts.join(", "))
+            format!(
+                "{} now use the {records} records of the controller",
+                hosts.join(", ")
+            )
         }
     })
 }

@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct OfHost {
+pub(crate) struct HostNameArgs {
     /// Name of the host, from `weft get hosts`.
     #[arg(value_name = "HOST")]
     name: HostName,
@@ -18,7 +18,7 @@ pub(crate) struct OfHost {
     host: HostArgs,
 }
 
-impl OfHost {
+impl HostNameArgs {
     pub(crate) fn cordon(&self, output: Output) -> Result<(), Failure> {
         let request = Cordon {
             host: self.name.clone(),

@@ -24,7 +24,7 @@ use crate::output::{Output, print, print_json, print_stderr};
 const START_MAX: Duration = Duration::from_secs(120);
 /// Longer than it takes the controllers to notice that one of them was killed, a new leader to hear from the others, or
 /// the planner to see a cordon.
-const NOTICED_AFTER: Duration = Duration::from_secs(3);
+const DETECTION_DELAY: Duration = Duration::from_secs(3);
 /// The interval at which progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -131,7 +131,10 @@ fn others(client: &AdminClient, own: &str) -> Result<Others, Failure> {
     let Hosts { hosts, .. } = client.get("/v1/hosts")?;
     if !hosts.iter().any(|host| host.host == own) {
         let names: Vec<_> = hosts.iter().map(|host| host.host.as_str()).collect();
-        let text = format!("no host `{own}` is running; the known hosts are {}", names.join(", "));
+        let text = format!(
+            "no host `{own}` is running; the known hosts are {}",
+            names.join(", ")
+        );
         return Err(Failure::text(Exit::Input, text));
     }
     let alive = hosts.iter().filter(|host| {
@@ -170,8 +173,8 @@ fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drain
     let Changed { index, .. } = client.send(Method::PUT, "/v1/cordons", &cordon)?;
     let started = Instant::now();
     loop {
-        let known: Actors = client.get_patiently("/v1/actors")?;
-        let Conditions { conditions, .. } = client.get_patiently("/v1/conditions?hosts=true")?;
+        let known: Actors = client.get_with_retries("/v1/actors")?;
+        let Conditions { conditions, .. } = client.get_with_retries("/v1/conditions?hosts=true")?;
         let reason = |subject: String| {
             conditions
                 .iter()
@@ -184,7 +187,7 @@ fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drain
             if stays {
                 // The planner leaves an actor on a drained host if no other one fits.
                 let stuck = reason(format!("placement of {name}")).filter(|reason| reason.starts_with("0 "));
-                is_final &= stuck.is_some() && started.elapsed() >= NOTICED_AFTER;
+                is_final &= stuck.is_some() && started.elapsed() >= DETECTION_DELAY;
                 waiting.push(format!(
                     "{name} has no other host: {}",
                     stuck.unwrap_or("none was chosen yet")
@@ -324,7 +327,7 @@ fn needed_by_controllers(client: &AdminClient, own: &str) -> Result<Option<Strin
     if !votes(&known) {
         return Ok(None);
     }
-    std::thread::sleep(NOTICED_AFTER);
+    std::thread::sleep(DETECTION_DELAY);
     known = client.get("/v1/controllers")?;
     if !votes(&known) || known.may_fail > 0 {
         return Ok(None);

@@ -231,8 +231,9 @@ fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
             None if provider.revision > begun.revision => {
                 let is_there = begun.to_host.is_none() || provider.host == begun.to_host;
                 if provider.backend != begun.to || !is_there {
-                    let text =
-                        format!("{name} was not migrated, because it was changed during the migration: see `weft logs`");
+                    let text = format!(
+                        "{name} was not migrated, because it was changed during the migration: see `weft logs`"
+                    );
                     return Err(Failure::text(Exit::Failed, text));
                 }
                 print_stderr(&format!("weft: {name} is migrated"));

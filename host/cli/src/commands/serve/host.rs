@@ -101,7 +101,10 @@ fn labels(texts: &[String], faults: &mut Vec<String>) -> BTreeMap<String, String
         }
     }
     if labels.len() > HOST_LABELS_MAX {
-        faults.push(format!("{} labels: at most {HOST_LABELS_MAX} are allowed", labels.len()));
+        faults.push(format!(
+            "{} labels: at most {HOST_LABELS_MAX} are allowed",
+            labels.len()
+        ));
     }
     labels
 }

@@ -156,7 +156,7 @@ async fn selecting_an_unknown_link_is_an_error_and_keeps_the_selection() {
         (
             "acme:a/b?link=cache",
             500,
-            "this actor imports no acme:a/b that a link could be for",
+            "this actor has no linkable import acme:a/b",
         ),
         ("a?link=cache", 500, "is not an interface"),
     ] {

@@ -205,15 +205,14 @@ providers:
     let conditions = weft.cli(&["get", "conditions"]).await;
     assert!(
         conditions.contains("provider default/pools/second")
-            && conditions.contains(
-                "it needs 8 connections, and of the 10 that the quota of default gives each host 4"
-            ),
+            && conditions
+                .contains("it needs 8 connections, but the quota of default allows 10 on each host and 4"),
         "{conditions}"
     );
     weft.cli(&["deploy", pools(2).path().to_str().unwrap()]).await;
     let conditions = weft.try_cli(&["get", "conditions"]).await;
     let conditions = String::from_utf8(conditions.stdout).unwrap();
-    assert!(!conditions.contains("connections, and of"), "{conditions}");
+    assert!(!conditions.contains("connections, but the"), "{conditions}");
     // Lowering the quota closes no open connections; a condition reports the excess.
     weft.cli(&["quota", "put", "default", "--connections", "9"]).await;
     let conditions = weft.cli(&["get", "conditions"]).await;

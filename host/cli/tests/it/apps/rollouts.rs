@@ -50,7 +50,7 @@ async fn a_good_release_passes_its_steps_and_can_be_rolled_back() {
     let host = Weft::app(&version(1, ""), &[]);
     let next = version(2, "rollout: { steps: [10%, 50%], each: 1s }");
     let (told, replies) = under_requests(from_ref(&host), "/", host.cli(&["deploy", &next.arg()])).await;
-    assert_has(&told, "revision 2 of default/web has all calls");
+    assert_has(&told, "revision 2 of default/web now serves all calls");
     assert_all_ok(&replies);
     assert_eq!(answers(&host, &[]).await, ["v=2"]);
     let events = host.cli(&["events", "web"]).await;
@@ -78,7 +78,7 @@ async fn a_release_over_a_bound_is_undone_and_its_number_is_not_used_again() {
     ] {
         let (told, _) =
             under_requests(from_ref(&host), "/", host.cli_fails(1, &["deploy", &app.arg()])).await;
-        assert_has(&told, "failed and was undone: at 50%");
+        assert_has(&told, "failed and was rolled back: at 50%");
         assert_has(&told, bound);
         assert_eq!(answers(&host, &[]).await, ["v=1"]);
     }

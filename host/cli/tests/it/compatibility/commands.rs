@@ -57,7 +57,7 @@ fn command_has_the_streams_and_gives_the_exit_code() {
     );
     assert_has(
         &String::from_utf8_lossy(&weft(&["run", guest(HELLO).to_str().unwrap()]).stderr),
-        "is no command",
+        "is not a command",
     );
 }
 

@@ -65,7 +65,7 @@ async fn entries_select_and_place_files() {
     symlink(outside.path(), linked.path().with_file_name("site/out")).unwrap();
     for (app, reason) in [
         (linked, "out of the app's folder"),
-        (app("'*.png'"), "there is no file"),
+        (app("'*.png'"), "no file matches"),
         (app("missing"), "app.yaml:5"),
     ] {
         assert_has(&weft.cli_fails(3, &["deploy", &app.arg()]).await, reason);

@@ -1,4 +1,4 @@
-//! Runs the components that `tests/foreign/build.sh` has built with the SDKs of others, and writes their page of the docs.
+//! Runs the components that `tests/foreign/build.sh` built with third-party SDKs, and writes their page of the docs.
 
 use std::path::{Path, PathBuf};
 
@@ -15,10 +15,10 @@ const HEAD: &str = "# Components of other SDKs
 of Spin get their manifests from `weft import`. An *example* is the SDK's own, and its source says what is right. The others
 were written for this table (`host/cli/tests/foreign`). [Compatibility](compatibility.md) has the limits.
 ";
-/// Those that need what is not served.
+/// The components that need something that Weft does not provide.
 const UNSERVED: [&str; 2] = ["mysql", "tcp_echo_server"];
 
-/// What a component is asked in words, the path of its request or the arguments of its command, and the right answer.
+/// Returns a description of the component's test, the request path or command arguments, and the expected output.
 fn case(name: &str) -> (&'static str, &'static str, &'static str) {
     match name {
         "hello" | "http-proxy" | "http-proxy-compat" => ("a greeting", "/", "Hello, WASI!"),
@@ -61,7 +61,7 @@ struct Servers {
 }
 
 impl Servers {
-    fn app(&self, file: &str, is_of_spin: bool) -> AppFile {
+    fn app(&self, file: &str, is_for_spin: bool) -> AppFile {
         let (http, redis, postgres) = (self.http.http, self.redis.url(), self.postgres.url());
         let app = AppFile::new(&format!(
             "
@@ -76,7 +76,7 @@ actors:
     env: {{ TARGET_URL: 'http://{http}/' }}
     links: {{ wasi:http: {{ allow: ['http://{http}'] }}, wasi:keyvalue: {{ provider: kv }} }}"
         ));
-        if is_of_spin {
+        if is_for_spin {
             app.beside("note.txt", "noted");
             let original = app.beside(
                 "spin.toml",
@@ -100,11 +100,11 @@ allowed_outbound_hosts = ['*://127.0.0.1:*']"
         app
     }
 
-    /// The component's answer, or what there is to know about its failure.
+    /// Returns the component's output, or the details of its failure.
     async fn ask(
         &self,
         file: &str,
-        is_of_spin: bool,
+        is_for_spin: bool,
         (question, right): (&str, &str),
     ) -> Result<String, String> {
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
@@ -129,7 +129,9 @@ allowed_outbound_hosts = ['*://127.0.0.1:*']"
                 .ok_or(text(output.stderr));
         }
         let host = Weft::start(&[], &[]);
-        let deployed = host.try_cli(&["deploy", &self.app(file, is_of_spin).arg()]).await;
+        let deployed = host
+            .try_cli(&["deploy", &self.app(file, is_for_spin).arg()])
+            .await;
         let (method, body) = if right == "sent" {
             ("POST", right)
         } else {

@@ -707,7 +707,7 @@ async fn long_admin_response_reaches_only_its_client_in_several_messages() {
     let own = async |request: &Request| call_at(&reader, "weft.default.api.read.team", request).await;
     let refused = own(&request_of_tool("/v1/actors", false)).await.unwrap_err();
     assert_eq!(refused.kind, FailureKind::Unavailable);
-    assert!(refused.detail.contains("ask for it in parts"), "{refused}");
+    assert!(refused.detail.contains("requests it in parts"), "{refused}");
     let mut part = own(&request_of_tool("/v1/actors", true)).await.unwrap();
     let mut whole = Vec::new();
     let mut parts = 0;

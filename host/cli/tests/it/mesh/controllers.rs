@@ -131,7 +131,7 @@ async fn a_change_reaches_the_next_leader_when_the_first_one_is_replaced_or_fall
     lattice.cli(&["controller", "transfer", next]);
     let refused = other.try_cli(&["controller", "replace", "h1", next]).await;
     let told = String::from_utf8(refused.stderr).unwrap();
-    assert!(told.contains("vote already"), "{told}");
+    assert!(told.contains("is already a voter"), "{told}");
     let refused = other.try_cli(&["controller", "remove", next]).await;
     let told = String::from_utf8(refused.stderr).unwrap();
     assert!(told.contains("weft controller transfer"), "{told}");
@@ -395,7 +395,7 @@ async fn two_stores_with_records_are_never_merged_until_an_operator_chooses() {
     let follower = Weft::host(&lattice.nats.url(), "h2", &[], data);
     lattice.hosts.push(follower);
     lattice.wait_for_members(2).await;
-    super::conditions(&lattice.hosts[1], &["it keeps its records"], true).await;
+    super::conditions(&lattice.hosts[1], &["this host keeps its records"], true).await;
     super::conditions(&lattice.hosts[0], &["some hosts do not accept"], true).await;
     lattice.cli(&["controller", "reset"]);
     lattice.settle().await;

@@ -370,7 +370,7 @@ async fn refusal_of_one_provider_stops_the_others_of_the_same_deploy() {
     ));
     assert_has(
         &host.cli_fails(3, &["deploy", &app.arg(), "--copy"]).await,
-        "no whole number",
+        "not an integer",
     );
     assert_eq!(backend(&host), "redb");
 }

@@ -45,7 +45,7 @@ routes:
         let refused = first.try_cli(&["drain", "h2"]).await;
         let told = String::from_utf8_lossy(&refused.stderr).into_owned();
         assert_eq!(refused.status.code(), Some(1), "{told}");
-        assert!(told.contains("has the data of default/store/counts"), "{told}");
+        assert!(told.contains("stores the data of default/store/counts"), "{told}");
         first.cli(&["drain", "h2", "--keep-data"]).await;
         assert_eq!(first.api("/v1/providers")["providers"][0]["host"], "h2");
         // The command is idempotent.

@@ -87,10 +87,7 @@ async fn hosts_keep_serving_without_their_controller_and_report_a_condition() {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert!(
-        told.contains("h2: no host with the control store is seen"),
-        "{told}"
-    );
+    assert!(told.contains("h2: no controller can be reached"), "{told}");
     assert_eq!(second.get("/").await.status, 200);
 }
 

@@ -179,7 +179,7 @@ async fn killed_host_blocks_a_migrations_switch_until_it_is_forced() {
         let waits = || {
             moving(first)["move"]["waiting"]
                 .to_string()
-                .contains("h3 took part")
+                .contains("h3 uses the old backend")
         };
         eventually("it waits for h3", async || waits()).await;
         for host in &lattice.hosts {

@@ -141,7 +141,7 @@ async fn payloads_take_a_right_of_their_own() {
         let refused = weft(&[args, &["--namespace", "default", "--nats", &lattice.nats.url()]].concat());
         assert_has(
             &String::from_utf8_lossy(&refused.stderr),
-            "payloads need the rights of a host",
+            "viewing payloads requires the permissions of a host",
         );
     }
 }

@@ -70,7 +70,7 @@ async fn the_deployer_of_an_app_changes_no_other_one_until_it_is_revoked() {
     ] {
         assert_has(
             &lattice.by_token(&token, refused).unwrap_err(),
-            "the app `team/shop` alone",
+            "may only change the app `team/shop`",
         );
     }
     let events = lattice.by_token(&token, &["events"]).unwrap();
@@ -105,7 +105,7 @@ async fn the_deployer_of_a_namespace_changes_nothing_outside_of_it_and_an_admin_
     ] {
         assert_has(
             &lattice.by_token(&token, args).unwrap_err(),
-            "the namespace `team` alone",
+            "restricted to the namespace `team`",
         );
         lattice.by_token(&admin, args).unwrap();
     }

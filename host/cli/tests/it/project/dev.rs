@@ -23,11 +23,11 @@ async fn the_last_good_build_is_served_until_there_is_a_better_one() {
             &APP.replace("sources:", "probe: /trap\n    sources:"),
             "nothing is linked",
         ),
-        ("src/guest", FAULT, "failed and was undone"),
+        ("src/guest", FAULT, "failed and was rolled back"),
     ] {
         project.write(file, text);
         dev.wait_for(reason);
-        dev.wait_for("still has the old build");
+        dev.wait_for("still serves the old build");
         assert_has(get(address, "/plain").await.text(), "Hello");
         assert_has(&dev.wait_for("GET /plain 200  web"), "[old build]");
     }
@@ -140,9 +140,9 @@ fn saved_migrations_run_at_once_in_sqlite_and_not_on_a_server() {
     project.write("db/2.sql", "DELETE FROM t");
     dev.served();
     project.write("db/3.sql", "wrong");
-    dev.wait_for("still has the old build");
+    dev.wait_for("still serves the old build");
     project.write("app.yaml", &app.replace("name: app", "name: renamed"));
-    dev.wait_for("still has the old build");
+    dev.wait_for("still serves the old build");
     for (provider, rows) in [("file", "n\n"), ("server", "n\n1\n")] {
         assert_eq!(
             project.run(&format!("weft sql app --provider {provider} 'select n from t'")),

@@ -48,7 +48,7 @@ fn stores_are_filled_from_files() {
     );
     assert_has(
         &project.fails("weft test --fake kes=keys.json true"),
-        "`kes` is no provider",
+        "`kes` is neither a provider",
     );
 }
 

@@ -11,7 +11,7 @@ use crate::bindings::function::{
     Context, HeapLen as _, Held, Interface, define, handle, hold, plain, resource,
 };
 use crate::engine::Abi;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::link::{Import, Links};
 use crate::store::InstanceState;
 
@@ -38,7 +38,7 @@ mod wit {
 struct Client(String);
 
 impl Client {
-    fn links<'a>(&self, call: &'a Call, import: Import) -> &'a Links {
+    fn links<'a>(&self, call: &'a Invocation, import: Import) -> &'a Links {
         call.target().links.named(&self.0).unwrap_or(call.links(import))
     }
 }
@@ -221,7 +221,7 @@ fn add_requests(requests: &mut Interface<'_>) -> wasmtime::Result<()> {
 
 /// Collects the replies that arrive in time, up to the expected number. Fails if no reply arrives.
 async fn replies(
-    call: &Call,
+    call: &Invocation,
     links: &Links,
     message: Message,
     options: Options,

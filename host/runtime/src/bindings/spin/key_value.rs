@@ -8,7 +8,7 @@ use crate::bindings::function::{HeapLen as _, Interface, define, handle, method,
 use crate::bindings::key_value::{BucketRef, PAGE_LEN, by_label};
 use crate::bindings::operation::observed;
 use crate::engine::Abi;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 
 /// Bytes of all keys of a store, which are listed at once: some 300,000.
 const KEYS_BYTES_MAX: usize = 16 << 20;
@@ -103,14 +103,14 @@ pub(super) fn add(store: &mut Interface<'_>, abi: Abi) -> wasmtime::Result<()> {
 }
 
 async fn run<T>(
-    call: &Call,
+    call: &Invocation,
     operation: Operation,
     future: impl Future<Output = Result<T, KeyValueError>>,
 ) -> Result<T, Error> {
     Ok(observed(call, operation, future).await?)
 }
 
-async fn keys(call: &Call, at: BucketRef) -> Result<Vec<String>, Error> {
+async fn keys(call: &Invocation, at: BucketRef) -> Result<Vec<String>, Error> {
     let (mut keys, mut cursor, mut bytes) = (Vec::new(), None, 0);
     while bytes <= KEYS_BYTES_MAX {
         let page = run(

@@ -25,7 +25,7 @@ use crate::bindings::function::{
 };
 use crate::bindings::operation::observed;
 use crate::engine::Abi;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 
 /// The size limit for trusted certificates, which is enough for all regions of a cloud provider.
 const ROOTS_LEN_MAX: usize = 256 << 10;
@@ -156,7 +156,7 @@ fn add_newest(postgres: &mut Interface<'_>, abi: Abi) -> wasmtime::Result<()> {
     )
 }
 
-async fn open(call: &Call, text: &str, roots: Option<Arc<str>>) -> Result<Connection, Error> {
+async fn open(call: &Invocation, text: &str, roots: Option<Arc<str>>) -> Result<Connection, Error> {
     let opened = async {
         if text.len() > ADDRESS_LEN_MAX {
             return Err(format!("an address is limited to {ADDRESS_LEN_MAX} bytes"));
@@ -197,7 +197,7 @@ async fn open(call: &Call, text: &str, roots: Option<Arc<str>>) -> Result<Connec
 impl Open {
     async fn run(
         &self,
-        call: &Call,
+        call: &Invocation,
         statement: &str,
         params: Vec<impl Into<ParameterValue>>,
         effect: Effect,

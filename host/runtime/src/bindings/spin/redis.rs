@@ -11,7 +11,7 @@ use super::wit::fermyon::spin::redis::{Error, RedisParameter, RedisResult};
 use crate::bindings::function::{HeapLen, Interface, define, handle, method, plain, resource};
 use crate::bindings::operation::observed;
 use crate::engine::Abi;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 
 type Connection = Arc<Open>;
 
@@ -126,7 +126,7 @@ pub(super) fn add(redis: &mut Interface<'_>, abi: Abi) -> wasmtime::Result<()> {
     )
 }
 
-async fn open(call: &Call, text: &str) -> Result<Connection, Error> {
+async fn open(call: &Invocation, text: &str) -> Result<Connection, Error> {
     let address = Some(text)
         .filter(|text| text.len() <= ADDRESS_LEN_MAX)
         .and_then(Address::parse)
@@ -169,7 +169,7 @@ struct Refusal(String);
 impl Open {
     async fn run(
         &self,
-        call: &Call,
+        call: &Invocation,
         command: &str,
         arguments: impl IntoIterator<Item: Into<Vec<u8>>>,
     ) -> Result<Vec<Reply>, Error> {

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use weft_compose::text::excerpt;
 
 use crate::bindings::sockets::log_denial;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 use crate::link::NameIndex;
 
 /// The longest address, with its user, password and options.
@@ -25,7 +25,7 @@ pub(super) enum Unreachable {
 
 /// The addresses of a server that the actor may connect to, sorted.
 pub(super) async fn addresses(
-    call: &Call,
+    call: &Invocation,
     scheme: &str,
     host: &str,
     port: u16,

@@ -18,7 +18,7 @@ use crate::bindings::function::{
 use crate::bindings::operation::observed;
 use crate::bindings::sql::control::Control;
 use crate::engine::Abi;
-use crate::invocation::Call;
+use crate::invocation::Invocation;
 
 type Connection = Arc<Mutex<Session>>;
 
@@ -93,7 +93,7 @@ pub(super) fn add(sqlite: &mut Interface<'_>, abi: Abi) -> wasmtime::Result<()> 
     Ok(())
 }
 
-fn open(call: &Call, label: &str) -> Result<Connection, Error> {
+fn open(call: &Invocation, label: &str) -> Result<Connection, Error> {
     let link = labelled(call, "spin:sqlite", label, |links| links.sql.as_ref()).ok_or(Error::AccessDenied)?;
     Ok(Arc::new(Mutex::new(Session {
         database: link.database.clone(),
@@ -104,7 +104,7 @@ fn open(call: &Call, label: &str) -> Result<Connection, Error> {
 }
 
 async fn execute(
-    call: &Call,
+    call: &Invocation,
     connection: Connection,
     statement: &str,
     params: Vec<Value>,
@@ -129,7 +129,7 @@ async fn execute(
 }
 
 impl Session {
-    async fn control(&mut self, call: &Call, control: Control) -> Result<(), SqlError> {
+    async fn control(&mut self, call: &Invocation, control: Control) -> Result<(), SqlError> {
         let refused = |text: &str| {
             Err(SqlError::Syntax {
                 message: text.to_owned(),
@@ -154,7 +154,12 @@ impl Session {
         }
     }
 
-    async fn query(&mut self, call: &Call, statement: &str, params: Vec<SqlValue>) -> Result<Rows, SqlError> {
+    async fn query(
+        &mut self,
+        call: &Invocation,
+        statement: &str,
+        params: Vec<SqlValue>,
+    ) -> Result<Rows, SqlError> {
         if let Some(rows) = self.counter(statement) {
             return Ok(rows);
         }

@@ -28,8 +28,8 @@ use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::call;
 use weft_runtime::callee::{ActorIndex, Callee};
 use weft_runtime::error::{CallError, ErrorKind};
-use weft_runtime::invocation::Call;
-use weft_runtime::state::State;
+use weft_runtime::invocation::Invocation;
+use weft_runtime::snapshot::Snapshot;
 use weft_runtime::step::Step;
 
 use crate::ingress::invoke::GuestTasks;
@@ -57,7 +57,7 @@ const REDELIVERY_MAX: Duration = Duration::from_secs(60);
 /// The state that all triggers of a host share.
 pub(crate) struct Context {
     /// The current snapshot of actors and links.
-    pub state: Arc<ArcSwap<State>>,
+    pub state: Arc<ArcSwap<Snapshot>>,
     /// Where handlers run.
     pub tasks: GuestTasks,
     /// Starts the spans of events.
@@ -71,7 +71,7 @@ pub(crate) struct Context {
 }
 
 /// `None` while a trigger runs. After the trigger is removed, the last snapshot that contained its actor.
-pub(super) type Removed = Option<Arc<State>>;
+pub(super) type Removed = Option<Arc<Snapshot>>;
 
 /// A trigger, and the backend that its events come from.
 pub(super) trait EventSource: Clone + Send + Sync + 'static {
@@ -187,7 +187,7 @@ impl Triggers {
     pub(crate) async fn apply(
         &mut self,
         desired: BTreeMap<String, Listener>,
-        before: &Arc<State>,
+        before: &Arc<Snapshot>,
     ) -> Vec<(String, String)> {
         let removed = self.running.extract_if(.., |key, _| !desired.contains_key(key));
         let removed: Vec<Running> = removed.map(|(_, running)| running).collect();
@@ -257,7 +257,7 @@ impl Running {
         self.source.is_same(desired.0.as_any()) && !self.is_closed.load(Ordering::Acquire)
     }
 
-    fn remove(self, before: &Arc<State>) {
+    fn remove(self, before: &Arc<Snapshot>) {
         self.removed.send_replace(Some(before.clone()));
     }
 }
@@ -394,7 +394,7 @@ impl Context {
         &self,
         actor: &ActorName,
         mut removed: watch::Receiver<Removed>,
-    ) -> Option<(Arc<State>, ActorIndex)> {
+    ) -> Option<(Arc<Snapshot>, ActorIndex)> {
         let state = self.state.load_full();
         if let Some(Callee::Local(at)) = state.split(actor).and_then(|split| split.choose_for_event(actor)) {
             return Some((state, at));
@@ -411,11 +411,11 @@ impl Context {
     /// call and its output, and says whether the guest itself reported a failure.
     pub(super) async fn call<P: Step + 'static>(
         &self,
-        (state, at): (&Arc<State>, ActorIndex),
+        (state, at): (&Arc<Snapshot>, ActorIndex),
         function: usize,
         (parent, name): (Parent, String),
         step: P,
-        ended: impl FnOnce(&Call, Option<&P::Output>) -> bool,
+        ended: impl FnOnce(&Invocation, Option<&P::Output>) -> bool,
     ) -> Result<P::Output, CallError>
     where
         P::Output: 'static,
@@ -428,7 +428,7 @@ impl Context {
             Name::Event(name.into()),
             Instant::now(),
         );
-        let call = Call::root(state.clone(), at, span);
+        let call = Invocation::root(state.clone(), at, span);
         let name = &call.actor.name;
         let split = state
             .split(name)

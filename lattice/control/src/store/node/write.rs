@@ -12,10 +12,10 @@ impl Node {
     pub(super) fn write(&mut self, mut batch: Batch) -> Result<()> {
         let applied = self.consensus().applied;
         batch.apply.retain(|entry| entry.index > applied);
-        let is_only = self.is_only() && self.is_leader();
+        let is_sole_member = self.is_sole_member() && self.is_leader();
         // With a single voter, an appended entry is already committed, so it is applied without being stored in the
         // log. That is only allowed when no earlier entry, such as an entry left by a crash, waits to be applied.
-        let is_direct = is_only
+        let is_direct = is_sole_member
             && batch
                 .append
                 .first()
@@ -39,7 +39,7 @@ impl Node {
         let txn = match (is_durable, is_awaited) {
             (true, true) => state::begin_append(&self.db)?,
             (true, false) => state::begin(&self.db)?,
-            (false, _) => state::begin_repeatable(&self.db)?,
+            (false, _) => state::begin_unsynced(&self.db)?,
         };
         let mut published = Published::default();
         let mut has_new_members = false;
@@ -76,7 +76,7 @@ impl Node {
             && let Some(last) = self
                 .raft
                 .store()
-                .deletable(next.applied, next.members.is_only(next.node))
+                .compaction_point(next.applied, next.members.is_sole_member(next.node))
         {
             next.deleted = last;
             state::delete_log(&txn, last.0)?;

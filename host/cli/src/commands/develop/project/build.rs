@@ -73,8 +73,10 @@ pub(super) fn build_all(
             run_command(project, name, command)?;
         }
         let stamp = stamp(scanner).ok_or_else(|| {
-            let text = format!("the build of {name} has not written {file}: correct the actor's `component` path; \
-                for cargo, `--target-dir` sets the output folder");
+            let text = format!(
+                "the build of {name} has not written {file}: correct the actor's `component` path; \
+                for cargo, `--target-dir` sets the output folder"
+            );
             Failure::text(Exit::Input, text)
         })?;
         // If a source was saved during the build, it is unknown which version the build read.

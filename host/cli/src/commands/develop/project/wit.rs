@@ -305,7 +305,7 @@ mod tests {
         // Components that were built for other platforms bring their own WIT, and standard libraries bring the WIT for
         // sockets.
         let is_for_others = |interface: &platform::Interface| {
-            platform::is_of_spin(interface.name)
+            platform::is_for_spin(interface.name)
                 || interface.service == Service::Network
                 || interface.versions.contain("0.3.0") && !interface.versions.contain("0.2.0")
         };

@@ -328,7 +328,9 @@ fn name_of(file: &tar::Entry<'_, impl Read>) -> String {
 fn content(file: &mut tar::Entry<'_, impl Read>, len_max: u64) -> Result<Vec<u8>, ArchiveError> {
     let (name, len) = (name_of(file), file.size());
     if !file.header().entry_type().is_file() || len > len_max {
-        return Err(damaged(format!("{name} is not a file of at most {len_max} bytes")));
+        return Err(damaged(format!(
+            "{name} is not a file of at most {len_max} bytes"
+        )));
     }
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)

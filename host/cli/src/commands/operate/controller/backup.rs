@@ -260,7 +260,10 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
 /// temporary file and renamed, and is read twice.
 fn check_name(file: &Path) -> Result<(), Failure> {
     match file == Path::new("-") {
-        true => Err(Failure::text(Exit::Usage, "stdin and stdout (`-`) are not supported: name a file")),
+        true => Err(Failure::text(
+            Exit::Usage,
+            "stdin and stdout (`-`) are not supported: name a file",
+        )),
         false => Ok(()),
     }
 }

@@ -11,8 +11,8 @@ use weft_runtime::bindings::messaging::handler::{self, HANDLER, Handle};
 use weft_runtime::bindings::messaging::parent_of;
 use weft_runtime::callee::ActorIndex;
 use weft_runtime::error::{CallError, ErrorKind};
-use weft_runtime::invocation::Call;
-use weft_runtime::state::State;
+use weft_runtime::invocation::Invocation;
+use weft_runtime::snapshot::Snapshot;
 
 use crate::ingress::triggers::run::{Context, Removed, redelivery_delay, retry_until_admitted};
 
@@ -63,7 +63,7 @@ pub(super) async fn handle(
 async fn call(
     context: &Context,
     record: &SubscriptionRecord,
-    at: (&Arc<State>, ActorIndex),
+    at: (&Arc<Snapshot>, ActorIndex),
     message: &Message,
 ) -> Result<(), String> {
     match retry_until_admitted(|| try_call(context, record, at, message)).await {
@@ -75,7 +75,7 @@ async fn call(
 async fn try_call(
     context: &Context,
     record: &SubscriptionRecord,
-    (state, at): (&Arc<State>, ActorIndex),
+    (state, at): (&Arc<Snapshot>, ActorIndex),
     message: &Message,
 ) -> Result<Result<(), String>, CallError> {
     let description = &state.actor(at).actor.component.description;
@@ -83,7 +83,7 @@ async fn try_call(
         let cause = wasmtime::format_err!("{} exports no {HANDLER}", record.actor);
         return Err(CallError::refused(ErrorKind::NotFound, Some(cause)));
     };
-    let ended = |call: &Call, handled: Option<&Result<(), String>>| {
+    let ended = |call: &Invocation, handled: Option<&Result<(), String>>| {
         let refusal = handled.and_then(|handled| handled.as_ref().err());
         if let Some(text) = refusal {
             record_refusal(call, message, &one_line(text, REASON_LEN_MAX));
@@ -107,7 +107,7 @@ async fn try_call(
         .await
 }
 
-fn record_refusal(call: &Call, message: &Message, reason: &str) {
+fn record_refusal(call: &Invocation, message: &Message, reason: &str) {
     call.span.set_cause(&reason);
     call.span.end(Outcome::RefusedByGuest, std::time::Instant::now());
     if call.actor.may_log_failure() {

@@ -12,9 +12,9 @@ use weft_observability::metrics::MessageOutcome;
 use weft_runtime::bindings::key_value::OpenBucket;
 use weft_runtime::callee::ActorIndex;
 use weft_runtime::error::{CallError, ErrorKind};
-use weft_runtime::invocation::Call;
+use weft_runtime::invocation::Invocation;
+use weft_runtime::snapshot::Snapshot;
 use weft_runtime::spy::json_of_bytes;
-use weft_runtime::state::State;
 use weft_runtime::step::Step;
 use weft_runtime::store::InstanceState;
 
@@ -101,7 +101,7 @@ pub(super) async fn handle(
 async fn try_call(
     context: &Context,
     source: &WatchSource,
-    (state, at): (&Arc<State>, ActorIndex),
+    (state, at): (&Arc<Snapshot>, ActorIndex),
     change: &Change,
 ) -> Result<(), CallError> {
     let description = &state.actor(at).actor.component.description;
@@ -119,7 +119,7 @@ async fn try_call(
         value: change.value.clone(),
     };
     // The attributes follow OpenTelemetry's conventions for functions that a data source triggers.
-    let ended = |call: &Call, _: Option<&()>| {
+    let ended = |call: &Invocation, _: Option<&()>| {
         let operation = if change.value.is_some() { "edit" } else { "delete" };
         call.span.describe(|| {
             [

@@ -41,7 +41,7 @@ impl ActorState {
 
 /// One snapshot.
 #[derive(Default)]
-pub struct State {
+pub struct Snapshot {
     id: u64,
     actors: Vec<ActorState>,
     names: HashMap<ActorName, ActorIndex>,
@@ -55,7 +55,7 @@ pub struct State {
     pub routes: Routes,
 }
 
-impl State {
+impl Snapshot {
     /// Creates a snapshot of `actors`, and of `remotes` on other hosts. The indices in links and routes refer to their
     /// order; see [`indices`].
     pub fn new(actors: Vec<ActorState>, remotes: Vec<Arc<RemoteActor>>, routes: Routes) -> Self {
@@ -73,7 +73,7 @@ impl State {
         }
     }
 
-    /// The indices that [`State::add_actors`] gives to actors with these names.
+    /// The indices that [`Snapshot::add_actors`] gives to actors with these names.
     pub fn next_indices<'a>(
         &self,
         names: impl Iterator<Item = &'a ActorName>,
