@@ -295,14 +295,12 @@ fn host_of(text: &str) -> Result<Host, &'static str> {
                 .rsplit('.')
                 .next()
                 .is_some_and(|l| l.starts_with(|c: char| c.is_ascii_digit()));
-            match is_host_name(name) && !number {
-                false => {
-                    Err("expected a host name (an international one in its xn-- form), *.NAME or an address")
-                }
-                true if name.len() < text.len() => {
-                    Ok(Host::Subdomains(format!(".{}", name.to_ascii_lowercase())))
-                }
-                true => Ok(Host::Name(name.to_ascii_lowercase())),
+            if !is_host_name(name) || number {
+                Err("expected a host name (an international one in its xn-- form), *.NAME or an address")
+            } else if name.len() < text.len() {
+                Ok(Host::Subdomains(format!(".{}", name.to_ascii_lowercase())))
+            } else {
+                Ok(Host::Name(name.to_ascii_lowercase()))
             }
         }
     }

@@ -415,12 +415,13 @@ fn replaced(current: &CurrentApp, actors: &BTreeMap<String, ActorRecord>) -> Opt
     }
     let app = &current.app.as_ref()?.record;
     let was = components(current.actors.values().map(|stored| &stored.record));
-    match was == components(actors.values()) {
-        true => app.before.clone(),
-        false => Some(ReplacedRevision {
+    if was == components(actors.values()) {
+        app.before.clone()
+    } else {
+        Some(ReplacedRevision {
             revision: app.revision,
             components: was,
-        }),
+        })
     }
 }
 

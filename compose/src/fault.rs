@@ -232,7 +232,7 @@ pub enum FaultKind {
     Allow(#[from] AllowError),
     #[error("{0}")]
     AllowFrom(#[from] AppPatternError),
-    #[error("invalid process of a provider: {reason}")]
+    #[error("{reason}")]
     Command { reason: &'static str },
     #[error(
         "`{text}` is not an allowed environment variable: expected capital letters, digits and `_`, but neither PATH nor a name that starts with WEFT_, LD_ or DYLD_"

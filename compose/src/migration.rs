@@ -193,9 +193,10 @@ pub fn next(record: &MigrationRecord, seen: &Observed) -> Action {
         Step::Failed => return Action::Wait("the migration failed or was cancelled".to_owned()),
         Step::Switched => {
             // A host that has not applied the switch still pauses its writes: only its reads are stale.
-            return match !is_switched || seen.applied || seen.paused_too_long {
-                true => Action::End,
-                false => Action::Wait("hosts are switching to the new backend".to_owned()),
+            return if !is_switched || seen.applied || seen.paused_too_long {
+                Action::End
+            } else {
+                Action::Wait("hosts are switching to the new backend".to_owned())
             };
         }
         // Somebody else changed or deleted the provider, which takes precedence.

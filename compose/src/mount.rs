@@ -39,9 +39,10 @@ impl FromStr for Mount {
             return Ok(Self::Exclude(pattern.to_owned()));
         }
         if let Some(hex) = text.strip_prefix("sha256:") {
-            return match hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) {
-                true => Ok(Self::Stored(text.to_owned())),
-                false => refused("expected 64 hexadecimal digits after `sha256:`, and no path"),
+            return if hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) {
+                Ok(Self::Stored(text.to_owned()))
+            } else {
+                refused("expected 64 hexadecimal digits after `sha256:`, and no path")
             };
         }
         let (source, path) = match text.rsplit_once(":/").filter(|(_, path)| !path.starts_with('/')) {

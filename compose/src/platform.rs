@@ -274,9 +274,10 @@ fn of_package(package: &str) -> impl Iterator<Item = &'static Interface> {
 pub fn need(interface: &InterfacePattern) -> Need {
     let package = interface.package();
     let Some(first) = of_package(&package).next() else {
-        return match NAMESPACES.contains(&interface.namespace()) {
-            true => Need::Unknown,
-            false => Need::Actor,
+        return if NAMESPACES.contains(&interface.namespace()) {
+            Need::Unknown
+        } else {
+            Need::Actor
         };
     };
     let wanted = match interface.interface() {

@@ -60,9 +60,10 @@ impl FromStr for AppPattern {
     type Err = AppPatternError;
 
     fn from_str(text: &str) -> Result<Self, AppPatternError> {
-        match text.contains('/') {
-            true => Self::read(text, ""),
-            false => Err(AppPatternError(excerpt(text))),
+        if text.contains('/') {
+            Self::read(text, "")
+        } else {
+            Err(AppPatternError(excerpt(text)))
         }
     }
 }

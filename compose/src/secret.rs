@@ -237,9 +237,10 @@ pub fn shown(option: &str, text: &str) -> String {
 
 /// Hides the passwords of URLs in `text`, and anything that cannot be distinguished from a password.
 fn without_password(text: &str) -> String {
-    let text = match text.contains("://") {
-        true => text.to_owned(),
-        false => without_setting(text).unwrap_or_else(|| text.to_owned()),
+    let text = if text.contains("://") {
+        text.to_owned()
+    } else {
+        without_setting(text).unwrap_or_else(|| text.to_owned())
     };
     let words = text.split_inclusive(char::is_whitespace).map(|word| {
         let address = word.trim_end();
@@ -254,9 +255,10 @@ fn without_setting(text: &str) -> Option<String> {
     let (before, rest) = text.split_at(text.find(KEY)? + KEY.len());
     let value = rest.trim_start().strip_prefix('=')?.trim_start();
     // The end of a quoted value depends on the escapes in it, so all of the rest is replaced.
-    let end = match value.starts_with('\'') {
-        true => value.len(),
-        false => value.find(char::is_whitespace).unwrap_or(value.len()),
+    let end = if value.starts_with('\'') {
+        value.len()
+    } else {
+        value.find(char::is_whitespace).unwrap_or(value.len())
     };
     Some(format!("{before}=***{}", &value[end..]))
 }
@@ -288,9 +290,10 @@ fn without_query(address: &str) -> String {
         .map(|part| match part.split_once('=') {
             Some((key, value)) if key.ends_with("pass") || key.ends_with("password") => {
                 let more = if value.ends_with('&') { "&" } else { "" };
-                match value.starts_with("${") {
-                    true => part.to_owned(),
-                    false => format!("{key}=***{more}"),
+                if value.starts_with("${") {
+                    part.to_owned()
+                } else {
+                    format!("{key}=***{more}")
                 }
             }
             _ => part.to_owned(),

@@ -170,9 +170,10 @@ impl Subjects {
     ) -> Result<Subject, SubjectError> {
         let provider = self.subject(&["m", namespace, app, name])?;
         let fits = |token: &str| !token.is_empty() && token.bytes().all(|b| b.is_ascii_graphic());
-        match said.split('.').all(fits) {
-            true => Ok(Subject(format!("{provider}.{said}").into())),
-            false => Err(SubjectError(said.chars().take(TOKEN_LEN_MAX).collect())),
+        if said.split('.').all(fits) {
+            Ok(Subject(format!("{provider}.{said}").into()))
+        } else {
+            Err(SubjectError(said.chars().take(TOKEN_LEN_MAX).collect()))
         }
     }
 

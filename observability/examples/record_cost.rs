@@ -44,7 +44,7 @@ fn main() {
     let provider = SdkMeterProvider::builder()
         .with_reader(ManualReader::builder().build())
         .build();
-    let meter = provider.meter("yardstick");
+    let meter = provider.meter("baseline");
     let attributes = [
         KeyValue::new("weft.actor", "default/hello/hello"),
         KeyValue::new("http.request.method", "GET"),

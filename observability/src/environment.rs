@@ -52,9 +52,10 @@ impl Variable {
 
     /// Returns true if the value equals `yes`, false if it equals `no`, and an error otherwise.
     pub(crate) fn either(&self, yes: &str, no: &str) -> Result<bool, InitError> {
-        match self.is(yes) || self.is(no) {
-            true => Ok(self.is(yes)),
-            false => Err(self.expected(&format!("{yes} or {no}"))),
+        if self.is(yes) || self.is(no) {
+            Ok(self.is(yes))
+        } else {
+            Err(self.expected(&format!("{yes} or {no}")))
         }
     }
 

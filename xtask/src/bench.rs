@@ -328,7 +328,7 @@ impl Row {
         json!({
             "what": self.what,
             "weft": self.weft,
-            "baseline": self.baseline,
+            "yardstick": self.baseline,
             "ratio": self.ratio,
             "reach": self.reach,
             "met": self.met,

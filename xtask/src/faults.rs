@@ -80,10 +80,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     if args.only != Some(Part::Controllers) {
         releases::run(project, &prepare(project, args)?)?;
     }
-    Ok(match has_missed {
-        true => ExitCode::FAILURE,
-        false => tests,
-    })
+    Ok(if has_missed { ExitCode::FAILURE } else { tests })
 }
 
 /// Causes all failures and prints the table. Returns whether a target was missed. Fails if changes are not

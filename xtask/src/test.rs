@@ -143,9 +143,10 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
     for name in &failed {
         eprintln!("failed: {name}");
     }
-    Ok(match failed.is_empty() {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    Ok(if failed.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     })
 }
 

@@ -59,9 +59,10 @@ impl<R: PartialEq + fmt::Display> Reachability<R> {
             Some(before) => (before.backoff, before.until),
             None => (Backoff::new(BACKOFF_MIN, BACKOFF_MAX), now),
         };
-        let until = match now < until {
-            true => until,
-            false => now + backoff.next_pause(),
+        let until = if now < until {
+            until
+        } else {
+            now + backoff.next_pause()
         };
         self.outage = Some(Outage {
             reason,

@@ -181,9 +181,10 @@ async fn permit(permits: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, BlobEr
 
 impl Inner {
     fn check_open(&self) -> Result<(), BlobError> {
-        match self.closed.load(Ordering::Acquire) {
-            true => Err(BlobError::Closed),
-            false => Ok(()),
+        if self.closed.load(Ordering::Acquire) {
+            Err(BlobError::Closed)
+        } else {
+            Ok(())
         }
     }
 
@@ -408,9 +409,10 @@ impl BlobStore for NatsBlobStore {
                 .0
                 .ask(async move |connection: Connection| bucket.create(&connection, container, options).await)
                 .await?;
-            match made {
-                true => Ok(()),
-                false => Err(BlobError::ContainerExists),
+            if made {
+                Ok(())
+            } else {
+                Err(BlobError::ContainerExists)
             }
         })
     }

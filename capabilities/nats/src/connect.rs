@@ -176,9 +176,10 @@ impl Source {
 /// Splits an address into the server without credentials, which the client would log, and the credentials.
 fn read(address: &str) -> Option<(ServerAddr, Login)> {
     // NATS's own tools accept a bare `HOST:PORT`, too.
-    let mut url: Url = match address.contains("://") {
-        true => address.parse().ok()?,
-        false => format!("nats://{address}").parse().ok()?,
+    let mut url: Url = if address.contains("://") {
+        address.parse().ok()?
+    } else {
+        format!("nats://{address}").parse().ok()?
     };
     if !matches!(url.scheme(), "nats" | "tls") || url.host_str().is_none_or(str::is_empty) {
         return None;

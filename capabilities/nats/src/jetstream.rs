@@ -175,9 +175,10 @@ pub(crate) const NAME_LEN_MAX: usize = 64;
 /// Checks the name of a bucket or stream.
 pub(crate) fn check_name(name: &str) -> Result<(), OpenError> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    match (1..=NAME_LEN_MAX).contains(&name.len()) && name.chars().all(is_legal) {
-        true => Ok(()),
-        false => Err(OpenError::Name(name.to_owned())),
+    if (1..=NAME_LEN_MAX).contains(&name.len()) && name.chars().all(is_legal) {
+        Ok(())
+    } else {
+        Err(OpenError::Name(name.to_owned()))
     }
 }
 

@@ -255,9 +255,12 @@ impl NatsKeyValue {
     ) -> Result<Swap, KeyValueError> {
         check_value(&new)?;
         let subject = Names::of(&self.prefix, bucket)?.subject(bucket, key)?;
-        let swap = |value: Option<Bytes>| match value == expected {
-            true => Ok((new.clone(), Swap::Done)),
-            false => Err(Ok(Swap::Changed(value))),
+        let swap = |value: Option<Bytes>| {
+            if value == expected {
+                Ok((new.clone(), Swap::Done))
+            } else {
+                Err(Ok(Swap::Changed(value)))
+            }
         };
         self.change(&subject, swap).await
     }

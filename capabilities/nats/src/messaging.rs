@@ -109,13 +109,13 @@ impl Broker {
         let until = Instant::now() + timeout;
         let (inbox, named) = (scope.inbox()?, message.subject.clone());
         let headers = wire::headers(&message);
-        let _permit = self
-            .requests
-            .try_acquire()
-            .map_err(|_| match self.requests.is_closed() {
-                true => MessagingError::Closed,
-                false => MessagingError::Overloaded,
-            })?;
+        let _permit = self.requests.try_acquire().map_err(|_| {
+            if self.requests.is_closed() {
+                MessagingError::Closed
+            } else {
+                MessagingError::Overloaded
+            }
+        })?;
         let asked = async {
             let (connection, ()) = self.link.connection().await?;
             connection

@@ -166,9 +166,10 @@ impl Address {
 /// The error for an unsupported parameter. It quotes `key` only if that looks like a parameter's name, because anything
 /// else may be part of a password.
 fn unsupported(key: &str) -> OpenError {
-    match key.len() <= 32 && key.bytes().all(|b| b.is_ascii_alphabetic() || b == b'_') {
-        true => OpenError::Parameter(key.to_owned()),
-        false => OpenError::Address,
+    if key.len() <= 32 && key.bytes().all(|b| b.is_ascii_alphabetic() || b == b'_') {
+        OpenError::Parameter(key.to_owned())
+    } else {
+        OpenError::Address
     }
 }
 

@@ -364,17 +364,14 @@ impl Canceller {
 
     async fn try_cancel(&self) -> io::Result<()> {
         let (mut stream, _) = self.endpoint.connect().await?;
-        match self.is_tls {
-            false => {
-                self.token
-                    .cancel_query_raw(Bounded::new(&mut stream, Overrun::default()), NoTls)
-                    .await
-            }
-            true => {
-                self.token
-                    .cancel_query_raw(&mut stream, self.connector.tls(self.number, Overrun::default())?)
-                    .await
-            }
+        if self.is_tls {
+            self.token
+                .cancel_query_raw(&mut stream, self.connector.tls(self.number, Overrun::default())?)
+                .await
+        } else {
+            self.token
+                .cancel_query_raw(Bounded::new(&mut stream, Overrun::default()), NoTls)
+                .await
         }
         .map_err(io::Error::other)?;
         // The server closes the connection when it has sent the signal.

@@ -115,9 +115,10 @@ impl PostgresOptions {
     /// [`OpenError::CaFileWithoutTls`].
     pub fn check_ca_file(&self) -> Result<(), OpenError> {
         let is_plain = |address: Address| address.ssl_mode < SslMode::VerifyCa;
-        match self.ca_file.is_some() && Address::of_provider(&self.url).is_ok_and(is_plain) {
-            true => Err(OpenError::CaFileWithoutTls),
-            false => Ok(()),
+        if self.ca_file.is_some() && Address::of_provider(&self.url).is_ok_and(is_plain) {
+            Err(OpenError::CaFileWithoutTls)
+        } else {
+            Ok(())
         }
     }
 }

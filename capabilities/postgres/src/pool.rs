@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, Id};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout_at;
@@ -54,9 +54,12 @@ impl Pool {
     /// A session for the caller, who waits until `deadline` at most.
     pub(crate) async fn get(self: &Arc<Self>, deadline: Instant) -> Result<PooledSession, SqlError> {
         let until = deadline.min(Instant::now() + WAIT);
-        let late = |error| match until == deadline {
-            true => SqlError::DeadlineExceeded,
-            false => error,
+        let late = |error| {
+            if until == deadline {
+                SqlError::DeadlineExceeded
+            } else {
+                error
+            }
         };
         let permit = timeout_at(until.into(), self.permit()).await;
         let permit = permit.map_err(|_| late(SqlError::Busy))??;
@@ -114,7 +117,7 @@ impl Pool {
 
     /// An idle session for a caller on the runtime `here`, who has a permit. `None` if a new one is to be opened.
     fn choose(&self, here: Id) -> Result<Option<Session>, SqlError> {
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         let idle = idle.as_mut().ok_or(SqlError::Closed)?;
         if let Some(at) = idle.iter().rposition(|session| session.runtime == here) {
             return Ok(Some(idle.remove(at)));
@@ -127,15 +130,11 @@ impl Pool {
         Ok(idle.pop())
     }
 
-    fn idle(&self) -> MutexGuard<'_, Option<Vec<Session>>> {
-        self.idle.lock()
-    }
-
     /// Refuses new and waiting callers, and closes the idle sessions. The others are closed after their use.
     pub(crate) fn close(&self) {
         self.permits.close();
         self.closing.cancel();
-        drop(self.idle().take());
+        drop(self.idle.lock().take());
     }
 }
 
@@ -175,7 +174,7 @@ impl PooledSession {
             permit,
             pool,
         } = self;
-        if let Some(idle) = pool.idle().as_mut() {
+        if let Some(idle) = pool.idle.lock().as_mut() {
             idle.push(session);
         }
         drop(permit);

@@ -33,11 +33,10 @@ pub(crate) async fn run(
         .as_millis()
         .max(1);
     // Outside of a transaction, a pooler would pass the settings on to other clients.
-    let before = match is_pooled && !is_atomic {
-        true => before.clone(),
-        false => format!(
-            "{begin}; SET statement_timeout = {time_ms}; {before}; SET lock_timeout = '{LOCK_TIMEOUT}'"
-        ),
+    let before = if is_pooled && !is_atomic {
+        before.clone()
+    } else {
+        format!("{begin}; SET statement_timeout = {time_ms}; {before}; SET lock_timeout = '{LOCK_TIMEOUT}'")
     };
     let after = format!("SET SESSION AUTHORIZATION DEFAULT; RESET ALL; {after}; {commit}");
     for text in [&before, body, &after] {

@@ -273,9 +273,10 @@ impl SqlTables for PostgresSql {
             for mut row in self.rows(RELATIONS, Vec::new()).await? {
                 let id = row.0.next().unwrap_or(SqlValue::Null);
                 let (name, is_table) = (row.text(), row.truth());
-                match is_table {
-                    true => tables.push(self.table(name, id).await?),
-                    false => views.push(name),
+                if is_table {
+                    tables.push(self.table(name, id).await?)
+                } else {
+                    views.push(name)
                 }
             }
             Ok(Schema {

@@ -158,14 +158,14 @@ fn write_range(of_type: &Type, raw: &[u8], out: &mut String) -> Option<()> {
             RangeBound::Unbounded => return Some((String::new(), exclusive)),
         };
         Some(
-            match text.is_empty()
-                || text.contains(|c: char| c.is_ascii_whitespace() || "\"\\()[],".contains(c))
+            if text.is_empty() || text.contains(|c: char| c.is_ascii_whitespace() || "\"\\()[],".contains(c))
             {
-                true => (
+                (
                     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\"")),
                     bracket,
-                ),
-                false => (text, bracket),
+                )
+            } else {
+                (text, bracket)
             },
         )
     };

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_ok;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use redis::{Cmd, Value};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -61,12 +61,8 @@ struct Nodes {
 }
 
 impl Nodes {
-    fn pools(&self) -> MutexGuard<'_, BTreeMap<Address, Arc<ConnectionPool>>> {
-        self.pools.lock()
-    }
-
     fn get(&self, address: Address) -> Result<Arc<ConnectionPool>, KeyValueError> {
-        let mut pools = self.pools();
+        let mut pools = self.pools.lock();
         if let Some(pool) = pools.get(&address) {
             return Ok(pool.clone());
         }
@@ -164,7 +160,7 @@ impl Cluster {
     /// Closes all connections.
     pub(crate) fn close(&self) {
         self.table.close();
-        std::mem::take(&mut *self.nodes.pools())
+        std::mem::take(&mut *self.nodes.pools.lock())
             .values()
             .for_each(|pool| pool.close());
     }
@@ -232,7 +228,7 @@ impl Discovery {
         self.turn = (self.turn + 1) % self.known.len();
         let asked = self.known.iter().cycle().skip(self.turn).take(count);
         let mut asked: Vec<_> = asked
-            .map(|node| (node.clone(), self.nodes.pools().get(node).cloned()))
+            .map(|node| (node.clone(), self.nodes.pools.lock().get(node).cloned()))
             .collect();
         // Ask connected nodes first, because a new connection costs the node a handshake.
         asked.sort_by_key(|(_, pool)| pool.is_none());
@@ -252,7 +248,10 @@ impl Discovery {
             .filter_map(|(slots, members)| Some((slots, self.nodes.get(members.into_iter().next()?).ok()?)));
         let table: Table = table.collect();
         // Drop unused pools. Pools that only the previous table uses are dropped at the next refresh.
-        self.nodes.pools().retain(|_, pool| Arc::strong_count(pool) > 1);
+        self.nodes
+            .pools
+            .lock()
+            .retain(|_, pool| Arc::strong_count(pool) > 1);
         Ok(table)
     }
 }
@@ -280,9 +279,10 @@ async fn ask(
     };
     let shards = answer.as_sequence().unwrap_or_default().iter();
     let shards: Vec<_> = shards.filter_map(|shard| shard_of(shard, &node.0)).collect();
-    match shards.is_empty() {
-        true => Err(Reason::Away("the cluster has no slots".into())),
-        false => Ok(shards),
+    if shards.is_empty() {
+        Err(Reason::Away("the cluster has no slots".into()))
+    } else {
+        Ok(shards)
     }
 }
 

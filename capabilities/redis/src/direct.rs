@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use redis::aio::MultiplexedConnection;
 use redis::{
     AsyncConnectionConfig, ConnectionAddr, IntoConnectionInfo as _, ProtocolVersion, RedisConnectionInfo,
@@ -140,16 +140,13 @@ impl Pool {
         })
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<Line>> {
-        self.idle.lock()
-    }
-
     /// An idle connection, or a new one.
     ///
     /// # Errors
     /// If the server can't be reached, or refuses the login.
     pub async fn get(self: Arc<Self>) -> Result<Connection, String> {
-        let line = match std::iter::from_fn(|| self.idle().pop()).find(|line| !line.driver.is_finished()) {
+        let line = match std::iter::from_fn(|| self.idle.lock().pop()).find(|line| !line.driver.is_finished())
+        {
             Some(line) => line,
             None => {
                 // Connect in a task, because the caller may be a guest's fiber, whose stack is too small for TLS.
@@ -239,7 +236,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let mut idle = self.pool.idle();
+        let mut idle = self.pool.idle.lock();
         if self.is_clean && idle.len() < IDLE_MAX {
             idle.extend(self.line.take());
         }

@@ -123,9 +123,10 @@ impl RedisOptions {
             let info = url.as_str().into_connection_info();
             info.is_ok_and(|info| matches!(info.addr(), ConnectionAddr::Tcp(..)))
         };
-        match self.ca_file.is_some() && self.urls.iter().any(is_plain) {
-            true => Err(OpenError::CaFileWithoutTls),
-            false => Ok(()),
+        if self.ca_file.is_some() && self.urls.iter().any(is_plain) {
+            Err(OpenError::CaFileWithoutTls)
+        } else {
+            Ok(())
         }
     }
 }

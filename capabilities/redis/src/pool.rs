@@ -74,9 +74,10 @@ impl ConnectionPool {
         };
         let ConnectionHandle { mut connection, link } = handle.map_err(SendError::Not)?;
         let answer = async {
-            match is_asking {
-                true => Box::pin(connection.send_asking(command)).await,
-                false => connection.send(command).await,
+            if is_asking {
+                Box::pin(connection.send_asking(command)).await
+            } else {
+                connection.send(command).await
             }
         };
         let (impact, failure) = match timeout_at(until, answer).await {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{OnceCell, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -157,7 +157,7 @@ impl Inner {
 
     /// Passes a reply to its requester. A late reply is discarded.
     fn pass_reply(&self, received: NatsMessage) {
-        let waiting = self.pending().waiting.remove(&received.subject);
+        let waiting = self.pending.lock().waiting.remove(&received.subject);
         if let Some(waiting) = waiting {
             drop(waiting.send(received));
         }
@@ -199,7 +199,7 @@ impl Inner {
         scope: &Scope,
         answer: oneshot::Sender<NatsMessage>,
     ) -> Result<(String, Waits), MessagingError> {
-        let mut pending = self.pending();
+        let mut pending = self.pending.lock();
         if pending.waiting.len() >= REQUESTS_MAX {
             return Err(MessagingError::Overloaded);
         }
@@ -208,10 +208,6 @@ impl Inner {
         let subject = self.subject(&scope.subject(&reply_to)?)?.as_str().to_owned();
         pending.waiting.insert(subject.clone(), answer);
         Ok((reply_to, Waits(Arc::downgrade(self), subject)))
-    }
-
-    fn pending(&self) -> MutexGuard<'_, PendingRequests> {
-        self.pending.lock()
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -227,7 +223,7 @@ struct Waits(Weak<Inner>, String);
 impl Drop for Waits {
     fn drop(&mut self) {
         if let Some(inner) = self.0.upgrade() {
-            inner.pending().waiting.remove(&self.1);
+            inner.pending.lock().waiting.remove(&self.1);
         }
     }
 }
@@ -338,9 +334,10 @@ impl Messaging for LatticeMessaging {
 
     fn check(&self) -> BoxFuture<'_, Result<(), MessagingError>> {
         // Whether the host is connected to its lattice is a condition of the host, not of this provider.
-        let checked = match self.0.closed.is_cancelled() {
-            true => Err(MessagingError::Closed),
-            false => Ok(()),
+        let checked = if self.0.closed.is_cancelled() {
+            Err(MessagingError::Closed)
+        } else {
+            Ok(())
         };
         std::future::ready(checked).boxed()
     }
@@ -348,7 +345,7 @@ impl Messaging for LatticeMessaging {
     fn close(&self) -> BoxFuture<'_, ()> {
         async move {
             self.0.closed.cancel();
-            self.0.pending().waiting.clear();
+            self.0.pending.lock().waiting.clear();
             let mut tasks = {
                 let mut tasks = self.0.tasks.lock();
                 std::mem::take(&mut *tasks)

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::{mpsc, watch};
 use weft_capabilities::sql::execution::{Effect, Output};
 use weft_capabilities::sql::{Rows, SqlError, SqlValue};
@@ -130,7 +130,7 @@ impl Readers {
         };
         let schema = self.pool.schema.number();
         let (mut reader, shape) = {
-            let mut idle = self.pool.idle();
+            let mut idle = self.pool.idle.lock();
             let Some(idle) = idle.as_mut() else {
                 return Inline::Elsewhere;
             };
@@ -168,7 +168,7 @@ impl Readers {
     pub(crate) async fn close(&self) {
         self.queue.close();
         while self.ended.clone().changed().await.is_ok() {}
-        *self.pool.idle() = None;
+        *self.pool.idle.lock() = None;
     }
 }
 
@@ -183,13 +183,9 @@ impl Drop for Readers {
 }
 
 impl Pool {
-    fn idle(&self) -> MutexGuard<'_, Option<Vec<Reader>>> {
-        self.idle.lock()
-    }
-
     /// Waits for a connection. There are as many as threads, and callers use one for a moment only.
     fn take(&self) -> Option<Reader> {
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         loop {
             if let Some(reader) = idle.as_mut()?.pop() {
                 return Some(reader);
@@ -201,7 +197,7 @@ impl Pool {
     }
 
     fn return_to_pool(&self, reader: Reader) {
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         if let Some(idle) = idle.as_mut() {
             idle.push(reader);
         }

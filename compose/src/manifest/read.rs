@@ -223,9 +223,10 @@ impl Reader {
         let path = self.text("sources", node)?;
         self.fits("sources", path, keys::COMPONENT_LEN_MAX, node.span)
             .then_some(())?;
-        let checked = match path.contains('*') {
-            true => Err("expected a file or a folder, without `*`".to_owned()),
-            false => Ok(path.to_owned()),
+        let checked = if path.contains('*') {
+            Err("expected a file or a folder, without `*`".to_owned())
+        } else {
+            Ok(path.to_owned())
         };
         self.checked("sources", node, checked)
     }
@@ -472,9 +473,10 @@ impl Reader {
                 ),
             }
         }
-        let (command, home) = match backend.is_single_host {
-            true => (None, self.home(&fields)),
-            false => (self.command(text, &fields), None),
+        let (command, home) = if backend.is_single_host {
+            (None, self.home(&fields))
+        } else {
+            (self.command(text, &fields), None)
         };
         Some(Provider {
             name: name?,

@@ -163,9 +163,10 @@ fn cron(text: &str) -> Result<Cron, String> {
         .fixed_time_rule(FixedTimeRule::NoWildcard)
         .sloppy_ranges(true)
         .build();
-    let parsed = match text.is_ascii() {
-        true => parser.parse(text).map_err(|error| error.to_string()),
-        false => Err("it contains non-ASCII characters".to_owned()),
+    let parsed = if text.is_ascii() {
+        parser.parse(text).map_err(|error| error.to_string())
+    } else {
+        Err("it contains non-ASCII characters".to_owned())
     };
     let cron = parsed.map_err(|error| {
         format!(

@@ -165,12 +165,13 @@ fn nats(settings: &mut Settings) -> Value {
         settings.take_list("cluster_uris"),
     ]
     .concat();
-    let urls = servers.into_iter().map(
-        |server| match server.contains("://") || server.starts_with("${") {
-            true => server,
-            false => format!("nats://{server}"),
-        },
-    );
+    let urls = servers.into_iter().map(|server| {
+        if server.contains("://") || server.starts_with("${") {
+            server
+        } else {
+            format!("nats://{server}")
+        }
+    });
     let url = urls.reduce(|all, next| format!("{all} {next}"));
     json!({ "url": url.as_deref().unwrap_or("nats://127.0.0.1:4222"), "caFile": settings.take("tls_ca_file") })
 }

@@ -166,9 +166,10 @@ fn path_object(path: &str) -> Value {
     let parameters: Vec<_> = names
         .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }))
         .collect();
-    match parameters.is_empty() {
-        true => json!({}),
-        false => json!({ "parameters": parameters }),
+    if parameters.is_empty() {
+        json!({})
+    } else {
+        json!({ "parameters": parameters })
     }
 }
 

@@ -30,6 +30,7 @@ mod rollout;
 mod schedule;
 mod schema;
 mod secret;
+mod sender;
 mod spy;
 mod stats;
 mod store;
@@ -74,6 +75,7 @@ pub use rollout::{
 pub use schedule::{RunSchedule, Schedule, ScheduleRun, Schedules};
 pub use schema::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles};
 pub use secret::{DeleteSecret, PutSecret, SealKey, Secret, Secrets};
+pub use sender::describe_sender;
 pub use spy::{SpiedCall, SpyQuery};
 pub use stats::{Load, Stats, StatsQuery, StatsRow, StatsSample};
 pub use store::{StoreOperation, StoreRequest, StoreResult};

@@ -67,9 +67,10 @@ impl From<DataError> for Failure {
 
 impl From<ComponentError> for Failure {
     fn from(error: ComponentError) -> Self {
-        let exit = match error.is_host_error() {
-            true => Exit::Environment,
-            false => Exit::Input,
+        let exit = if error.is_host_error() {
+            Exit::Environment
+        } else {
+            Exit::Input
         };
         Self::new(exit, &error)
     }

@@ -1,15 +1,16 @@
-//! Lists the commands in `weft --help` under headings. clap itself has only one list of commands.
+//! Adapts the help of clap: lists the commands under headings, and suggests no hidden commands.
 
 use std::fmt::Write as _;
 
 use clap::Command;
 use clap::builder::StyledStr;
+use clap::error::{ContextKind, ContextValue};
 
 /// The maximum width of the help, in columns.
 pub(crate) const WIDTH_MAX: usize = 100;
 
 /// The headings, and the commands under each of them.
-const GROUPS: [(&str, &[&str]); 4] = [
+pub(crate) const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Develop",
         &[
@@ -99,6 +100,17 @@ pub(crate) fn template(cli: &Command) -> StyledStr {
     text
 }
 
+/// Removes the commands that only `weft` itself runs from clap's suggestions for a mistyped command.
+pub(crate) fn without_hidden_suggestions(mut error: clap::Error, cli: &Command) -> clap::Error {
+    if let Some(ContextValue::Strings(mut names)) = error.remove(ContextKind::SuggestedSubcommand) {
+        names.retain(|name| !cli.find_subcommand(name).is_some_and(Command::is_hide_set));
+        if !names.is_empty() {
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(names));
+        }
+    }
+    error
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -112,6 +124,20 @@ mod tests {
         visible.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, visible);
+    }
+
+    #[test]
+    fn only_visible_commands_are_suggested() {
+        let cli = crate::command_line();
+        let error_of = |typed: &str| {
+            let error = cli.clone().try_get_matches_from(["weft", typed]).unwrap_err();
+            without_hidden_suggestions(error, &cli).to_string()
+        };
+        for hidden in cli.get_subcommands().filter(|command| command.is_hide_set()) {
+            let error = error_of(&format!("{}x", hidden.get_name()));
+            assert!(!error.contains(&format!("'{}'", hidden.get_name())), "{error}");
+        }
+        assert!(error_of("deplyo").contains("'deploy'"));
     }
 
     #[test]

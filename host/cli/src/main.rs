@@ -10,6 +10,8 @@ mod commands;
 mod failure;
 mod help;
 mod output;
+#[cfg(test)]
+mod reference;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -288,7 +290,8 @@ fn command_line() -> clap::Command {
 
 fn parse() -> Result<Cli, clap::Error> {
     let mut cli = command_line();
-    let mut matches = cli.try_get_matches_from_mut(std::env::args_os())?;
+    let matches = cli.try_get_matches_from_mut(std::env::args_os());
+    let mut matches = matches.map_err(|error| help::without_hidden_suggestions(error, &cli))?;
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut cli))
 }
 

@@ -84,6 +84,15 @@ pub(crate) fn moment(seconds: u64) -> Option<String> {
     Some(moment.to_string())
 }
 
+/// A time in RFC 3339 and UTC, without fractions of a second.
+pub(crate) fn whole_seconds(time: &str) -> String {
+    text(
+        &time
+            .split_once('.')
+            .map_or_else(|| time.to_owned(), |(whole, _)| format!("{whole}Z")),
+    )
+}
+
 /// Formats a number of microseconds in a suitable unit.
 pub(crate) fn micros(time: f64) -> String {
     match time {
@@ -91,4 +100,9 @@ pub(crate) fn micros(time: f64) -> String {
         ..1e6 => format!("{:.1} ms", time / 1e3),
         _ => format!("{:.2} s", time / 1e6),
     }
+}
+
+/// The sender of a change as a person would say it, such as `root via NATS`.
+pub(crate) fn sender(by: &str) -> String {
+    text(&weft_api::describe_sender(by))
 }

@@ -133,9 +133,10 @@ impl Admission {
         if guests::are_full() {
             return Err(ShedReason::MemoryFull);
         }
-        let queued = QueuedCall::enter(self, is_root).ok_or(match !is_root && !self.running.is_full() {
-            true => ShedReason::PoolFull,
-            false => ShedReason::QueueFull,
+        let queued = QueuedCall::enter(self, is_root).ok_or(if !is_root && !self.running.is_full() {
+            ShedReason::PoolFull
+        } else {
+            ShedReason::QueueFull
         })?;
         match tokio::time::timeout(self.queue_wait, queued).await {
             Ok(answer) => answer,

@@ -93,14 +93,17 @@ pub(crate) fn add_imported(
             "wasmcloud:messaging" if version == "0.3.0" => {
                 messaging::add(&mut linker.instance(name)?, interface)?
             }
-            _ if weft_compose::platform::is_for_spin(package) => match spin::is_refused(interface) {
-                true => spin::add_refused(
-                    &mut linker.instance(name)?,
-                    name,
-                    ty.exports(&engine).map(|(name, item)| (name, item.ty)),
-                )?,
-                false => spin::add(&mut linker.instance(name)?, interface, version, abi)?,
-            },
+            _ if weft_compose::platform::is_for_spin(package) => {
+                if spin::is_refused(interface) {
+                    spin::add_refused(
+                        &mut linker.instance(name)?,
+                        name,
+                        ty.exports(&engine).map(|(name, item)| (name, item.ty)),
+                    )?
+                } else {
+                    spin::add(&mut linker.instance(name)?, interface, version, abi)?
+                }
+            }
             _ => {}
         }
     }

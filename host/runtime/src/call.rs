@@ -306,15 +306,16 @@ async fn resolve_and_run<'a, S: SerializableStep>(
     let links = caller.links(Import::actor(at.import));
     let Some(linked) = links.function(at.import, at.function) else {
         let interface = &caller.target().actor.component.description.actor_imports[at.import].interface;
-        let (kind, cause) = match links.is_denied(interface) {
-            true => (
+        let (kind, cause) = if links.is_denied(interface) {
+            (
                 ErrorKind::Denied,
                 wasmtime::format_err!("{interface} is linked to another app, which does not allow this one"),
-            ),
-            false => (
+            )
+        } else {
+            (
                 ErrorKind::NotFound,
                 wasmtime::format_err!("nothing is linked to {interface}"),
-            ),
+            )
         };
         return Err(CallError::refused(kind, Some(cause)));
     };

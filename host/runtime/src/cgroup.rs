@@ -80,9 +80,10 @@ impl Cgroups {
         };
         // If the process's cgroup is not below the mount's root, only the limits at that root are visible.
         let below = Path::new(path).strip_prefix(&root).unwrap_or(Path::new(""));
-        let below = match below.components().any(|part| part.as_os_str() == "..") {
-            true => Path::new(""),
-            false => below,
+        let below = if below.components().any(|part| part.as_os_str() == "..") {
+            Path::new("")
+        } else {
+            below
         };
         let own = point.join(below);
         let folders = own.ancestors().take_while(|folder| folder.starts_with(&point));

@@ -229,12 +229,13 @@ impl ComponentBytes {
     pub fn check_imports(&self) -> Result<(), ComponentError> {
         let inspection = inspect::inspect(self).ok();
         let imports: Vec<_> = inspection.iter().flat_map(inspect::Inspection::missing).collect();
-        match imports.is_empty() {
-            true => Ok(()),
-            false => Err(ComponentError::Unlinked {
+        if imports.is_empty() {
+            Ok(())
+        } else {
+            Err(ComponentError::Unlinked {
                 path: self.path.clone(),
                 imports,
-            }),
+            })
         }
     }
 }

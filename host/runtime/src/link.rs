@@ -392,9 +392,10 @@ impl Links {
                     let interface = &link.interface.interface;
                     // If several links match `outgoing-handler`, the last link wins. Links of other interfaces add
                     // destinations.
-                    match interface.package() == "wasi:http" && interface.interface() != Some("client") {
-                        true => of_handler = allow,
-                        false => of_others.extend_from_slice(allow),
+                    if interface.package() == "wasi:http" && interface.interface() != Some("client") {
+                        of_handler = allow
+                    } else {
+                        of_others.extend_from_slice(allow)
                     }
                 }
                 LinkTarget::Actor { .. } | LinkTarget::Removed => {}
@@ -457,9 +458,10 @@ impl Links {
 
 /// The scope of an actor's subjects.
 pub fn scope_of(actor: &ActorName, shared: bool) -> Scope {
-    match shared {
-        true => Scope::shared(),
-        false => Scope::scoped(actor.namespace(), actor.app()),
+    if shared {
+        Scope::shared()
+    } else {
+        Scope::scoped(actor.namespace(), actor.app())
     }
 }
 

@@ -203,9 +203,10 @@ struct Limited {
 impl Limited {
     /// Starts a write, of which `len` bytes are already known.
     fn begin(&self, len: u64) -> Result<(), BlobError> {
-        match self.quota.object_bytes.try_take(len) {
-            true => Ok(()),
-            false => Err(BlobError::Overloaded),
+        if self.quota.object_bytes.try_take(len) {
+            Ok(())
+        } else {
+            Err(BlobError::Overloaded)
         }
     }
 }

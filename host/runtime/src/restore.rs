@@ -60,7 +60,7 @@ use crate::component::rewrite::{EXPORT_PREFIX, PAGE_LEN};
 use crate::store::{HANDLES_MAX, InstanceState};
 use faults::InvocationThread;
 use image::{DirtyPages, Image};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// The most bytes that are written back to one instance over its lifetime. A page that one invocation has dirtied is
 /// rewritten after every later invocation, so instances are replaced from time to time.
@@ -181,7 +181,7 @@ impl Restorer {
             .call(store, Some(ran_on))
             .map_err(|_| DiscardReason::Failed)?;
         store.data_mut().memory.used_reserve(u64::from(used) * PAGE_LEN);
-        self.shared.progress().result
+        self.shared.progress.lock().result
     }
 
     /// Calls the added function. Returns the number of reserve pages that the last invocation used.
@@ -203,10 +203,6 @@ impl Restorer {
 }
 
 impl Shared {
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock()
-    }
-
     fn restore<T>(
         &self,
         cx: &mut LowerContext<'_, T>,
@@ -305,7 +301,7 @@ unsafe impl Lower for Argument {
             wasmtime::bail!("expected a handle");
         };
         if let Some(ran_on) = self.ran_on {
-            let mut progress = shared.progress();
+            let mut progress = shared.progress.lock();
             progress.result = shared.restore(cx, resource, ran_on, &mut progress);
         } else {
             shared

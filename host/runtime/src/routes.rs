@@ -113,9 +113,10 @@ impl PathTree {
         }
         let mut node = self;
         for segment in route.path.split_terminator('/').skip(1) {
-            node = match segment.starts_with(':') {
-                true => node.parameter.get_or_insert_default(),
-                false => node.fixed.entry(segment.to_owned()).or_default(),
+            node = if segment.starts_with(':') {
+                node.parameter.get_or_insert_default()
+            } else {
+                node.fixed.entry(segment.to_owned()).or_default()
             };
         }
         node.routes.push(route);

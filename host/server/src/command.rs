@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Child;
 use tokio::runtime::Handle;
@@ -114,13 +114,9 @@ struct StatusDetails {
 }
 
 impl ProcessStatus {
-    fn details(&self) -> MutexGuard<'_, StatusDetails> {
-        self.0.lock()
-    }
-
     /// Records that the process was started with the id `pid`.
     fn started(&self, pid: Option<u32>) {
-        let mut details = self.details();
+        let mut details = self.0.lock();
         details.pid = pid;
         if !details.is_crash_loop {
             details.last_error = None;
@@ -129,24 +125,24 @@ impl ProcessStatus {
 
     /// Records that the process has run for [`STABLE_AFTER`].
     fn mark_stable(&self) {
-        let mut details = self.details();
+        let mut details = self.0.lock();
         details.is_crash_loop = false;
         details.last_error = None;
     }
 
     /// Records that the process was stopped in order to restart it with new secrets.
     fn renewed(&self) {
-        self.details().pid = None;
+        self.0.lock().pid = None;
     }
 
     /// Records that the process could not be started.
     fn refused(&self, reason: String) {
-        self.details().set_error(reason);
+        self.0.lock().set_error(reason);
     }
 
     /// Records that the process has exited, and detects a crash loop.
     fn ended(&self, exit: &str, at: Instant) {
-        let mut details = self.details();
+        let mut details = self.0.lock();
         details.pid = None;
         details.ends += 1;
         details.last_ends.push_back(at);
@@ -285,7 +281,7 @@ impl ProviderProcesses {
     pub(crate) fn conditions(&self) -> Vec<(ProviderName, String, u64)> {
         let processes = self.processes.lock();
         let conditions = processes.by_provider.iter().filter_map(|(name, process)| {
-            let (reason, since) = process.status.details().last_error.clone()?;
+            let (reason, since) = process.status.0.lock().last_error.clone()?;
             Some((name.clone(), reason, since))
         });
         conditions.collect()
@@ -294,7 +290,7 @@ impl ProviderProcesses {
     /// The process of a provider that should run here: its id if it runs, and how often it has ended.
     pub(crate) fn process(&self, name: &ProviderName) -> Option<(Option<u32>, u64)> {
         let processes = self.processes.lock();
-        let details = processes.by_provider.get(name)?.status.details();
+        let details = processes.by_provider.get(name)?.status.0.lock();
         Some((details.pid, details.ends))
     }
 
@@ -302,7 +298,7 @@ impl ProviderProcesses {
     pub(crate) fn reports(&self) -> Vec<ProcessReport> {
         let processes = self.processes.lock();
         let reports = processes.by_provider.iter().map(|(name, process)| {
-            let details = process.status.details();
+            let details = process.status.0.lock();
             ProcessReport {
                 provider: name.as_str().into(),
                 runs: details.pid.is_some(),
@@ -322,12 +318,13 @@ impl ProviderProcesses {
         let path = folder.join(program);
         let is_program = std::fs::metadata(&path)
             .is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
-        match is_program {
-            true => Ok((path, folder)),
-            false => Err(format!(
+        if is_program {
+            Ok((path, folder))
+        } else {
+            Err(format!(
                 "{} is not an executable file: put the program there, and make it executable",
                 path.display()
-            )),
+            ))
         }
     }
 
@@ -586,17 +583,17 @@ mod tests {
             status.ended("exit code 1", Instant::now());
             sleep(Duration::from_secs(20)).await;
         }
-        assert_eq!(status.details().last_error, None);
+        assert_eq!(status.0.lock().last_error, None);
         for n in 0..5 {
-            assert_eq!(status.details().last_error.is_some(), n > 2, "after {n}");
+            assert_eq!(status.0.lock().last_error.is_some(), n > 2, "after {n}");
             status.ended("exit code 3", Instant::now());
             sleep(Duration::from_secs(1)).await;
         }
-        let (reason, since) = status.details().last_error.clone().unwrap();
+        let (reason, since) = status.0.lock().last_error.clone().unwrap();
         assert!(reason.contains("exit code 3"), "{reason}");
         status.ended("exit code 4", Instant::now());
-        let later = status.details().last_error.clone().unwrap();
+        let later = status.0.lock().last_error.clone().unwrap();
         assert!(later.0.contains("exit code 4") && later.1 == since, "{later:?}");
-        assert_eq!(status.details().ends, 26);
+        assert_eq!(status.0.lock().ends, 26);
     }
 }

@@ -191,13 +191,14 @@ impl Deployer {
     ) -> Result<Deployed, DeployError> {
         let manifest = &declared.clone().without_sources();
         let lock = self.locks.get(&manifest.app.value);
-        let _shared = match options.dry_run {
-            true => None,
-            false => Some(timeout(LOCK_WAIT, lock.read()).await.map_err(|_| {
+        let _shared = if options.dry_run {
+            None
+        } else {
+            Some(timeout(LOCK_WAIT, lock.read()).await.map_err(|_| {
                 DeployError::refused(
                     "a migration of this app's data is being prepared: try again when it has begun",
                 )
-            })?),
+            })?)
         };
         let desired = self.desired().await?;
         self.check(manifest, &components, &desired, &options).await?;
@@ -415,9 +416,10 @@ impl Deployer {
                 return Ok(self.wait_until_applied(index, &change).await);
             }
             // Retain on every attempt, because a conflicting change may have replaced the current revision.
-            let warning = match is_revision && change.rollout.is_none() {
-                true => self.retain(app, by).await?,
-                false => None,
+            let warning = if is_revision && change.rollout.is_none() {
+                self.retain(app, by).await?
+            } else {
+                None
             };
             match self.commit(&change, Some(app), by).await {
                 Ok(index) => {
@@ -437,9 +439,10 @@ impl Deployer {
     /// Commits a change that belongs to no app, without retrying, and waits until this host has applied it. `read_at`
     /// is the index at which the change was planned.
     async fn write_once(&self, change: &Change, read_at: Index, by: &str) -> Result<Deployed, DeployError> {
-        let index = match change.is_empty() {
-            true => read_at,
-            false => self.commit(change, None, by).await?,
+        let index = if change.is_empty() {
+            read_at
+        } else {
+            self.commit(change, None, by).await?
         };
         Ok(self.wait_until_applied(index, change).await)
     }
@@ -738,7 +741,7 @@ fn author_change(current: &CurrentApp, by: &str) -> Change {
         change.summary.0.push(Line {
             sign: Sign::Changed,
             what: format!("app {}", current.name),
-            details: vec![format!("deployed by {by}")],
+            details: vec![format!("deployed by {}", weft_api::describe_sender(by))],
         });
     }
     change

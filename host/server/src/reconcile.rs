@@ -475,9 +475,10 @@ impl Reconciler {
             Some(mesh)
                 if record.backend == OUTSIDE || pinned && mesh.homes().is_home(record) == Some(false) =>
             {
-                let at = match pinned {
-                    true => ProviderLocation::Host(record.host.clone()),
-                    false => ProviderLocation::External,
+                let at = if pinned {
+                    ProviderLocation::Host(record.host.clone())
+                } else {
+                    ProviderLocation::External
                 };
                 let used = mesh.providers().use_provider(record, at, is_target);
                 let used = used.map_err(|reason| ProviderError::refused(record, reason));

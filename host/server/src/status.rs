@@ -63,18 +63,20 @@ impl HostStatus {
                 .as_ref()
                 .is_none_or(|mesh| mesh.records().empty_store_fault().is_none())
         };
-        match self.is_serving.load(Relaxed) && has_records() {
-            true => Ok(()),
-            false => Err("starting\n"),
+        if self.is_serving.load(Relaxed) && has_records() {
+            Ok(())
+        } else {
+            Err("starting\n")
         }
     }
 
     /// The host's identity, addresses, engine and load.
     pub fn describe(&self) -> weft_api::Host {
         let engine = self.engine();
-        let state = match self.leaving.is_cancelled() {
-            true => "draining",
-            false => "ready",
+        let state = if self.leaving.is_cancelled() {
+            "draining"
+        } else {
+            "ready"
         };
         weft_api::Host {
             host: self.host_id.clone(),

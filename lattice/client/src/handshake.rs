@@ -28,9 +28,10 @@ pub(crate) async fn payload_max(
 ) -> io::Result<Option<usize>> {
     let addresses: Vec<_> = server.socket_addrs().await?.collect();
     let mut plain = BufReader::new(TcpStream::connect(&addresses[..]).await?);
-    let early = match settings.tls.first {
-        true => None,
-        false => Some(read_line(&mut plain).await?),
+    let early = if settings.tls.first {
+        None
+    } else {
+        Some(read_line(&mut plain).await?)
     };
     let is_demanded = early
         .as_deref()

@@ -341,9 +341,10 @@ impl Store {
         };
         let node = node::open(db, &shared, &committed, host, is_new).map_err(node_error)?;
         // A host without peers has no group to join, so it forms a group immediately.
-        let node = match is_member || node.is_formed() {
-            true => node,
-            false => node.form().map_err(node_error)?,
+        let node = if is_member || node.is_formed() {
+            node
+        } else {
+            node.form().map_err(node_error)?
         };
         shared.status.send_replace(node.status());
         let (sender, queue) = mpsc::channel(QUEUE_LEN_MAX);

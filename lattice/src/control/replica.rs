@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use self::follow::AllRecords;
@@ -106,15 +106,16 @@ impl Replica {
             copy.entries
                 .extend(entries.into_iter().map(|entry| (entry.key.clone(), entry)));
         }
-        match rest.is_empty() && is_read {
-            true => Ok(Self::of(copy)),
-            false => Err(EnvelopeError::Malformed),
+        if rest.is_empty() && is_read {
+            Ok(Self::of(copy))
+        } else {
+            Err(EnvelopeError::Malformed)
         }
     }
 
     /// Serializes the copy for a start without the other host: pages, each after its length in four bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let copy = self.read();
+        let copy = self.0.copy.read();
         let entries: Vec<Entry> = copy.entries.values().cloned().collect();
         let mut bytes = Vec::new();
         let mut pages = entries.chunks(RANGE_LEN_MAX).peekable();
@@ -143,7 +144,7 @@ impl Replica {
 
     /// The position that was copied.
     pub fn position(&self) -> Position {
-        self.read().position.clone()
+        self.0.copy.read().position.clone()
     }
 
     /// Sets the number of voters of the copied store, unless `voters` is 0. Returns whether the number changed.
@@ -159,7 +160,7 @@ impl Replica {
     /// Returns all entries, the origin of the copied store, and its index.
     pub fn as_is(&self) -> (Vec<Entry>, Origin, Index) {
         let origin = Origin::clone(&self.origin());
-        let copy = self.read();
+        let copy = self.0.copy.read();
         (
             copy.entries.values().cloned().collect(),
             origin,
@@ -170,7 +171,7 @@ impl Replica {
     /// Returns the [`TakeOver`] with which a store continues from this copy. It replaces the copied store and every
     /// store that the copied store replaced, so that all their copies follow.
     pub fn take_over(&self) -> TakeOver {
-        let copy = self.read();
+        let copy = self.0.copy.read();
         let Position { store, index, .. } = &copy.position;
         TakeOver {
             replaced: copy
@@ -260,10 +261,6 @@ impl Replica {
         self.0.moving.send_replace(moment);
         true
     }
-
-    fn read(&self) -> RwLockReadGuard<'_, Copy> {
-        self.0.copy.read()
-    }
 }
 
 impl ControlStore for Replica {
@@ -273,7 +270,7 @@ impl ControlStore for Replica {
     }
 
     fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<Entry>, ReadError>> {
-        future::ready(Ok(self.read().entries.get(key).cloned())).boxed()
+        future::ready(Ok(self.0.copy.read().entries.get(key).cloned())).boxed()
     }
 
     fn range<'a>(
@@ -282,7 +279,7 @@ impl ControlStore for Replica {
         after: Option<&'a str>,
         limit: usize,
     ) -> BoxFuture<'a, Result<(Vec<Entry>, Index), ReadError>> {
-        let copy = self.read();
+        let copy = self.0.copy.read();
         let begin = match after {
             Some(after) if after >= prefix => Bound::Excluded(after),
             _ => Bound::Included(prefix),
@@ -310,7 +307,7 @@ impl ControlStore for Replica {
     }
 
     fn origin(&self) -> Arc<Origin> {
-        let copy = self.read();
+        let copy = self.0.copy.read();
         Arc::new(Origin {
             store: copy.position.store.clone(),
             epochs: vec![(Index(0), copy.position.epoch)],

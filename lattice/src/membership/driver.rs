@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -129,7 +129,7 @@ impl Membership {
 
     /// All known hosts, except those that are gone.
     pub fn members(&self) -> Vec<Member> {
-        self.0.shared.view().members()
+        self.0.shared.view.lock().members()
     }
 
     /// Subscribes to changes. A receiver that lags too far behind has to read [`Membership::members`].
@@ -143,20 +143,20 @@ impl Membership {
     /// If they are too long.
     pub fn set_details(&self, details: Bytes) -> Result<(), MembershipError> {
         check(&details)?;
-        self.0.shared.view().set_details(details);
+        self.0.shared.view.lock().set_details(details);
         Ok(())
     }
 
     /// Announces at once that this host is leaving and accepts no more calls, or with [`Standing::Gone`] that it has
     /// left.
     pub fn set_standing(&self, standing: Standing) {
-        self.0.shared.view().set_standing(standing);
+        self.0.shared.view.lock().set_standing(standing);
         self.0.shared.send_now.notify_one();
     }
 
     /// The current state, for metrics.
     pub fn stats(&self) -> MembershipStats {
-        let view = self.0.shared.view();
+        let view = self.0.shared.view.lock();
         let members = view.members();
         let count = |standing| {
             members
@@ -179,12 +179,6 @@ fn check(details: &Bytes) -> Result<(), MembershipError> {
         return Err(MembershipError::Details(details.len()));
     }
     Ok(())
-}
-
-impl Shared {
-    fn view(&self) -> MutexGuard<'_, View> {
-        self.view.lock()
-    }
 }
 
 impl Driver {
@@ -217,12 +211,12 @@ impl Driver {
     }
 
     fn tick(&self) -> Vec<Effect> {
-        self.shared.view().tick(self.now())
+        self.shared.view.lock().tick(self.now())
     }
 
     fn apply_heartbeat(&self, message: &Bytes) -> Vec<Effect> {
         match Heartbeat::decode(message) {
-            Ok(beat) => self.shared.view().apply_heartbeat(beat, self.now()),
+            Ok(beat) => self.shared.view.lock().apply_heartbeat(beat, self.now()),
             Err(error) => {
                 debug!(%error, "dropped an invalid heartbeat");
                 Vec::new()
@@ -232,7 +226,7 @@ impl Driver {
 
     fn apply_digest(&self, message: &Bytes) -> Vec<Effect> {
         match Digest::decode(message) {
-            Ok(digest) => self.shared.view().apply_digest(digest, self.now()),
+            Ok(digest) => self.shared.view.lock().apply_digest(digest, self.now()),
             Err(error) => {
                 debug!(%error, "dropped an invalid digest");
                 Vec::new()

@@ -382,14 +382,13 @@ impl Client {
             return Err((failure, Next::Other));
         }
         let replied = async {
-            match row.peer.should_batch() {
-                true => {
-                    shared
-                        .transport
-                        .request_in_batch(&row.subject, message, wait)
-                        .await
-                }
-                false => shared.transport.request(&row.subject, message, wait).await,
+            if row.peer.should_batch() {
+                shared
+                    .transport
+                    .request_in_batch(&row.subject, message, wait)
+                    .await
+            } else {
+                shared.transport.request(&row.subject, message, wait).await
             }
         };
         let replied = tokio::select! {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{self, AbortHandle, Abortable, BoxFuture};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::debug;
@@ -270,7 +270,7 @@ impl Server {
         let ended = async || {
             loop {
                 let ended = self.0.ended.notified();
-                if self.call_table().running.is_empty() {
+                if self.0.call_table.lock().running.is_empty() {
                     return;
                 }
                 ended.await;
@@ -291,7 +291,7 @@ impl Server {
 
     /// Aborts the calls of a host that has gone.
     pub fn peer_gone(&self, peer: &Address) {
-        let mut call_table = self.call_table();
+        let mut call_table = self.0.call_table.lock();
         call_table.clocks.forget(peer);
         for running in call_table.running.values() {
             if running.from.as_ref() == Some(peer) {
@@ -313,12 +313,8 @@ impl Server {
             cancelled: stats.cancelled.load(Relaxed),
             malformed: stats.malformed.load(Relaxed),
             refused_draining: stats.refused_draining.load(Relaxed),
-            running: self.call_table().running.len() as u64,
+            running: self.0.call_table.lock().running.len() as u64,
         }
-    }
-
-    fn call_table(&self) -> MutexGuard<'_, CallTable> {
-        self.0.call_table.lock()
     }
 
     fn reply(&self, id: InvocationId, outcome: Result<Bytes, Failure>, clock_ms: Option<u64>) -> Reply {
@@ -368,7 +364,7 @@ impl Server {
         }
         let stats = &self.0.stats;
         let (id, now) = (request.id, self.0.clock.now_ms());
-        let mut call_table = self.call_table();
+        let mut call_table = self.0.call_table.lock();
         let dedup = call_table.check_duplicate(&request, now);
         match dedup {
             DedupResult::New | DedupResult::RetryWithEcho => {}
@@ -504,7 +500,11 @@ impl Server {
         };
         let (abort, registration) = AbortHandle::new_pair();
         let from = request.from.clone();
-        self.call_table().running.insert(id, Running { abort, from });
+        self.0
+            .call_table
+            .lock()
+            .running
+            .insert(id, Running { abort, from });
         self.0.stats.started.fetch_add(1, Relaxed);
         let ends = RunningGuard {
             server: self.clone(),
@@ -557,7 +557,7 @@ impl Server {
     }
 
     fn cancel(&self, id: InvocationId) {
-        let mut call_table = self.call_table();
+        let mut call_table = self.0.call_table.lock();
         if let Some(running) = call_table.running.get(&id) {
             running.abort.abort();
             self.0.stats.cancelled.fetch_add(1, Relaxed);
@@ -700,7 +700,7 @@ struct RunningGuard {
 
 impl Drop for RunningGuard {
     fn drop(&mut self) {
-        let mut call_table = self.server.call_table();
+        let mut call_table = self.server.0.call_table.lock();
         call_table.running.remove(&self.id);
         let none = call_table.running.is_empty();
         drop(call_table);

@@ -47,3 +47,22 @@ export function clock(at) {
   const day = time.toDateString() === new Date().toDateString() ? "" : `${time.toLocaleDateString()} `;
   return day + time.toTimeString().slice(0, 8);
 }
+
+/**
+ * Rewrites the value of a field `by` for people, as `describe_sender` in `host/api` does.
+ * @param {string} by
+ */
+export function sender(by) {
+  const [, recorded = "", rest = ""] = /^(.*?)( \(.*|, .*)?$/s.exec(by) ?? [];
+  const [, lattice, namespace, declared = ""] = /^(lattice:(?:tool:(.*?) as )?)?(.*)$/s.exec(recorded) ?? [];
+  const [name = "", ...hosts] = lattice ? declared.split(" at ") : [declared];
+  const details = [...(namespace ? [`namespace ${namespace}`] : []), ...hosts.map((host) => `host ${host}`)];
+  const viaNats = lattice && (name.endsWith(" by NATS") || namespace || !details.length);
+  const who = name
+    .replace(/ by NATS$/, "")
+    .replace(/^uid:0$/, "root")
+    .replace(/^uid:/, "user ")
+    .replace(/^token$/, "admin token")
+    .replace(/^token:/, "token ");
+  return `${who}${viaNats ? " via NATS" : ""}${details.length ? ` (${details.join(", ")})` : ""}${rest}`;
+}

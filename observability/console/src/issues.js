@@ -1,6 +1,6 @@
 // Finds problems, and sorts causes before their effects. docs/console.md lists the rules.
 
-import { appOf, capital, count, duration, percent, seconds, short, span } from "./format.js";
+import { appOf, capital, count, duration, percent, seconds, sender, short, span } from "./format.js";
 
 const ORDER = [
   "host",
@@ -265,7 +265,7 @@ function ofFailures(reader, find, apps, rollouts) {
         ...issue,
         kind: "release",
         title: `${issue.title} since revision ${release.revision}`,
-        reason: `${issue.reason} Failures began within ${span(Math.ceil(Math.max(after, BEFORE_DEPLOY_S)))} of the deploy by ${release.by}.`,
+        reason: `${issue.reason} Failures began within ${span(Math.ceil(Math.max(after, BEFORE_DEPLOY_S)))} of the deploy by ${sender(release.by)}.`,
         remedy: `If nothing else explains it: \`weft ${canary ? "rollout abort" : "rollback"} ${short(appOf(name))}\`.`,
         since: Math.max(issue.since ?? 0, seconds(release.at)),
         page: { view: "app", name: appOf(name) },

@@ -1,6 +1,6 @@
 // A graph of the last hour's calls and errors. Events are marked on it, so that a spike appears next to its cause.
 
-import { clock, count, rate, short } from "./format.js";
+import { clock, count, rate, sender, short } from "./format.js";
 import { html, svg } from "./vendor/lit-html.js";
 
 /** The graph of a lattice that has just started is at least this long. */
@@ -38,7 +38,7 @@ export function timeline(history, events) {
     const left = at < room ? at : at - room;
     const fits = left + room <= labelled;
     if (fits) labelled = left;
-    return svg`<g class="event"><title>${clock(event.at)} ${event.by}: ${event.message}</title>
+    return svg`<g class="event"><title>${clock(event.at)} ${sender(event.by)}: ${event.message}</title>
       <line x1="${at}%" x2="${at}%" y1="18" y2=${CALLS.base} /><circle cx="${at}%" cy="20" r="4" />
       <text x="${at}%" y="11" text-anchor=${left < at ? "end" : "start"}>${fits ? label(event).slice(0, 20) : ""}</text></g>`;
   });

@@ -336,9 +336,10 @@ impl ActorMetrics {
         outcomes: [&'static str; N],
         counters: &[Counter; N],
     ) -> Vec<Point> {
-        match counters.iter().any(|counter| counter.value() > 0) {
-            true => self.counted(WEFT_OUTCOME, outcomes.map(Value::Static), counters),
-            false => Vec::new(),
+        if counters.iter().any(|counter| counter.value() > 0) {
+            self.counted(WEFT_OUTCOME, outcomes.map(Value::Static), counters)
+        } else {
+            Vec::new()
         }
     }
 

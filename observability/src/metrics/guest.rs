@@ -77,15 +77,14 @@ impl SeriesKey {
         let is_free = |key: &String| {
             key.starts_with(|c: char| c.is_ascii_alphabetic()) && key != "le" && !key.starts_with("weft_")
         };
-        match attributes.keys().all(is_free) {
-            true => Ok(Self {
+        if attributes.keys().all(is_free) {
+            Ok(Self {
                 name: prometheus_word(name).trim_end_matches("_total").to_owned(),
                 attributes,
                 unit: Unit(unit.to_owned()),
-            }),
-            false => {
-                Err("the name of an attribute must begin with a letter, and must not be `le` or `weft.*`")
-            }
+            })
+        } else {
+            Err("the name of an attribute must begin with a letter, and must not be `le` or `weft.*`")
         }
     }
 }

@@ -42,9 +42,10 @@ impl Stamp {
                 continue;
             }
             self.text(&name);
-            match entry.file_type().with_context(context)?.is_dir() {
-                true => self.folder(&entry.path())?,
-                false => self.file(&entry.path())?,
+            if entry.file_type().with_context(context)?.is_dir() {
+                self.folder(&entry.path())?
+            } else {
+                self.file(&entry.path())?
             }
         }
         // Marks the end of the folder, so that a file after the folder does not hash like a file inside it.

@@ -202,10 +202,7 @@ routes:
     /// Cuts all connections of a host to the NATS servers, or restores them.
     pub(super) fn cut(&self, name: &str, is_cut: bool) {
         for line in self.lines.get(name).into_iter().flatten() {
-            match is_cut {
-                true => line.cut(),
-                false => line.restore(),
-            }
+            if is_cut { line.cut() } else { line.restore() }
         }
     }
 

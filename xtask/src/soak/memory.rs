@@ -43,9 +43,10 @@ struct Cgroup {
 impl Cgroup {
     fn make() -> anyhow::Result<Self> {
         let v1 = Path::new("/sys/fs/cgroup/memory");
-        let (root, limit, peak) = match v1.exists() {
-            true => (v1, "memory.limit_in_bytes", "memory.max_usage_in_bytes"),
-            false => (Path::new("/sys/fs/cgroup"), "memory.max", "memory.peak"),
+        let (root, limit, peak) = if v1.exists() {
+            (v1, "memory.limit_in_bytes", "memory.max_usage_in_bytes")
+        } else {
+            (Path::new("/sys/fs/cgroup"), "memory.max", "memory.peak")
         };
         let this = Self {
             outer: root.join(format!("weft-soak-{}", std::process::id())),

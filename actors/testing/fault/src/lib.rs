@@ -106,9 +106,10 @@ fn wait_for_many(response_out: ResponseOutparam, number: u64) {
         .map(|_| monotonic_clock::subscribe_duration(NANOS))
         .collect();
     // The host traps on an empty list.
-    let ready = match timers.is_empty() {
-        true => 0,
-        false => wasip2::io::poll::poll(&timers.iter().collect::<Vec<_>>()).len(),
+    let ready = if timers.is_empty() {
+        0
+    } else {
+        wasip2::io::poll::poll(&timers.iter().collect::<Vec<_>>()).len()
     };
     respond(response_out, 200, &format!("{ready} of {number} ready\n"));
 }

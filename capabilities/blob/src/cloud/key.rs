@@ -29,9 +29,10 @@ impl Layout {
 
     /// The prefix of the keys of a container's objects. The plain container `/` is the store's prefix itself.
     pub(super) fn folder(&self, container: &Container) -> Result<String, BlobError> {
-        match self.is_plain(container) {
-            true => Ok(self.prefix.clone() + &prefix(container.name())),
-            false => folder(&self.prefix, container),
+        if self.is_plain(container) {
+            Ok(self.prefix.clone() + &prefix(container.name()))
+        } else {
+            folder(&self.prefix, container)
         }
     }
 
@@ -43,27 +44,30 @@ impl Layout {
         let key = self.folder(of.container())? + of.name();
         let path = path(key.clone())?;
         // The library normalizes the path, so it would address a different object.
-        match path.as_ref() == key {
-            true => Ok(path),
-            false => Err(BlobError::Backend(
+        if path.as_ref() == key {
+            Ok(path)
+        } else {
+            Err(BlobError::Backend(
                 "a plain key can't begin or end with a slash".into(),
-            )),
+            ))
         }
     }
 
     /// A key prefix that covers all objects whose names begin with `prefix`, and possibly others.
     pub(super) fn listed(&self, container: &Container, folder: &str, prefix: &str) -> String {
-        match self.is_plain(container) {
-            true => format!("{folder}{prefix}"),
-            false => listed(folder, prefix),
+        if self.is_plain(container) {
+            format!("{folder}{prefix}")
+        } else {
+            listed(folder, prefix)
         }
     }
 
     /// Returns the name of the object with `key`; `None` if the key does not belong to the container.
     pub(super) fn name(&self, container: &Container, folder: &str, key: &str) -> Option<String> {
-        match self.is_plain(container) {
-            true => key.strip_prefix(folder).map(str::to_owned),
-            false => name(folder, key),
+        if self.is_plain(container) {
+            key.strip_prefix(folder).map(str::to_owned)
+        } else {
+            name(folder, key)
         }
     }
 }

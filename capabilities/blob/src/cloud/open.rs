@@ -149,9 +149,10 @@ impl CloudOptions {
     /// # Errors
     /// [`OpenError::CaFileWithoutTls`].
     pub fn check_ca_file(&self) -> Result<(), OpenError> {
-        match self.ca_file.is_some() && !self.is_encrypted() {
-            true => Err(OpenError::CaFileWithoutTls),
-            false => Ok(()),
+        if self.ca_file.is_some() && !self.is_encrypted() {
+            Err(OpenError::CaFileWithoutTls)
+        } else {
+            Ok(())
         }
     }
 }
@@ -239,9 +240,10 @@ pub(super) fn cloud(options: &CloudOptions, connector: Connector) -> Result<Box<
             builder = builder.with_virtual_hosted_style_request(*is_virtual_hosted);
             if let Some(endpoint) = &options.endpoint {
                 let own = format!("://{}.", options.bucket);
-                builder = builder.with_endpoint(match *is_virtual_hosted && !endpoint.contains(&own) {
-                    true => endpoint.trim_end_matches('/').replacen("://", &own, 1),
-                    false => endpoint.clone(),
+                builder = builder.with_endpoint(if *is_virtual_hosted && !endpoint.contains(&own) {
+                    endpoint.trim_end_matches('/').replacen("://", &own, 1)
+                } else {
+                    endpoint.clone()
                 });
             }
             Box::new(builder.build().map_err(refused)?)

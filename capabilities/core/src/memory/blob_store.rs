@@ -81,12 +81,8 @@ impl Default for MemoryBlobStore {
 }
 
 impl Inner {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     fn open(&self) -> Result<MutexGuard<'_, State>, BlobError> {
-        let state = self.state();
+        let state = self.state.lock();
         if state.closed {
             return Err(BlobError::Closed);
         }
@@ -309,11 +305,17 @@ impl BlobStore for MemoryBlobStore {
     }
 
     fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
-        async move { Some(crate::Usage::of_memory(self.0.state().bytes, self.0.bytes_max)) }.boxed()
+        async move {
+            Some(crate::Usage::of_memory(
+                self.0.state.lock().bytes,
+                self.0.bytes_max,
+            ))
+        }
+        .boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
-        self.0.state().closed = true;
+        self.0.state.lock().closed = true;
         future::ready(()).boxed()
     }
 }
@@ -373,7 +375,7 @@ impl BlobWriter for Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         let bytes = cost_of(&self.chunks) + ENTRY_OVERHEAD;
-        self.store.state().bytes -= bytes;
+        self.store.state.lock().bytes -= bytes;
     }
 }
 
@@ -412,8 +414,8 @@ mod tests {
             store.copy_object(&object("a"), &object("a")).await.unwrap();
         }
         store.clear(&container).await.unwrap();
-        assert_eq!(store.0.state().bytes, ENTRY_OVERHEAD);
+        assert_eq!(store.0.state.lock().bytes, ENTRY_OVERHEAD);
         store.delete_container(&container).await.unwrap();
-        assert_eq!(store.0.state().bytes, 0);
+        assert_eq!(store.0.state.lock().bytes, 0);
     }
 }

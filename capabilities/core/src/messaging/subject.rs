@@ -46,9 +46,10 @@ pub enum SubjectFault {
 /// A [`SubjectFault`] that says which rule the subject breaks.
 pub(crate) fn check_subject(subject: &str) -> Result<(), SubjectFault> {
     check_tokens(subject)?;
-    match subject.contains(['*', '>']) {
-        true => Err(SubjectFault::BadWildcard),
-        false => Ok(()),
+    if subject.contains(['*', '>']) {
+        Err(SubjectFault::BadWildcard)
+    } else {
+        Ok(())
     }
 }
 
@@ -79,9 +80,10 @@ fn check_tokens(subject: &str) -> Result<(), SubjectFault> {
     if subject.split('.').any(str::is_empty) {
         return Err(SubjectFault::EmptyToken);
     }
-    match subject.bytes().all(|b| b.is_ascii_graphic()) {
-        true => Ok(()),
-        false => Err(SubjectFault::BadCharacter),
+    if subject.bytes().all(|b| b.is_ascii_graphic()) {
+        Ok(())
+    } else {
+        Err(SubjectFault::BadCharacter)
     }
 }
 
@@ -176,9 +178,10 @@ impl Scope {
         let Some(app) = &self.0 else {
             let first = first_token(subject);
             // Subjects that begin with `$` belong to the NATS server. Some of them delete whole streams.
-            return match first.starts_with(RESERVED) || first.starts_with('$') {
-                true => Err(denied(subject)),
-                false => Ok(subject.to_owned()),
+            return if first.starts_with(RESERVED) || first.starts_with('$') {
+                Err(denied(subject))
+            } else {
+                Ok(subject.to_owned())
             };
         };
         let app = app_tokens(app, subject)?;
@@ -197,9 +200,10 @@ fn first_token(subject: &str) -> &str {
 }
 
 fn app_tokens<'a>(app: &'a str, subject: &str) -> Result<&'a str, MessagingError> {
-    match check_subject(app).is_ok() && app.split('.').count() == 2 {
-        true => Ok(app),
-        false => Err(denied(subject)),
+    if check_subject(app).is_ok() && app.split('.').count() == 2 {
+        Ok(app)
+    } else {
+        Err(denied(subject))
     }
 }
 

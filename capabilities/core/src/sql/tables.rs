@@ -256,9 +256,10 @@ pub trait SqlTables: Sql {
                     done.map_err(|error| target_error(&planned.table, error))?;
                 }
             }
-            match keep {
-                true => transaction.commit().await?,
-                false => transaction.rollback().await?,
+            if keep {
+                transaction.commit().await?
+            } else {
+                transaction.rollback().await?
             }
             Ok(())
         }
@@ -585,12 +586,13 @@ fn target_error(table: &Table, error: SqlError) -> TablesError {
         SqlError::Syntax { .. } | SqlError::Denied { .. } | SqlError::TooLarge { .. } => true,
         _ => false,
     };
-    match is_final {
-        true => TablesError::Refused(format!(
+    if is_final {
+        TablesError::Refused(format!(
             "the table {} can't be created or filled in the new database: {error}; create it there yourself with the \
              schema that the app needs, or change its rows",
             table.name
-        )),
-        false => error.into(),
+        ))
+    } else {
+        error.into()
     }
 }

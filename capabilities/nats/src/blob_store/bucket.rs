@@ -145,12 +145,13 @@ impl Bucket {
         };
         let meta: Meta =
             serde_json::from_slice(&stored.payload).map_err(|error| Failure::Unreadable(Box::new(error)))?;
-        let found = match meta.deleted {
-            true => None,
-            false => Some(Found {
+        let found = if meta.deleted {
+            None
+        } else {
+            Some(Found {
                 created_at: time(&stored.time)?,
                 meta,
-            }),
+            })
         };
         Ok(Last {
             sequence: stored.sequence,

@@ -90,10 +90,11 @@ fn encode(text: &str, out: &mut String) {
         URL_SAFE_NO_PAD.encode_string(text, out);
     } else {
         for byte in text.bytes() {
-            match is_plain(&byte) {
-                true => out.push(char::from(byte)),
+            if is_plain(&byte) {
+                out.push(char::from(byte))
+            } else {
                 // Writing to a string can't fail.
-                false => write!(out, "={byte:02X}").unwrap_or_default(),
+                write!(out, "={byte:02X}").unwrap_or_default()
             }
         }
     }

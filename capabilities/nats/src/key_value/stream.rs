@@ -231,9 +231,10 @@ impl Stream {
 
     /// Removes all messages of `subject`. If keys are watched, writes a tombstone before.
     pub(super) async fn purge(&self, connection: &Connection, subject: &str) -> Result<(), Failure> {
-        let marked = match self.is_watched(connection).await {
-            true => Some(self.mark(connection, subject).await?),
-            false => None,
+        let marked = if self.is_watched(connection).await {
+            Some(self.mark(connection, subject).await?)
+        } else {
+            None
         };
         // Values that were written after the tombstone stay, and are notified after it.
         jetstream::purge(connection, &self.name, subject, marked.flatten()).await

@@ -217,9 +217,10 @@ impl PendingDelivery {
 
 impl Drop for PendingDelivery {
     fn drop(&mut self) {
-        match self.is_settled {
-            true => self.unsettled.remove(&self.ack.subject),
-            false => self.unsettled.give_up(&self.ack.subject),
+        if self.is_settled {
+            self.unsettled.remove(&self.ack.subject)
+        } else {
+            self.unsettled.give_up(&self.ack.subject)
         }
     }
 }

@@ -194,9 +194,10 @@ impl Messaging for JetStreamMessaging {
         async move {
             message.check()?;
             let is_answer = message.subject.split('.').next() == Some(INBOX);
-            match is_answer {
-                true => self.broker.send(scope, message).await,
-                false => self.keep(scope, message).await,
+            if is_answer {
+                self.broker.send(scope, message).await
+            } else {
+                self.keep(scope, message).await
             }
         }
         .boxed()

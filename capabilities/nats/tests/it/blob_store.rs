@@ -456,17 +456,14 @@ async fn abandoned_object_leaves_no_chunks_in_nats() {
         })
         .await;
         drop(writer);
-        match closes {
-            false => {
-                eventually("the store reaches the expected state", async || {
-                    nuids(&client).await.is_empty()
-                })
-                .await
-            }
-            true => {
-                store.close().await;
-                assert!(nuids(&client).await.is_empty(), "closing left unused chunks");
-            }
+        if closes {
+            store.close().await;
+            assert!(nuids(&client).await.is_empty(), "closing left unused chunks");
+        } else {
+            eventually("the store reaches the expected state", async || {
+                nuids(&client).await.is_empty()
+            })
+            .await
         }
     }
 }

@@ -272,9 +272,12 @@ async fn listing_returns_more_keys_than_one_server_page() {
     }
     let many = Bucket::scoped("default", "shop", "many");
     let last = format!("{:06}", KEYS - 1);
-    retry_while_unavailable(async || match store.exists(&many, &last).await? {
-        true => Ok(()),
-        false => Err(KeyValueError::Unavailable(String::new())),
+    retry_while_unavailable(async || {
+        if store.exists(&many, &last).await? {
+            Ok(())
+        } else {
+            Err(KeyValueError::Unavailable(String::new()))
+        }
     })
     .await;
     for (after, first) in [(None, 0), (Some("050000"), 50_001), (Some("100289"), 100_290)] {

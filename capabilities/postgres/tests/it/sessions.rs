@@ -107,9 +107,10 @@ async fn session_state_never_reaches_the_next_user_of_a_connection() {
 
         let mut transaction = database.begin(None).await.unwrap();
         let ran = transaction.execute(statement, Vec::new()).await;
-        match ran.is_ok() {
-            true => transaction.commit().await.unwrap(),
-            false => transaction.rollback().await.unwrap(),
+        if ran.is_ok() {
+            transaction.commit().await.unwrap()
+        } else {
+            transaction.rollback().await.unwrap()
         }
         assert_eq!(seen(&database).await, before, "{statement} in a transaction");
         assert_eq!(ask(&admin, free).await, SqlValue::Integer(0), "{statement}");

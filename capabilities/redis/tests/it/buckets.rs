@@ -72,9 +72,10 @@ async fn endless(listener: TcpListener) {
     loop {
         let mut stream = BufReader::new(listener.accept().await.unwrap().0);
         while let Some(words) = command(&mut stream).await {
-            let answer = match words[0].starts_with(b"SCAN") {
-                true => "*2\r\n$1\r\n7\r\n*0\r\n",
-                false => "+OK\r\n",
+            let answer = if words[0].starts_with(b"SCAN") {
+                "*2\r\n$1\r\n7\r\n*0\r\n"
+            } else {
+                "+OK\r\n"
             };
             tokio::time::sleep(Duration::from_millis(1)).await;
             if stream.write_all(answer.as_bytes()).await.is_err() {

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use weft_capabilities::{BlobWriter, Changes, SqlTransaction};
@@ -173,10 +173,6 @@ impl Table {
 }
 
 impl Sessions {
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock()
-    }
-
     /// Stores a session under a new id, if there is room.
     pub(super) fn keep(&self, owner: &Owner, what: Session) -> Option<Id> {
         let id = rand::random();
@@ -185,7 +181,7 @@ impl Sessions {
 
     /// Stores a session under the id that its owner chose. Returns false if there is no room or the id exists.
     pub(super) fn insert_as(&self, id: Id, owner: &Owner, what: Session) -> bool {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let reserved = table.reserved.saturating_add(what.reserves());
         let is_full = table.entries.len() >= KEPT_MAX
             || reserved > KEPT_BYTES_MAX
@@ -209,7 +205,7 @@ impl Sessions {
         id: &[u8],
         owner: &Owner,
     ) -> Result<BorrowGuard<'_, T>, BorrowError> {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let place = table.of(id, owner).and_then(|entry| T::place(&mut entry.what));
         Ok(BorrowGuard {
             borrowed: Some(place.ok_or(BorrowError::Gone)?.take().ok_or(BorrowError::Busy)?),
@@ -221,7 +217,7 @@ impl Sessions {
 
     /// Removes the session `id`. If a statement is running in it, the transaction ends with that statement.
     pub(super) fn take_away(&self, id: &[u8], owner: &Owner) -> Option<Session> {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         table.of(id, owner)?;
         let what = table.remove(id.try_into().ok()?);
         drop(table);
@@ -231,7 +227,7 @@ impl Sessions {
 
     /// Appends a part to the received arguments.
     pub(super) fn write(&self, id: &[u8], owner: &Owner, at: u64, part: &[u8]) -> Result<(), PartsError> {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let Some(Session::Incoming(bytes, len)) = table.of(id, owner).map(|entry| &mut entry.what) else {
             return Err(PartsError::Unknown);
         };
@@ -244,7 +240,7 @@ impl Sessions {
 
     /// The received arguments, if complete.
     pub(super) fn take_incoming(&self, id: &[u8], owner: &Owner) -> Result<Bytes, PartsError> {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         match table.of(id, owner).map(|entry| &entry.what) {
             Some(Session::Incoming(bytes, len)) if bytes.len() == *len => {}
             Some(Session::Incoming(..)) => return Err(PartsError::Misplaced),
@@ -261,7 +257,7 @@ impl Sessions {
 
     /// Returns at most `len` bytes of the results. The session ends with the last byte.
     pub(super) fn read(&self, id: &[u8], owner: &Owner, at: u64, len: usize) -> Result<Bytes, PartsError> {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let Some(Session::Outgoing(bytes)) = table.of(id, owner).map(|entry| &entry.what) else {
             return Err(PartsError::Unknown);
         };
@@ -280,7 +276,7 @@ impl Sessions {
     }
 
     pub(super) fn end_idle(&self, now: Instant, idle_max: Duration) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let is_idle = |entry: &Entry| {
             !entry.what.is_borrowed() && now.saturating_duration_since(entry.touched) >= idle_max
         };
@@ -292,7 +288,7 @@ impl Sessions {
     }
 
     pub(super) fn end_where(&self, whose: impl Fn(&Owner) -> bool) {
-        let gone = self.table().remove_if(|entry| whose(&entry.owner));
+        let gone = self.table.lock().remove_if(|entry| whose(&entry.owner));
         drop(gone);
         self.tell_if_empty();
     }
@@ -300,7 +296,7 @@ impl Sessions {
     pub(super) async fn emptied(&self) {
         loop {
             let emptied = self.emptied.notified();
-            if self.table().entries.is_empty() {
+            if self.table.lock().entries.is_empty() {
                 return;
             }
             emptied.await;
@@ -308,7 +304,7 @@ impl Sessions {
     }
 
     pub(super) fn stats(&self) -> SessionStats {
-        let table = self.table();
+        let table = self.table.lock();
         let is_transaction = |entry: &&Entry| matches!(entry.what, Session::Transaction(_));
         SessionStats {
             transactions: table.entries.values().filter(is_transaction).count() as u64,
@@ -319,7 +315,7 @@ impl Sessions {
     }
 
     fn tell_if_empty(&self) {
-        if self.table().entries.is_empty() {
+        if self.table.lock().entries.is_empty() {
             self.emptied.notify_waiters();
         }
     }
@@ -328,7 +324,7 @@ impl Sessions {
 impl<T: Borrowed> BorrowGuard<'_, T> {
     /// Returns the state to its session after the call, unless the owner has ended the session meanwhile.
     pub(super) fn give_back(mut self) {
-        let mut table = self.sessions.table();
+        let mut table = self.sessions.table.lock();
         if let Some(entry) = table.entries.get_mut(&self.id) {
             entry.touched = Instant::now();
             if let Some(place) = T::place(&mut entry.what) {
@@ -349,7 +345,7 @@ impl<T: Borrowed> Drop for BorrowGuard<'_, T> {
         if self.given_back {
             return;
         }
-        self.sessions.table().remove(&self.id);
+        self.sessions.table.lock().remove(&self.id);
         self.sessions.tell_if_empty();
     }
 }

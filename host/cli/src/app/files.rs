@@ -57,9 +57,10 @@ pub(crate) fn read(
     let (bare, mut apps): (Vec<_>, Vec<_>) = deployments
         .into_iter()
         .partition(|deployment| deployment.by == BY_COMPONENT);
-    apps.extend(match bare.len() > 1 && import_each_other(&bare) {
-        true => vec![combine_components(bare)?],
-        false => bare,
+    apps.extend(if bare.len() > 1 && import_each_other(&bare) {
+        vec![combine_components(bare)?]
+    } else {
+        bare
     });
     Ok(apps)
 }

@@ -82,10 +82,11 @@ fn assigned(set: &str) -> Result<String, &'static str> {
     }
     let value = rest.as_str();
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_.+-".contains(letter);
-    let value = match !value.is_empty() && value.chars().all(is_plain) {
+    let value = if !value.is_empty() && value.chars().all(is_plain) {
         // A number, true, null, or a word.
-        true => value.to_owned(),
-        false => quoted(value),
+        value.to_owned()
+    } else {
+        quoted(value)
     };
     let start: String = keys.iter().map(|key| format!("{{{}: ", quoted(key))).collect();
     Ok(start + &value + &"}".repeat(keys.len()))

@@ -56,9 +56,10 @@ pub(crate) fn pack(
         let Mount::Source { source, path } = value else {
             continue;
         };
-        let added = match is_reference(source) {
-            true => packer.add_artifact(source, path.as_deref().unwrap_or_default(), registries),
-            false => packer.add_local(&Path::new(".").join(folder), source, path.as_deref()),
+        let added = if is_reference(source) {
+            packer.add_artifact(source, path.as_deref().unwrap_or_default(), registries)
+        } else {
+            packer.add_local(&Path::new(".").join(folder), source, path.as_deref())
         };
         added.map_err(|text| PackError {
             span: *span,
@@ -201,12 +202,13 @@ impl Packer {
 
     fn make_room(&mut self, len: u64) -> Result<(), String> {
         self.len += len;
-        match self.len <= COMPONENT_LEN_MAX && self.files.len() < FILES_MAX {
-            true => Ok(()),
-            false => Err(format!(
+        if self.len <= COMPONENT_LEN_MAX && self.files.len() < FILES_MAX {
+            Ok(())
+        } else {
+            Err(format!(
                 "an actor is limited to {FILES_MAX} files and {} MiB in total: use a blob store for more",
                 COMPONENT_LEN_MAX >> 20
-            )),
+            ))
         }
     }
 }

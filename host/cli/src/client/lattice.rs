@@ -209,10 +209,12 @@ async fn controller(
         ..
     } = connection;
     let failed = |error: &dyn std::error::Error| Failure::new(Exit::Unreachable, error);
-    let within = match reads {
-        true if lacks_controller.load(Relaxed) => 3 * FIND_INTERVAL,
-        true => CONTROLLER_WAIT,
-        false => FIND_TIMEOUT,
+    let within = if !reads {
+        FIND_TIMEOUT
+    } else if lacks_controller.load(Relaxed) {
+        3 * FIND_INTERVAL
+    } else {
+        CONTROLLER_WAIT
     };
     let mut found = find(client, HOST_TARGET, settings.subjects.controller(), within).await;
     lacks_controller.store(found.is_err(), Relaxed);
@@ -228,7 +230,10 @@ async fn controller(
     let found = found.map_err(|failure: CallFailure| {
         Failure::text(
             Exit::Unreachable,
-            format!("no controller answers in the lattice `{lattice}` ({failure}); start one with `weft host --controller`, or name another lattice with --lattice"),
+            format!(
+                "no controller answers in the lattice `{lattice}` ({failure}). Check --lattice, and that the \
+                 controllers are running. A new lattice needs a host that is started with `weft host --controller`"
+            ),
         )
     })?;
     let address = String::from_utf8_lossy(&found).into_owned();
@@ -256,9 +261,10 @@ async fn send_with_namespace_rights(
     let failed = |error: &dyn std::error::Error| Failure::new(Exit::Unreachable, error);
     let writes = !matches!(*request.method(), Method::GET | Method::HEAD);
     let reads = settings.subjects.api_read(namespace).map_err(wrong_namespace)?;
-    let subject = match writes {
-        true => settings.subjects.api_write(namespace).map_err(wrong_namespace)?,
-        false => reads.clone(),
+    let subject = if writes {
+        settings.subjects.api_write(namespace).map_err(wrong_namespace)?
+    } else {
+        reads.clone()
     };
     request.headers_mut().insert(PARTS, HeaderValue::from_static("1"));
     let target = format!("{namespace}/weft/api");

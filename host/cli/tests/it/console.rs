@@ -26,6 +26,11 @@ fn run(args: &[&str]) {
 }
 
 #[test]
+fn describes_senders_as_the_command_line_does() {
+    run(&["senders.js"]);
+}
+
+#[test]
 fn names_a_slow_database() {
     run(&["faults.js", "slow", &Postgres::start().url()]);
 }

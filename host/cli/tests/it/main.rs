@@ -29,3 +29,4 @@ mod released;
 mod restore;
 mod reuse;
 mod support;
+mod tutorial;

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::support::terminal::Terminal;
+use crate::support::terminal::{SharedBuild, Terminal};
 
 const README: &str = include_str!("../../../../README.md");
 
@@ -27,19 +27,23 @@ fn blocks(section: &str) -> Vec<(String, Vec<&'static str>)> {
 #[test]
 fn the_first_app_of_the_readme_is_served_changed_extended_and_tested() {
     // A reader may start in a workspace, which a new package below it would join, and may have a target folder for all projects.
-    let home = tempfile::tempdir().unwrap();
+    let (home, build) = (tempfile::tempdir().unwrap(), SharedBuild::lock());
     fs::write(home.path().join("Cargo.toml"), "[workspace]\nmembers = []\n").unwrap();
     let mut blocks = blocks("Your first app").into_iter();
     let mut dev = Terminal::open(
         home.path(),
-        &format!("export CARGO_TARGET_DIR=$PWD/all\n{}", blocks.next().unwrap().0),
+        &format!(
+            "{}export CARGO_TARGET_DIR=$PWD/all\n{}",
+            build.export(),
+            blocks.next().unwrap().0
+        ),
     );
     let address = dev.served().to_string();
     assert_eq!(blocks.len(), 1);
     let (commands, output) = blocks.next().unwrap();
     let mut answers = output.iter();
     for command in commands.replace("localhost:8080", &address).lines() {
-        let run = || Terminal::run(&home.path().join("shop"), command).unwrap();
+        let run = || Terminal::run(&home.path().join("shop"), &(build.export() + command)).unwrap();
         let expected = if command.starts_with("curl") {
             answers.next().unwrap()
         } else {

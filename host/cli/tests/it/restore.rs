@@ -184,20 +184,20 @@ const ASYNC_ATTACKS: [Attack; 2] = [
 /// first.
 fn component(attack: &Attack, is_async: bool) -> Vec<u8> {
     let Attack { fields, visit, .. } = attack;
-    let [built_ins, imports] = match is_async {
-        true => [
+    let [built_ins, imports] = if is_async {
+        [
             r#"(export "new-set" (func $new-set)) (export "context" (func $context)) (export "set-context" (func $set-context))"#,
             r#"(import "" "new-set" (func $new-set (result i32))) (import "" "context" (func $context (result i32)))
                (import "" "set-context" (func $set-context (param i32)))"#,
-        ],
-        false => ["", ""],
+        ]
+    } else {
+        ["", ""]
     };
-    let definitions = match is_async {
-        true => {
-            "(core func $new-set (canon waitable-set.new)) (core func $context (canon context.get i32 0))
+    let definitions = if is_async {
+        "(core func $new-set (canon waitable-set.new)) (core func $context (canon context.get i32 0))
              (core func $set-context (canon context.set i32 0))"
-        }
-        false => "",
+    } else {
+        ""
     };
     let text = format!(
         r#"(component

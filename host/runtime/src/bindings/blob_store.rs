@@ -167,9 +167,10 @@ fn opened(
     let call = current_call(context);
     let link = call.selected.of(CONTAINER);
     let container = context.data_mut().table().get(handle)?;
-    let at = match container.link == link {
-        true => Ok(container.at.clone()),
-        false => linked(&call, link, &container.name),
+    let at = if container.link == link {
+        Ok(container.at.clone())
+    } else {
+        linked(&call, link, &container.name)
     };
     Ok((call, at))
 }

@@ -72,9 +72,10 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Res
     udp.func_wrap_async("create-udp-socket", |mut context, (family,)| {
         Box::new(async move {
             let state = context.data_mut();
-            let tried = match has_room_for_socket(state, "udp") {
-                true => Some(state.sockets().create_udp_socket(family).await),
-                false => None,
+            let tried = if has_room_for_socket(state, "udp") {
+                Some(state.sockets().create_udp_socket(family).await)
+            } else {
+                None
             };
             opened(tried, NewSocketLimit)
         })
@@ -85,9 +86,10 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Res
         |mut context, (folder, lookup, path, how, flags)| {
             Box::new(async move {
                 let state = context.data_mut();
-                let tried = match has_room(state) {
-                    true => Some(state.filesystem().open_at(folder, lookup, path, how, flags).await),
-                    false => None,
+                let tried = if has_room(state) {
+                    Some(state.filesystem().open_at(folder, lookup, path, how, flags).await)
+                } else {
+                    None
                 };
                 opened(tried, Quota)
             })
@@ -111,9 +113,10 @@ pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtim
     sockets.func_wrap_async("[static]udp-socket.create", |mut context, (family,)| {
         Box::new(async move {
             let state = context.data_mut();
-            let tried = match has_room_for_socket(state, "udp") {
-                true => Some(HostUdpSocket::create(&mut state.sockets(), family).await),
-                false => None,
+            let tried = if has_room_for_socket(state, "udp") {
+                Some(HostUdpSocket::create(&mut state.sockets(), family).await)
+            } else {
+                None
             };
             opened(tried, OutOfMemory)
         })
@@ -125,9 +128,10 @@ pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtim
             Box::pin(async move {
                 let _held = begin_async(accessor, &path)?;
                 let files = accessor.with_getter::<WasiFilesystem>(WasiFilesystemView::filesystem);
-                let tried = match accessor.with(|mut store| has_room(store.data_mut())) {
-                    true => Some(WasiFilesystem::open_at(&files, folder, lookup, path, how, flags).await),
-                    false => None,
+                let tried = if accessor.with(|mut store| has_room(store.data_mut())) {
+                    Some(WasiFilesystem::open_at(&files, folder, lookup, path, how, flags).await)
+                } else {
+                    None
                 };
                 opened(tried, Quota)
             })

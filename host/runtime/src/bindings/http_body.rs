@@ -341,9 +341,10 @@ impl OutputStream for BodyStream {
 
     /// Written bytes are passed on at once, so that there is nothing to flush.
     fn flush(&mut self) -> StreamResult<()> {
-        match self.0.is_closed(&self.0.lock()) {
-            true => Err(StreamError::Closed),
-            false => Ok(()),
+        if self.0.is_closed(&self.0.lock()) {
+            Err(StreamError::Closed)
+        } else {
+            Ok(())
         }
     }
 
@@ -546,9 +547,10 @@ fn finish(
     let written = body.pipe.lock().written;
     // A response to HEAD announces the length of a body that it does not have.
     let is_wrong = written > 0 && body.pipe.announced.is_some_and(|announced| announced != written);
-    Ok((match is_wrong {
-        true => Err(body.pipe.side.wrong_size_code(written)),
-        false => Ok(()),
+    Ok((if is_wrong {
+        Err(body.pipe.side.wrong_size_code(written))
+    } else {
+        Ok(())
     },))
 }
 

@@ -236,9 +236,10 @@ pub(super) fn by_label(call: &Invocation, label: &str) -> Result<BucketRef, KeyV
 
 fn bucket_of(links: &Links, name: &str) -> Result<BucketRef, KeyValueError> {
     let Some(link) = &links.key_value else {
-        return Err(match links.denies(Capability::KeyValue) {
-            true => KeyValueError::AccessDenied,
-            false => KeyValueError::NoSuchStore,
+        return Err(if links.denies(Capability::KeyValue) {
+            KeyValueError::AccessDenied
+        } else {
+            KeyValueError::NoSuchStore
         });
     };
     let name = link.bucket.as_deref().unwrap_or(name);

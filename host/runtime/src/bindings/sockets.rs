@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use wasmtime::component::{Linker, Resource};
 use wasmtime_wasi::p2::bindings::sockets::network::{ErrorCode, IpAddress};
 use wasmtime_wasi::p2::{Network, Pollable, subscribe};
@@ -50,12 +50,8 @@ impl SocketPolicy {
             })
     }
 
-    fn names(&self) -> MutexGuard<'_, BTreeMap<String, Vec<IpAddr>>> {
-        self.names.lock()
-    }
-
     pub(super) fn forget_names(&self) {
-        self.names().clear();
+        self.names.lock().clear();
     }
 
     pub(super) fn allows(&self, address: SocketAddr, purpose: SocketAddrUse) -> bool {
@@ -79,7 +75,8 @@ impl SocketPolicy {
         self.link.may_reach(scheme, address)
             && (is_listed(&address.ip().to_string())
                 || self
-                    .names()
+                    .names
+                    .lock()
                     .iter()
                     .any(|(name, found)| found.contains(&address.ip()) && is_listed(name)))
     }
@@ -124,7 +121,7 @@ fn lookup(
                 .resolve(&name)
                 .await
                 .map_err(|_| ErrorCode::NameUnresolvable)?;
-            let mut names = policy.names();
+            let mut names = policy.names.lock();
             if names.len() == NAMES_MAX && !names.contains_key(&name) {
                 return Err(ErrorCode::PermanentResolverFailure);
             }
@@ -217,7 +214,7 @@ mod tests {
             names: Mutex::default(),
         };
         let reaches = |scheme, address: &str| policy.reaches(scheme, address.parse().unwrap());
-        policy.names().insert(
+        policy.names.lock().insert(
             "db.example".into(),
             vec![[11, 0, 0, 1].into(), [10, 0, 0, 1].into()],
         );

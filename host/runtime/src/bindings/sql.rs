@@ -134,13 +134,16 @@ fn linked(context: &mut Context<'_>) -> (Arc<Invocation>, Result<Arc<dyn Sql>, S
 pub(super) fn database(call: &Invocation, import: Import) -> Result<Arc<dyn Sql>, SqlError> {
     let links = call.links(import);
     let database = links.sql.as_ref().map(|link| link.database.clone());
-    database.ok_or_else(|| match links.denies(Capability::Sql) {
-        true => SqlError::Denied {
-            what: "a database of another app, which does not allow this one".to_owned(),
-        },
-        false => SqlError::Unavailable {
-            message: "this actor is linked to no database".to_owned(),
-        },
+    database.ok_or_else(|| {
+        if links.denies(Capability::Sql) {
+            SqlError::Denied {
+                what: "access to another app's database without an entry in its `allowFrom`".to_owned(),
+            }
+        } else {
+            SqlError::Unavailable {
+                message: "this actor is linked to no database".to_owned(),
+            }
+        }
     })
 }
 

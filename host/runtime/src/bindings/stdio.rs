@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream, Pollable, StreamResult};
@@ -65,12 +65,12 @@ impl Stdio {
 
     /// Attributes all further output to `call`.
     pub(crate) fn begin(&self, call: Arc<Invocation>) {
-        self.lines().call = Some(call);
+        self.0.lock().call = Some(call);
     }
 
     /// Logs the rest of the invocation's lines, and releases the invocation.
     pub(crate) fn end(&self) {
-        let mut lines = self.lines();
+        let mut lines = self.0.lock();
         lines.flush();
         lines.call = None;
     }
@@ -80,10 +80,6 @@ impl Stdio {
             stdio: self.clone(),
             source,
         }
-    }
-
-    fn lines(&self) -> MutexGuard<'_, Lines> {
-        self.0.lock()
     }
 }
 
@@ -156,7 +152,7 @@ impl StdoutStream for GuestStream {
 
 impl GuestStream {
     fn take(&self, bytes: &[u8]) {
-        self.stdio.lines().take(self.source, bytes);
+        self.stdio.0.lock().take(self.source, bytes);
     }
 }
 

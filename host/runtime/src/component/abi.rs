@@ -17,9 +17,10 @@ impl Abi {
         let mut validator = Validator::new_with_features(SYNC_FEATURES);
         let mut payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
         let is_sync = payloads.all(|payload| validator.payload(&payload).is_ok());
-        match is_sync && !wasi_imports(component).iter().any(|name| name.contains("@0.3.")) {
-            true => Self::Sync,
-            false => Self::Async,
+        if is_sync && !wasi_imports(component).iter().any(|name| name.contains("@0.3.")) {
+            Self::Sync
+        } else {
+            Self::Async
         }
     }
 }

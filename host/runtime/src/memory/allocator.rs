@@ -28,9 +28,10 @@ unsafe impl GlobalAlloc for Allocator {
         let (size, align) = (layout.size(), layout.align());
         // SAFETY: mimalloc accepts any size and requires a power-of-two alignment, which `Layout` guarantees.
         unsafe {
-            match is_aligned_anyway(size, align) {
-                true => mi_malloc(size).cast(),
-                false => mi_malloc_aligned(size, align).cast(),
+            if is_aligned_anyway(size, align) {
+                mi_malloc(size).cast()
+            } else {
+                mi_malloc_aligned(size, align).cast()
             }
         }
     }
@@ -41,9 +42,10 @@ unsafe impl GlobalAlloc for Allocator {
         // SAFETY: mimalloc accepts any size and requires a power-of-two alignment, which `Layout` guarantees. Both
         // functions zero the block, as `alloc_zeroed` must.
         unsafe {
-            match is_aligned_anyway(size, align) {
-                true => mi_zalloc(size).cast(),
-                false => mi_zalloc_aligned(size, align).cast(),
+            if is_aligned_anyway(size, align) {
+                mi_zalloc(size).cast()
+            } else {
+                mi_zalloc_aligned(size, align).cast()
             }
         }
     }
@@ -54,9 +56,10 @@ unsafe impl GlobalAlloc for Allocator {
         // `block` is a live block of this allocator, and `Layout` guarantees the alignment. On failure, mimalloc leaves
         // the old block intact, as `realloc` must.
         unsafe {
-            match is_aligned_anyway(size, layout.align()) {
-                true => mi_realloc(block.cast(), size).cast(),
-                false => mi_realloc_aligned(block.cast(), size, layout.align()).cast(),
+            if is_aligned_anyway(size, layout.align()) {
+                mi_realloc(block.cast(), size).cast()
+            } else {
+                mi_realloc_aligned(block.cast(), size, layout.align()).cast()
             }
         }
     }

@@ -120,10 +120,11 @@ impl GuestMemoryMonitor {
         let was_tight = self.is_tight;
         self.is_tight = is_tight(&bounds, was_tight);
         let room = room(&bounds, self.own);
-        let max = match self.is_tight {
+        let max = if self.is_tight {
             // Always leave room for a few invocations, because other processes may be filling the cgroup.
-            true => room.min(used.max(room / 8)),
-            false => room,
+            room.min(used.max(room / 8))
+        } else {
+            room
         };
         GUESTS.max.store(max, Relaxed);
         if room != self.logged {

@@ -92,11 +92,14 @@ pub(crate) fn prepare_page_scan() {
 /// Discards the private copy of a page, so that the page shows the contents of its mapping again. `page` must cover
 /// whole pages of a private mapping.
 pub(crate) fn revert_to_mapping(page: &mut [u8]) -> io::Result<()> {
+    if !page.len().is_multiple_of(rustix::param::page_size()) {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
     // SAFETY: `MADV_DONTNEED` changes the contents of the range, so nothing else may reference those bytes. The range
     // stays mapped, and every bit pattern is a valid `u8`, so the call is equivalent to a write through the exclusive
-    // borrow. The kernel rounds the length up to whole pages, which stays within the borrow because the only caller,
-    // `Image::write_to`, passes exactly one page. On a wasmtime upgrade, recheck that a linear memory is still a
-    // private mapping of its initial contents.
+    // borrow. The kernel rejects an unaligned address, and rounds the length up to whole pages, which the check above
+    // makes harmless. On a wasmtime upgrade, recheck that a linear memory is still a private mapping of its initial
+    // contents.
     match unsafe { libc::madvise(page.as_mut_ptr().cast(), page.len(), libc::MADV_DONTNEED) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),

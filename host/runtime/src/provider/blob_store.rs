@@ -59,9 +59,10 @@ impl Guarded {
 
     /// The store for a read.
     fn store_for_read(&self) -> Result<Arc<dyn BlobStore>, BlobError> {
-        match self.gate.health.refuses() {
-            false => Ok(self.gate.store()),
-            true => Err(BlobError::Unavailable(BACKEND_FAILED.to_owned())),
+        if self.gate.health.refuses() {
+            Err(BlobError::Unavailable(BACKEND_FAILED.to_owned()))
+        } else {
+            Ok(self.gate.store())
         }
     }
 

@@ -94,12 +94,13 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
     ///
     /// Returns `false` if running writes did not end in time.
     pub async fn track_writes(&self) -> bool {
-        let _all_ended = match self.is_paused() {
-            true => None,
-            false => match timeout(DRAIN_TIMEOUT, self.writes.write()).await {
+        let _all_ended = if self.is_paused() {
+            None
+        } else {
+            match timeout(DRAIN_TIMEOUT, self.writes.write()).await {
                 Ok(ended) => Some(ended),
                 Err(_) => return false,
-            },
+            }
         };
         *self.tracked_writes.lock() = TrackedWrites::default();
         self.is_tracking.store(true, Relaxed);

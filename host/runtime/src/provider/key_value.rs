@@ -20,9 +20,10 @@ pub type TrackedWrites = gate::TrackedWrites<(Bucket, String)>;
 impl Gate {
     /// The backend for a read.
     fn store_for_read(&self) -> Result<Arc<dyn KeyValue>, KeyValueError> {
-        match self.health.refuses() {
-            false => Ok(self.store()),
-            true => Err(KeyValueError::Unavailable(BACKEND_FAILED.to_owned())),
+        if self.health.refuses() {
+            Err(KeyValueError::Unavailable(BACKEND_FAILED.to_owned()))
+        } else {
+            Ok(self.store())
         }
     }
 

@@ -21,9 +21,10 @@ pub(super) struct Guarded {
 
 impl Guarded {
     fn check_circuit(&self) -> Result<(), MessagingError> {
-        match self.health.refuses() {
-            false => Ok(()),
-            true => Err(MessagingError::Unavailable(BACKEND_FAILED.to_owned())),
+        if self.health.refuses() {
+            Err(MessagingError::Unavailable(BACKEND_FAILED.to_owned()))
+        } else {
+            Ok(())
         }
     }
 

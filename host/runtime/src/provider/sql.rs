@@ -23,11 +23,12 @@ pub(super) struct Guarded(pub(super) Arc<Gate>);
 
 impl Guarded {
     fn check_circuit(&self) -> Result<(), SqlError> {
-        match self.0.health.refuses() {
-            false => Ok(()),
-            true => Err(SqlError::Unavailable {
+        if self.0.health.refuses() {
+            Err(SqlError::Unavailable {
                 message: BACKEND_FAILED.to_owned(),
-            }),
+            })
+        } else {
+            Ok(())
         }
     }
 }

@@ -13,8 +13,9 @@
 //!   the mapping again, and copies the page from there. The image therefore never contains data of an invocation.
 
 use std::ops::Range;
-use std::sync::{LazyLock, OnceLock};
+use std::sync::OnceLock;
 
+use rustix::param::page_size;
 use weft_observability::metrics::DiscardReason;
 
 use super::faults::{Faults, InvocationThread};
@@ -25,9 +26,6 @@ use crate::platform::{Region, revert_to_mapping, scan_private_pages};
 const DIRTY_LEN_MAX: usize = 8 << 20;
 /// The most address ranges that one system call returns.
 const RANGES_PER_SCAN: usize = 32;
-
-// SAFETY: `sysconf` takes no pointers, is thread-safe and has no preconditions. POSIX requires `_SC_PAGESIZE`.
-static PAGE_LEN: LazyLock<usize> = LazyLock::new(|| unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize);
 
 /// The contents of a new instance's memory.
 pub(super) struct Image {
@@ -45,7 +43,7 @@ impl Image {
     /// Creates the image from the memory of an instance that has not run yet. Copies the pages that instantiation
     /// wrote, because the mapping does not contain them.
     pub(super) fn of(memory: &[u8]) -> Result<Self, DiscardReason> {
-        let page_len = *PAGE_LEN;
+        let page_len = page_size();
         let pages: Box<[_]> = (0..memory.len() / page_len).map(|_| OnceLock::new()).collect();
         let mut dirty = DirtyPages::default();
         dirty.scan(memory)?;
@@ -65,7 +63,7 @@ impl Image {
         dirty: &mut DirtyPages,
         ran_on: InvocationThread,
     ) -> Result<usize, DiscardReason> {
-        let page_len = *PAGE_LEN;
+        let page_len = page_size();
         if memory.len() != self.pages.len() * page_len {
             return Err(DiscardReason::Grown);
         }
@@ -105,7 +103,7 @@ impl DirtyPages {
     }
 
     fn scan(&mut self, memory: &[u8]) -> Result<(), DiscardReason> {
-        let (page_len, base) = (*PAGE_LEN, memory.as_ptr().addr());
+        let (page_len, base) = (page_size(), memory.as_ptr().addr());
         let mut rest = base..base + memory.len();
         let mut found = [Region::default(); RANGES_PER_SCAN];
         self.numbers.clear();
@@ -144,7 +142,7 @@ mod tests {
 
     impl Restored {
         fn new() -> Self {
-            let (len, ran_on) = (PAGES * *PAGE_LEN, here());
+            let (len, ran_on) = (PAGES * page_size(), here());
             let (access, flags) = (
                 libc::PROT_READ | libc::PROT_WRITE,
                 libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
@@ -187,7 +185,7 @@ mod tests {
         let mut restored = Restored::new();
         for number in 1..PAGES {
             for _ in 0..4 {
-                restored.memory[number * *PAGE_LEN] = 1;
+                restored.memory[number * page_size()] = 1;
                 restored.assert_restored(here());
             }
         }
@@ -199,7 +197,7 @@ mod tests {
         random.read_exact(&mut [0; 16]).unwrap();
         let mut restored = Restored::new();
         random
-            .read_exact(&mut restored.memory[*PAGE_LEN..][..16])
+            .read_exact(&mut restored.memory[page_size()..][..16])
             .unwrap();
         restored.assert_restored(here());
     }
@@ -208,7 +206,7 @@ mod tests {
     fn page_is_restored_when_another_thread_first_writes_to_it() {
         let mut restored = Restored::new();
         for number in 1..PAGES {
-            let byte = &mut restored.memory[number * *PAGE_LEN];
+            let byte = &mut restored.memory[number * page_size()];
             std::thread::scope(|scope| {
                 scope.spawn(|| *byte = 1);
             });

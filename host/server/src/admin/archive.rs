@@ -81,9 +81,10 @@ pub fn entries_of(store: &str, index: u64, records: &[StoredRecord]) -> Result<V
     let mut entries: Vec<Entry> = Vec::with_capacity(records.len());
     for (at, record) in records.iter().enumerate() {
         let wrong = |what: &str| Err(format!("record {}: {what}", at + 1));
-        let value = match record.base64 {
-            true => STANDARD.decode(&record.value).ok(),
-            false => Some(record.value.as_bytes().to_vec()),
+        let value = if record.base64 {
+            STANDARD.decode(&record.value).ok()
+        } else {
+            Some(record.value.as_bytes().to_vec())
         };
         let Some(value) = value else {
             return wrong("its value is not in base64");
@@ -219,16 +220,15 @@ pub(super) async fn import(
     let (entries, notes) =
         adapted.map_err(|detail| Problem::new(StatusCode::CONFLICT, "conflict", detail))?;
     let records = entries.len() as u64;
-    let index = match import.dry_run {
-        true => store.index(),
-        false => {
-            let entries = Some(entries);
-            let taken = store.take_over(TakeOver { entries, ..wanted }).await;
-            let index = taken.map_err(|error| Problem::of_change(&DeployError::Commit(error), ""))?;
-            let (by, from) = (sender.as_str(), import.store);
-            tracing::warn!(by, from, records, replaced, %index, "replaced the control store's records from an archive");
-            index
-        }
+    let index = if import.dry_run {
+        store.index()
+    } else {
+        let entries = Some(entries);
+        let taken = store.take_over(TakeOver { entries, ..wanted }).await;
+        let index = taken.map_err(|error| Problem::of_change(&DeployError::Commit(error), ""))?;
+        let (by, from) = (sender.as_str(), import.store);
+        tracing::warn!(by, from, records, replaced, %index, "replaced the control store's records from an archive");
+        index
     };
     Ok(Json(Imported {
         records,

@@ -180,9 +180,10 @@ fn find<'a>(
         )));
     }
     let near = Suggestion::of(function, functions.iter().copied()).to_string();
-    let remedy = match near.is_empty() {
-        true => format!("; it has {}", functions.join(", ")),
-        false => near,
+    let remedy = if near.is_empty() {
+        format!("; it has {}", functions.join(", "))
+    } else {
+        near
     };
     let function = &function[..function.floor_char_boundary(FUNCTION_LEN_MAX)];
     Err(unknown(format!("{interface} has no `{function}`{remedy}")))

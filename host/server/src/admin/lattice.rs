@@ -83,14 +83,15 @@ pub(super) async fn forward_to_controller(
     let restores = mesh.controllers().status().is_some()
         && (is_of_records || is_component && mesh.records().empty_store_fault().is_some());
     // Look up the leader before the check below, because this controller may be elected during the lookup.
-    let leader = match mesh.controllers().leads() || restores {
-        true => None,
-        false => match mesh.controllers().leader().await {
+    let leader = if mesh.controllers().leads() || restores {
+        None
+    } else {
+        match mesh.controllers().leader().await {
             None if is_of_records || is_component && mesh.controllers().status().is_none() => {
                 mesh.controllers().empty_controller()
             }
             leader => leader,
-        },
+        }
     };
     if mesh.controllers().leads() || restores {
         // An empty control store blocks changes, except for the requests that an operator uses to restore it.

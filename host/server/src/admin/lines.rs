@@ -36,9 +36,10 @@ pub(super) type Lines = BoxStream<'static, Bytes>;
 /// Builds a response that streams `lines`. If `follows` is set, the stream ends when this host drains.
 pub(super) fn respond(admin: &Admin, follows: bool, lines: Lines) -> Response {
     let lines = lines.map(Ok::<_, Infallible>);
-    let body = match follows {
-        true => Body::from_stream(lines.take_until(admin.shutdown.drain.clone().cancelled_owned())),
-        false => Body::from_stream(lines),
+    let body = if follows {
+        Body::from_stream(lines.take_until(admin.shutdown.drain.clone().cancelled_owned()))
+    } else {
+        Body::from_stream(lines)
     };
     ([(CONTENT_TYPE, "application/x-ndjson")], body).into_response()
 }

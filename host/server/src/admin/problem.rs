@@ -123,13 +123,14 @@ pub(super) fn up_to<N: Copy + PartialOrd + From<u8> + std::fmt::Display>(
     number: N,
     max: N,
 ) -> Result<N, Problem> {
-    match (N::from(1)..=max).contains(&number) {
-        true => Ok(number),
-        false => Err(Problem::new(
+    if (N::from(1)..=max).contains(&number) {
+        Ok(number)
+    } else {
+        Err(Problem::new(
             StatusCode::BAD_REQUEST,
             "request",
             format!("`{name}` is {number}, expected 1 to {max}"),
-        )),
+        ))
     }
 }
 

@@ -44,9 +44,10 @@ pub(super) async fn sample(
         profiler.finish()
     };
     let others = async {
-        match query.local {
-            true => Default::default(),
-            false => other_hosts::gather(&admin, &scope, &sender, &path).await,
+        if query.local {
+            Default::default()
+        } else {
+            other_hosts::gather(&admin, &scope, &sender, &path).await
         }
     };
     let (stacks, (others, unanswered)) = tokio::join!(own, others);

@@ -97,9 +97,10 @@ pub(crate) async fn copy_while_used(
             break;
         }
         let (started, tracked) = (Instant::now(), from.take_tracked());
-        let done = match tracked.overflow {
-            true => copy_all(&*old, to, scopes, copied).await,
-            false => copy_tracked(&*old, to, &tracked, None, copied).await,
+        let done = if tracked.overflow {
+            copy_all(&*old, to, scopes, copied).await
+        } else {
+            copy_tracked(&*old, to, &tracked, None, copied).await
         };
         if let Err(error) = done {
             from.restore_tracked(tracked);

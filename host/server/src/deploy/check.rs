@@ -37,12 +37,15 @@ pub fn manifest<'a>(
     elsewhere: impl Fn(&ActorName) -> OtherActor<'a>,
     faults: &mut Collector,
 ) {
-    let target_of = |name: &ActorName| match name.app_name() == manifest.app.value {
-        // Parsing the manifest has already checked that its own actors exist.
-        true => components
-            .get(name.name())
-            .map_or(OtherActor::Unknown, |component| OtherActor::Deployed(component)),
-        false => elsewhere(name),
+    let target_of = |name: &ActorName| {
+        if name.app_name() == manifest.app.value {
+            // Parsing the manifest has already checked that its own actors exist.
+            components
+                .get(name.name())
+                .map_or(OtherActor::Unknown, |component| OtherActor::Deployed(component))
+        } else {
+            elsewhere(name)
+        }
     };
     for (name, actor) in &manifest.actors {
         for link in actor.links.values() {

@@ -75,9 +75,10 @@ impl Deployer {
             self.deployed(target, desired).await?,
         ) else {
             // Planning reports if the calling actor does not exist.
-            return match desired.actors.contains_key(target) {
-                true => Ok(()),
-                false => Err(refused(format!("the actor {target} is not deployed"))),
+            return if desired.actors.contains_key(target) {
+                Ok(())
+            } else {
+                Err(refused(format!("the actor {target} is not deployed")))
             };
         };
         let taken: Vec<&Interface> = caller

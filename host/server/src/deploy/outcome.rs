@@ -133,7 +133,10 @@ pub enum DeployError {
     #[error(transparent)]
     Seal(#[from] weft_secrets::SealError),
     /// The app was changed after its deploy was planned.
-    #[error("{app} was changed since this was planned, by {by}: run `weft plan` again")]
+    #[error(
+        "{app} was changed since this was planned, by {}: run `weft plan` again",
+        weft_api::describe_sender(by)
+    )]
     Outdated {
         /// The app.
         app: AppName,

@@ -195,9 +195,10 @@ impl Deployer {
         by: &str,
     ) -> Result<Deployed, DeployError> {
         let plan = |current: &CurrentApp, _: &deploy::Claims| {
-            let change = match placed {
-                true => deploy::place(current, actor, host, by),
-                false => deploy::unplace(current, actor, host),
+            let change = if placed {
+                deploy::place(current, actor, host, by)
+            } else {
+                deploy::unplace(current, actor, host)
             };
             change.map_err(DeployError::Refused)
         };

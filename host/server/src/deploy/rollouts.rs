@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use weft_api::RolloutAction;
+use weft_api::{RolloutAction, describe_sender};
 use weft_compose::deploy::{Change, Claims, CurrentApp, rollout};
 use weft_compose::migration::Step;
 use weft_compose::rollout::{Phase, RolloutRecord};
@@ -141,8 +141,11 @@ impl Deployer {
         let (transition, why) = match action {
             RolloutAction::Pause => (paused(true), format!("paused at {}", active.share())),
             RolloutAction::Resume => (paused(false), format!("resumed at {}", active.share())),
-            RolloutAction::Promote => (Transition::Promote, format!("by {by}")),
-            RolloutAction::Abort => (Transition::Undo(Phase::Aborted), format!("by {by}")),
+            RolloutAction::Promote => (Transition::Promote, format!("by {}", describe_sender(by))),
+            RolloutAction::Abort => (
+                Transition::Undo(Phase::Aborted),
+                format!("by {}", describe_sender(by)),
+            ),
         };
         self.advance_rollout((app, active), &transition, &why, by).await
     }

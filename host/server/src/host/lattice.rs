@@ -151,9 +151,10 @@ async fn serve_once_caught_up(
             .ok()
             .and_then(|index| *index)
     };
-    let index = match has_copy {
-        true => tokio::time::timeout(CATCH_UP_MAX, known).await.ok().flatten(),
-        false => known.await,
+    let index = if has_copy {
+        tokio::time::timeout(CATCH_UP_MAX, known).await.ok().flatten()
+    } else {
+        known.await
     };
     // Both senders live as long as the host.
     // Not `applied`: a migration's step that fails here must not keep the host from serving everything else.

@@ -64,9 +64,10 @@ fn form(text: &[u8]) -> Value {
     // redacted.
     let fields = url::form_urlencoded::parse(text);
     let is_name = |name: &str| name.chars().all(|c| c.is_alphanumeric() || "_-.[]".contains(c));
-    match fields.into_iter().all(|(name, _)| is_name(&name)) {
-        true => fields.collect(),
-        false => json_of_bytes(text),
+    if fields.into_iter().all(|(name, _)| is_name(&name)) {
+        fields.collect()
+    } else {
+        json_of_bytes(text)
     }
 }
 

@@ -109,9 +109,10 @@ impl Peer {
         // Each proxy may have added its own scheme; the first one is the client's.
         let first = said.and_then(|list| list.split(',').next());
         let first = first.unwrap_or_default().trim();
-        match first.eq_ignore_ascii_case("https") {
-            true => true,
-            false => !first.eq_ignore_ascii_case("http") && self.scheme == "https",
+        if first.eq_ignore_ascii_case("https") {
+            true
+        } else {
+            !first.eq_ignore_ascii_case("http") && self.scheme == "https"
         }
     }
 

@@ -509,9 +509,10 @@ async fn run_guest(
         // Must be set before the store is dropped, which ends the response's body.
         record.call.fail();
     }
-    record.peak_memory = Some(match result.is_ok() && has_returned {
-        true => live.keep(&record.call, ran_on),
-        false => live.store.data().memory.peak(),
+    record.peak_memory = Some(if result.is_ok() && has_returned {
+        live.keep(&record.call, ran_on)
+    } else {
+        live.store.data().memory.peak()
     });
     record.finish(result)
 }

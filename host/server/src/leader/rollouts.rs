@@ -97,9 +97,10 @@ impl Leader {
     /// `all_hosts`, every host's report. Any host may call this.
     pub(crate) async fn rollouts(&self, progress: &Progress, all_hosts: bool) -> Vec<Rollout> {
         let records = &progress.desired.rollouts;
-        let others = match all_hosts && records.values().any(|record| record.is_active()) {
-            true => self.ask_others().await,
-            false => Some(Vec::new()),
+        let others = if all_hosts && records.values().any(|record| record.is_active()) {
+            self.ask_others().await
+        } else {
+            Some(Vec::new())
         };
         let waiting = |host: &str, reason: &str| RolloutHost {
             host: host.to_owned(),

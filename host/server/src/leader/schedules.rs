@@ -149,9 +149,10 @@ impl Leader {
             .last_run(&schedule.name)
             .await?
             .is_some_and(|run| run.outcome == Outcome::Failed);
-        let (outcome, detail) = match tick.runs {
-            true => (Outcome::Started, String::new()),
-            false => (Outcome::Missed, "there was no leader at that time".to_owned()),
+        let (outcome, detail) = if tick.runs {
+            (Outcome::Started, String::new())
+        } else {
+            (Outcome::Missed, "there was no leader at that time".to_owned())
         };
         let run = RunRecord {
             v: VERSION,

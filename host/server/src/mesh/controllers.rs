@@ -376,9 +376,10 @@ impl<'a> Controllers<'a> {
                 None => NextStep::Join(NodeId(peer)),
             };
         }
-        let known_after = match self.mesh.was_first() {
-            true => FIRST_WAIT,
-            false => JOIN_WAIT,
+        let known_after = if self.mesh.was_first() {
+            FIRST_WAIT
+        } else {
+            JOIN_WAIT
         };
         // If other hosts have records, they come from a lost store, and an operator must decide how to continue.
         let is_known = joined.since + known_after <= Instant::now();
@@ -396,9 +397,10 @@ impl<'a> Controllers<'a> {
                 _ => NextStep::Wait,
             };
         }
-        match self.mesh.records().others_with_records(store).is_empty() {
-            true => NextStep::Form,
-            false => NextStep::Wait,
+        if self.mesh.records().others_with_records(store).is_empty() {
+            NextStep::Form
+        } else {
+            NextStep::Wait
         }
     }
 

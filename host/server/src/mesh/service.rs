@@ -369,12 +369,13 @@ impl HostService {
         let loaded = component.get().await.map_err(|error| unloaded(error.into()))?;
         let signature = loaded.signature(position);
         drop(loaded);
-        let denied = |error: &dyn std::error::Error| {
+        let denied = |error: &dyn std::fmt::Display| {
             call.span.set_cause(&error);
             call.span.end(Outcome::Denied, Instant::now());
             Failure::not_started(FailureKind::Denied, error.to_string())
         };
-        let signature = signature.ok_or_else(|| denied(&std::fmt::Error))?;
+        let signature =
+            signature.ok_or_else(|| denied(&"this function cannot be called from another host"))?;
         let types = signature.get().map_err(|error| denied(&error))?;
         let args = types
             .decode_args(&invocation.body)

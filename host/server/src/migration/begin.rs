@@ -487,7 +487,7 @@ impl Migrator {
         };
         let failed = MigrationRecord {
             step: Step::Failed,
-            reason: Some(format!("{by} cancelled it")),
+            reason: Some(format!("{} cancelled it", weft_api::describe_sender(by))),
             ..record
         };
         let migration_key = key::migration(name);

@@ -154,9 +154,10 @@ impl Migrator {
             }
             Stores::Tables(from, to) => {
                 let (from, to) = both_tables(&from, &to)?;
-                let used = match self.copies_file(record).await? {
-                    true => tables::first_with_rows(to).await?,
-                    false => tables::first_in_use(from, to, record.keeps_history).await?,
+                let used = if self.copies_file(record).await? {
+                    tables::first_with_rows(to).await?
+                } else {
+                    tables::first_in_use(from, to, record.keeps_history).await?
                 };
                 used.map(|table| format!("rows in the table {table}"))
             }
@@ -202,9 +203,10 @@ impl Migrator {
                 return Ok(());
             }
         }
-        let scopes = match pass.copies_file {
-            true => self.scopes(name),
-            false => self.checked_scopes(record).await?,
+        let scopes = if pass.copies_file {
+            self.scopes(name)
+        } else {
+            self.checked_scopes(record).await?
         };
         let report = self.migrations.report(name).unwrap_or_default();
         let (from, to) = match self.stores(name)? {
@@ -236,9 +238,10 @@ impl Migrator {
             }
             let tracked = from.take_tracked();
             let is_short = tracked.keys.len() <= PAUSED_KEYS_MAX;
-            let copied = match tracked.overflow {
-                true => copy_all(&*old, &*to, &scopes, &report.copied).await,
-                false => copy_keys(&*old, &*to, &tracked).await.map(drop),
+            let copied = if tracked.overflow {
+                copy_all(&*old, &*to, &scopes, &report.copied).await
+            } else {
+                copy_keys(&*old, &*to, &tracked).await.map(drop)
             };
             if let Err(error) = copied {
                 from.restore_tracked(tracked);

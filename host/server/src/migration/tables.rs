@@ -112,9 +112,12 @@ pub(crate) async fn copy_while_paused(
             for planned in planned.iter().rev() {
                 to.clear(&planned.table).await?;
             }
-            copy.run().await.map_err(|error| match is_key_conflict(&error) {
-                true => TablesError::Refused(format!("the new database does not take all rows: {error}")),
-                false => error,
+            copy.run().await.map_err(|error| {
+                if is_key_conflict(&error) {
+                    TablesError::Refused(format!("the new database does not take all rows: {error}"))
+                } else {
+                    error
+                }
             })
         }
         done => done,
@@ -280,9 +283,10 @@ mod tests {
 
         async fn copy(&self, writes_paused: bool) -> Result<(), TablesError> {
             let (from, to) = self.tables();
-            match writes_paused {
-                true => copy_while_paused(from, to, false, &self.copied).await,
-                false => copy_while_used(from, to, false, &self.copied).await,
+            if writes_paused {
+                copy_while_paused(from, to, false, &self.copied).await
+            } else {
+                copy_while_used(from, to, false, &self.copied).await
             }
         }
 

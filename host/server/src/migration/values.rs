@@ -61,9 +61,10 @@ fn lost_part(declared: &str, value: &SqlValue) -> Option<&'static str> {
                 .get(10..)?
                 .split_once(['+', '-'])
                 .map_or("", |(_, offset)| offset);
-            match declared.contains("without") && is_not_zero(offset) {
-                true => Some("its offset from UTC"),
-                false => (decimals(text) > digits.unwrap_or(6)).then_some("digits"),
+            if declared.contains("without") && is_not_zero(offset) {
+                Some("its offset from UTC")
+            } else {
+                (decimals(text) > digits.unwrap_or(6)).then_some("digits")
             }
         }
         _ => None,

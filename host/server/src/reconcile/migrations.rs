@@ -69,12 +69,13 @@ pub(super) fn is_migrating(desired: &Desired, name: &ProviderName) -> bool {
 async fn drain_keys(gate: &key_value::Gate, target: &key_value::Gate) -> Result<(), String> {
     let tracked = gate.take_tracked();
     let (old, new) = (gate.store(), target.store());
-    let copied = match tracked.overflow {
-        true => Err(OVERFLOW.to_owned()),
-        false => match timeout(PAUSE_TIMEOUT, copy_keys(&*old, &*new, &tracked)).await {
+    let copied = if tracked.overflow {
+        Err(OVERFLOW.to_owned())
+    } else {
+        match timeout(PAUSE_TIMEOUT, copy_keys(&*old, &*new, &tracked)).await {
             Ok(copied) => copied.map(drop).map_err(|error| error_chain(&error)),
             Err(_) => Err(TOO_MUCH.to_owned()),
-        },
+        }
     };
     copied.inspect_err(|_| gate.restore_tracked(tracked))
 }
@@ -85,12 +86,13 @@ async fn drain_objects(gate: &blob_store::Gate, target: &blob_store::Gate) -> Re
     let tracked = gate.take_tracked();
     let (old, new) = (gate.store(), target.store());
     let until = Some(Instant::now() + PAUSE_TIMEOUT);
-    let copied = match tracked.overflow {
-        true => Err(OVERFLOW.to_owned()),
-        false => match copy_tracked(&*old, &*new, &tracked, until, &Copied::default()).await {
+    let copied = if tracked.overflow {
+        Err(OVERFLOW.to_owned())
+    } else {
+        match copy_tracked(&*old, &*new, &tracked, until, &Copied::default()).await {
             Err(CopyError::TooLong) => Err(TOO_MUCH.to_owned()),
             copied => copied.map_err(|error| error_chain(&error)),
-        },
+        }
     };
     copied.inspect_err(|_| gate.restore_tracked(tracked))
 }

@@ -96,9 +96,12 @@ impl PlacementTracker {
                 since: None,
             });
             let is_own = |host: &HostName| *host == mesh.name;
-            let placed = placed.with_placement(wanted, |host| match is_own(host) {
-                true => Some(runs_here(actor)),
-                false => there.contains(host.as_str()).then_some(false),
+            let placed = placed.with_placement(wanted, |host| {
+                if is_own(host) {
+                    Some(runs_here(actor))
+                } else {
+                    there.contains(host.as_str()).then_some(false)
+                }
             });
             has_more |= placed.has_pending_hosts();
             self.actors.insert(actor.clone(), placed);

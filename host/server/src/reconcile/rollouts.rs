@@ -182,9 +182,10 @@ impl Reconciler {
         for (app, running) in &mut canaries {
             running.is_loaded = true;
             for (name, actor) in &mut running.revision.actors {
-                actor.hosts = match desired.actors.contains_key(name) {
-                    true => self.placing.hosts(name),
-                    false => desired.placements.get(name).cloned(),
+                actor.hosts = if desired.actors.contains_key(name) {
+                    self.placing.hosts(name)
+                } else {
+                    desired.placements.get(name).cloned()
                 };
                 if !self.actors.contains_key(name) && !self.is_placed(desired, name) {
                     actor.loaded = None;

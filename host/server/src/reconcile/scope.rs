@@ -22,9 +22,10 @@ pub(super) fn allowed_links<'d>(
         return (links.into(), denied);
     }
     let open = links.iter().map(|link| LinkRecord {
-        target: match is_denied(&link) {
-            true => LinkTarget::Removed,
-            false => link.target.clone(),
+        target: if is_denied(&link) {
+            LinkTarget::Removed
+        } else {
+            link.target.clone()
         },
         ..link.clone()
     });

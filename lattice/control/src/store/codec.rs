@@ -216,9 +216,10 @@ fn write_entry(cbor: &mut Cbor, entry: &Entry) -> Written {
 fn read_entry(cbor: &mut Decoder<'_>, index: u64) -> Option<Entry> {
     array_of(cbor, 4)?;
     let term = cbor.u64().ok()?;
-    let kind = match cbor.bool().ok()? {
-        true => EntryType::EntryConfChangeV2,
-        false => EntryType::EntryNormal,
+    let kind = if cbor.bool().ok()? {
+        EntryType::EntryConfChangeV2
+    } else {
+        EntryType::EntryNormal
     };
     let mut entry = Entry {
         term,

@@ -212,10 +212,7 @@ impl Driver {
             Part::Node(_) if self.next_tick <= now => {
                 // Missed ticks are skipped. A pause of this thread must not count as silence of the other nodes.
                 self.next_tick = now + TICK;
-                self.with_node(|node| match node.is_idle() {
-                    true => Ok(()),
-                    false => node.tick(),
-                });
+                self.with_node(|node| if node.is_idle() { Ok(()) } else { node.tick() });
             }
             _ => {}
         }

@@ -1,6 +1,6 @@
 // All apps, and one app with its map and its releases.
 
-import { appOf, clock, count, percent, seconds, short, span } from "../format.js";
+import { appOf, clock, count, percent, seconds, sender, short, span } from "../format.js";
 import { map } from "../map.js";
 import { timeline } from "../timeline.js";
 import {
@@ -107,7 +107,7 @@ export async function app(reader, params) {
         [
           ["Revision", (row) => [row.revision, row.version && ` (${row.version})`]],
           ["Deployed", (row) => clock(seconds(row.at))],
-          ["By", (row) => row.by, "text wide"],
+          ["By", (row) => sender(row.by), "text wide"],
           ["State", (row) => (row.current ? badge("current", "good") : back(row.revision)), "number"],
         ],
         5,

@@ -1,6 +1,6 @@
 // Events, schedules and dead messages.
 
-import { clock, count, seconds, short, size } from "../format.js";
+import { clock, count, seconds, sender, short, size } from "../format.js";
 import { timeline } from "../timeline.js";
 import { action, badge, heading, input, link, matches, named, prose, section, table } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
@@ -25,14 +25,14 @@ export function eventTable(events) {
       },
       "text",
     ],
-    ["By", (event) => event.by, "name wide"],
+    ["By", (event) => sender(event.by), "name wide"],
   ]);
 }
 
 /** @type {View} */
 export async function events(reader) {
   const [listed, history] = await Promise.all([reader.get("/v1/events", { tail: 1000 }, 4), reader.history()]);
-  const shown = listed.events.filter((event) => matches(event.app, event.by, event.message));
+  const shown = listed.events.filter((event) => matches(event.app, sender(event.by), event.message));
   return [heading("Events", input("Filter events")), timeline(history, shown), eventTable(shown)];
 }
 

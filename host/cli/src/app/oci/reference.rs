@@ -106,9 +106,10 @@ impl FromStr for Reference {
                 "its tag must consist of 1 to 128 letters, digits, `.`, `_` and `-`",
             ));
         }
-        let repository = match repository.contains('/') || registry != "docker.io" {
-            true => repository.to_owned(),
-            false => format!("library/{repository}"),
+        let repository = if repository.contains('/') || registry != "docker.io" {
+            repository.to_owned()
+        } else {
+            format!("library/{repository}")
         };
         Ok(Self {
             registry: registry.to_ascii_lowercase(),

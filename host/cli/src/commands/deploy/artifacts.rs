@@ -75,9 +75,10 @@ fn collect(dry_run: bool, host: &HostArgs, output: Output) -> Result<(), Failure
     }
     let Collected { bytes, dropped, .. } = collected.read()?;
     print_table(&dropped)?;
-    let done = match dry_run {
-        true => "would be deleted",
-        false => "were deleted",
+    let done = if dry_run {
+        "would be deleted"
+    } else {
+        "were deleted"
     };
     print_stderr(&format!(
         "{} components {done}, {}",

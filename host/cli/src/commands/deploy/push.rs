@@ -39,16 +39,15 @@ pub(crate) fn run(push: &Push, output: Output) -> Result<(), Failure> {
     let user_at = push.to.as_deref().unwrap_or(&push.source);
     let registries = push.registries.registries([user_at])?;
     let source = Path::new(&push.source);
-    let component = match source.is_dir() {
-        true => {
-            let all = Mount::Source {
-                source: ".".to_owned(),
-                path: None,
-            };
-            packing::pack(source, &[all.into()], &registries)
-                .map_err(|error| Failure::text(Exit::Input, error.reason))?
-        }
-        false => source::component(source, &registries)?,
+    let component = if source.is_dir() {
+        let all = Mount::Source {
+            source: ".".to_owned(),
+            path: None,
+        };
+        packing::pack(source, &[all.into()], &registries)
+            .map_err(|error| Failure::text(Exit::Input, error.reason))?
+    } else {
+        source::component(source, &registries)?
     };
     if let Some(to) = &push.to {
         component.validate()?;

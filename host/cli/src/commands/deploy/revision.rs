@@ -7,7 +7,7 @@ use super::{apply, plan};
 use crate::client::admin::{Answer, HostArgs, percent_encoded};
 use crate::failure::Failure;
 use crate::output::{Output, print, print_json, with_progress};
-use crate::table::{Column, or_dash, table, text};
+use crate::table::{Column, or_dash, sender, table, whole_seconds};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -43,11 +43,14 @@ pub(crate) struct Rollback {
 const REVISIONS: &[Column<Revision>] = &[
     ("REVISION", |revision| revision.revision.to_string()),
     ("VERSION", |revision| or_dash(revision.version.as_ref())),
-    ("BY", |revision| text(&revision.by)),
-    ("AT", |revision| text(&revision.at)),
-    ("", |revision| match revision.current {
-        true => "current".to_owned(),
-        false => String::new(),
+    ("BY", |revision| sender(&revision.by)),
+    ("AT", |revision| whole_seconds(&revision.at)),
+    ("", |revision| {
+        if revision.current {
+            "current".to_owned()
+        } else {
+            String::new()
+        }
     }),
 ];
 

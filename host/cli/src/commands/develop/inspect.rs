@@ -101,9 +101,10 @@ fn answer(import: &Import) -> String {
         })
         .collect();
     answer += ": ";
-    answer += &match named.is_empty() {
-        true => "there is none".to_owned(),
-        false => named.join(", "),
+    answer += &if named.is_empty() {
+        "there is none".to_owned()
+    } else {
+        named.join(", ")
     };
     answer
 }

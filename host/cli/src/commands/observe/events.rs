@@ -8,7 +8,7 @@ use weft_api::{Event, Events};
 use crate::client::admin::{HostArgs, percent_encoded};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_stderr};
-use crate::table::{moment, or_dash, text};
+use crate::table::{moment, or_dash, sender, text};
 
 /// The interval at which the host is polled for new events.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -62,7 +62,7 @@ fn line(event: &Event, output: Output) -> String {
         Output::Text => [
             or_dash(moment(event.at)),
             or_dash(event.app.as_ref()),
-            text(&event.by),
+            sender(&event.by),
             text(&event.message),
         ]
         .join("  "),

@@ -19,7 +19,9 @@ use crate::client::admin::{Answer, HostArgs, percent_encoded};
 use crate::commands::operate::provider::progress;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
-use crate::table::{Column, joined, moment, or_dash, print_table, print_unanswered, text};
+use crate::table::{
+    Column, joined, moment, or_dash, print_table, print_unanswered, sender, text, whole_seconds,
+};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -226,6 +228,10 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
             match &list.leader {
                 Some(_) if list.may_fail == 1 => print_stderr("1 more voter may fail"),
                 Some(_) => print_stderr(&format!("{} more voters may fail", list.may_fail)),
+                None if list.controllers.is_empty() => print_stderr(
+                    "the controllers have no leader, so changes are blocked. A new lattice first waits for the number \
+                     of controllers that --bootstrap-expect sets",
+                ),
                 None => print_stderr(
                     "no majority of the controllers can be reached: changes are blocked until enough of them are \
                      running and reachable; if they are permanently lost, see `weft controller recover --help`",
@@ -326,8 +332,8 @@ const APPS: &[Column<App>] = &[
     ("PROVIDERS", |app| app.providers.len().to_string()),
     ("ROUTES", |app| app.routes.len().to_string()),
     ("CONDITIONS", |app| app.conditions.to_string()),
-    ("BY", |app| text(&app.by)),
-    ("AT", |app| text(&app.at)),
+    ("BY", |app| sender(&app.by)),
+    ("AT", |app| whole_seconds(&app.at)),
 ];
 
 const ACTORS: &[Column<Actor>] = &[
@@ -376,7 +382,7 @@ const LINKS: &[Column<Link>] = &[
         (true, None) => "declared: nothing".to_owned(),
         (false, _) => "-".to_owned(),
     }),
-    ("BY", |link| text(&link.by)),
+    ("BY", |link| sender(&link.by)),
 ];
 
 const SUBSCRIPTIONS: &[Column<Subscription>] = &[
@@ -452,8 +458,8 @@ const SECRETS: &[Column<Secret>] = &[
     ("VERSION", |secret| secret.version.to_string()),
     ("KEY", |secret| text(&secret.key)),
     ("USED BY", |secret| joined(&secret.used_by)),
-    ("BY", |secret| text(&secret.by)),
-    ("AT", |secret| text(&secret.at)),
+    ("BY", |secret| sender(&secret.by)),
+    ("AT", |secret| whole_seconds(&secret.at)),
 ];
 
 const QUOTAS: &[Column<Quota>] = &[
@@ -465,7 +471,7 @@ const QUOTAS: &[Column<Quota>] = &[
         let refused = &quota.refused;
         format!("{} messages, {} objects", refused.messages, refused.object_bytes)
     }),
-    ("BY", |quota| text(&quota.by)),
+    ("BY", |quota| sender(&quota.by)),
 ];
 
 const ARTIFACTS: &[Column<Artifact>] = &[
@@ -491,9 +497,10 @@ fn labels(labels: Option<&BTreeMap<String, String>>) -> String {
 
 /// Describes why a host keeps an artifact: the names that pin it, or that it is in use.
 pub(crate) fn pins(artifact: &Artifact) -> String {
-    match artifact.pinned_by.is_empty() && artifact.in_use {
-        true => "(in use)".to_owned(),
-        false => joined(&artifact.pinned_by),
+    if artifact.pinned_by.is_empty() && artifact.in_use {
+        "(in use)".to_owned()
+    } else {
+        joined(&artifact.pinned_by)
     }
 }
 
@@ -546,9 +553,10 @@ fn target(target: &LinkTarget) -> String {
                 .into_iter()
                 .chain(shared.then(|| "shared".to_owned()))
                 .collect();
-            match more.is_empty() {
-                true => name.to_string(),
-                false => format!("{name} ({})", more.join(", ")),
+            if more.is_empty() {
+                name.to_string()
+            } else {
+                format!("{name} ({})", more.join(", "))
             }
         }
         LinkTarget::Actor { name } => name.to_string(),
@@ -628,7 +636,7 @@ mod tests {
                     "true",
                     "-",
                     declared,
-                    "uid:0"
+                    "root"
                 ],
                 [
                     actor,
@@ -638,7 +646,7 @@ mod tests {
                     "true",
                     "-",
                     "declared: nothing",
-                    "uid:0"
+                    "root"
                 ],
                 [
                     actor,
@@ -648,13 +656,13 @@ mod tests {
                     "true",
                     "-",
                     "-",
-                    "uid:0"
+                    "root"
                 ],
             ]
         );
         let starts: Vec<_> = table
             .lines()
-            .map(|line| line.find("uid:0").or(line.find("BY")))
+            .map(|line| line.find("root").or(line.find("BY")))
             .collect();
         assert!(starts.iter().all(|start| *start == starts[0]), "{table}");
     }

@@ -84,9 +84,10 @@ pub(crate) fn run(args: &ProfileArgs, output: Output) -> Result<(), Failure> {
         .to
         .clone()
         .unwrap_or_else(|| format!("{}.svg", label_from(actor)).into());
-    let content = match file.extension().is_some_and(|extension| extension == "folded") {
-        true => folded(&stacks),
-        false => flame_graph::svg(actor, &stacks),
+    let content = if file.extension().is_some_and(|extension| extension == "folded") {
+        folded(&stacks)
+    } else {
+        flame_graph::svg(actor, &stacks)
     };
     std::fs::write(&file, content).map_err(Failure::io("write", &file))?;
     match output {

@@ -9,7 +9,7 @@ use weft_host::admin::with_query;
 use crate::client::admin::{AdminClient, HostArgs};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
-use crate::table::{Column, or_dash, print_table, text};
+use crate::table::{Column, or_dash, print_table, text, whole_seconds};
 
 /// The maximum number of messages in one request.
 const PAGE_LEN: usize = 200;
@@ -50,9 +50,10 @@ pub(crate) fn run(command: &Command, output: Output) -> Result<(), Failure> {
     } = command;
     let client = host.client()?;
     // List all ids before retrying any, because a message that fails again gets a new id.
-    let ids = match all {
-        true => all_ids(&client, actor)?,
-        false => [(provider.clone(), ids.iter().copied().collect())].into(),
+    let ids = if *all {
+        all_ids(&client, actor)?
+    } else {
+        [(provider.clone(), ids.iter().copied().collect())].into()
     };
     let mut total = Retried::default();
     for (provider, ids) in ids {
@@ -110,7 +111,7 @@ pub(crate) fn list(host: &HostArgs, query: &DeadMessageQuery, output: Output) ->
         ("ACTOR", |message| text(&message.actor)),
         ("PROVIDER", |message| text(&message.provider)),
         ("SUBJECT", |message| text(&message.subject)),
-        ("AT", |message| text(&format!("{:.19}Z", message.at))),
+        ("AT", |message| whole_seconds(&message.at)),
         ("ATTEMPTS", |message| message.attempts.to_string()),
         ("TRACE", |message| {
             format!("{:.12}", or_dash(message.root_id.as_ref()))
@@ -136,11 +137,12 @@ pub(crate) fn list(host: &HostArgs, query: &DeadMessageQuery, output: Output) ->
 }
 
 fn check(listed: &DeadMessages) -> Result<(), Failure> {
-    match listed.errors.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::text(
+    if listed.errors.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::text(
             Exit::Failed,
             text(&format!("failed to read {}", listed.errors.join("; "))),
-        )),
+        ))
     }
 }

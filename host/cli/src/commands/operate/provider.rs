@@ -112,7 +112,10 @@ pub(crate) fn run(provider: &Provider, output: Output) -> Result<(), Failure> {
     let cancelled: Answer<CancelledMove> = client.send(Method::DELETE, "/v1/moves", &body)?;
     match output {
         Output::Json => print_json(&cancelled.json),
-        Output::Text => print(&format!("{} keeps its old backend", cancelled.read()?.provider)),
+        Output::Text => print(&format!(
+            "cancelled the migration: the data of {} stays where it is",
+            cancelled.read()?.provider
+        )),
     }
 }
 

@@ -25,28 +25,36 @@ pub(crate) struct Serving {
         value_name = "ADDR",
         default_value = "127.0.0.1:8080",
         env = "WEFT_HTTP",
-        value_parser = address
+        value_parser = address,
+        help_heading = "Network"
     )]
     http: SocketAddr,
     /// Address to serve apps on over HTTPS.
-    #[arg(long, value_name = "ADDR", env = "WEFT_HTTPS", value_parser = address)]
+    #[arg(long, value_name = "ADDR", env = "WEFT_HTTPS", value_parser = address, help_heading = "Network")]
     https: Option<SocketAddr>,
     /// Certificate and private key for --https, as two PEM files. Repeat the flag to serve more host names. Changed
     /// files are reloaded without a restart.
-    #[arg(long, value_name = "CERT:KEY")]
+    #[arg(long, value_name = "CERT:KEY", help_heading = "Network")]
     tls: Vec<CertificateFiles>,
     /// Network of proxies whose X-Forwarded-* headers are trusted; may be repeated.
-    #[arg(long = "trusted-proxy", value_name = "CIDR")]
+    #[arg(long = "trusted-proxy", value_name = "CIDR", help_heading = "Network")]
     trusted_proxies: Vec<IpNet>,
     /// Also send the outgoing requests of actors through HTTPS_PROXY and HTTP_PROXY. Actors can then reach only the
     /// hosts that their `allow` list names.
-    #[arg(long)]
+    #[arg(long, help_heading = "Network")]
     proxy_guests: bool,
     /// Network of clients that may use the Weft-Revision header to choose a revision during a rollout; may be repeated.
-    #[arg(long, value_name = "CIDR")]
+    #[arg(long, value_name = "CIDR", help_heading = "Network")]
     preview_from: Vec<IpNet>,
     /// Target utilization of hosts, from which the recommended number of hosts (`weft get capacity`) is calculated.
-    #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = crate::args::utilization)]
+    #[arg(
+        long,
+        value_name = "PERCENT",
+        default_value = "70%",
+        value_parser = crate::args::utilization,
+        help_heading = "Tuning",
+        hide_short_help = true
+    )]
     capacity_target: u8,
     /// Address to serve /metrics, /live and /ready on.
     #[arg(
@@ -54,65 +62,138 @@ pub(crate) struct Serving {
         value_name = "ADDR",
         default_value = "127.0.0.1:0",
         env = "WEFT_MONITOR",
-        value_parser = address
+        value_parser = address,
+        help_heading = "Network"
     )]
     monitor: SocketAddr,
     /// Address to serve the admin API on over TCP. The file admin.token in the data folder contains an access token. By
     /// default, the API is available only on a Unix socket.
-    #[arg(long, value_name = "ADDR", value_parser = address)]
+    #[arg(long, value_name = "ADDR", value_parser = address, help_heading = "Network")]
     admin: Option<SocketAddr>,
     /// Folder in which the host stores its state, its components and the data of embedded stores.
     #[arg(long, value_name = "DIR", default_value = ".weft", env = "WEFT_DATA")]
     data: PathBuf,
     /// Memory profile of the Wasm engine.
-    #[arg(long, value_enum, default_value_t = ProfileArg::Fast)]
+    #[arg(
+        long,
+        value_enum,
+        default_value_t = ProfileArg::Fast,
+        help_heading = "Tuning",
+        hide_short_help = true
+    )]
     profile: ProfileArg,
     /// Maximum number of instances (the sandboxes in which calls run) on this host. Defaults to as many as the kernel
     /// allows.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Tuning", hide_short_help = true)]
     instances: Option<u32>,
     /// Create a new instance for each call, instead of resetting a used instance to its initial state.
-    #[arg(long)]
+    #[arg(long, help_heading = "Tuning", hide_short_help = true)]
     no_instance_restore: bool,
     /// Idle time after which a component is unloaded from memory. Its next call loads it again.
-    #[arg(long, value_name = "DURATION", default_value = duration_text(Residency::IDLE), value_parser = duration)]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = duration_text(Residency::IDLE),
+        value_parser = duration,
+        help_heading = "Tuning",
+        hide_short_help = true
+    )]
     unload_after: Duration,
     /// Maximum number of loaded components; by default 1024, or fewer if the limit on open files is low.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Tuning", hide_short_help = true)]
     loaded_components: Option<usize>,
     /// Maximum disk space for components that no app uses.
-    #[arg(long, value_name = "SIZE", default_value = size_text(BYTES_MAX), value_parser = bytes)]
+    #[arg(
+        long,
+        value_name = "SIZE",
+        default_value = size_text(BYTES_MAX),
+        value_parser = bytes,
+        help_heading = "Tuning",
+        hide_short_help = true
+    )]
     artifact_bytes: u64,
     /// File of root keys, which decrypt secrets. Defaults to root.key in the data folder, which a standalone host
     /// creates. All hosts of a lattice need the same file.
-    #[arg(long, value_name = "FILE", env = "WEFT_ROOT_KEY_FILE")]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "WEFT_ROOT_KEY_FILE",
+        help_heading = "Secrets"
+    )]
     root_key: Option<PathBuf>,
     /// Folder of files that manifests may use as secrets, with the syntax file:NAME.
-    #[arg(long, value_name = "DIR", env = "WEFT_SECRET_FILES")]
+    #[arg(long, value_name = "DIR", env = "WEFT_SECRET_FILES", help_heading = "Secrets")]
     secret_files: Option<PathBuf>,
     /// Time limit for receiving the headers of a request, measured from its first byte.
-    #[arg(long, value_name = "DURATION", default_value = duration_text(IngressLimits::default().head_timeout), value_parser = duration)]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = duration_text(IngressLimits::default().head_timeout),
+        value_parser = duration,
+        help_heading = "Tuning",
+        hide_short_help = true
+    )]
     head_timeout: Duration,
     /// Time after which an idle connection is closed. Must be longer than the idle timeout of any load balancer in
     /// front of the host.
-    #[arg(long, value_name = "DURATION", default_value = duration_text(IngressLimits::default().idle_timeout), value_parser = duration)]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = duration_text(IngressLimits::default().idle_timeout),
+        value_parser = duration,
+        help_heading = "Tuning",
+        hide_short_help = true
+    )]
     idle_timeout: Duration,
     /// Minimum upload rate, in bytes per second, for a request body with a Content-Length. Slower requests are aborted.
     /// 0 disables the limit.
-    #[arg(long, value_name = "SIZE", default_value = IngressLimits::default().body_rate_min.to_string(), value_parser = bytes)]
+    #[arg(
+        long,
+        value_name = "SIZE",
+        default_value = IngressLimits::default().body_rate_min.to_string(),
+        value_parser = bytes,
+        help_heading = "Tuning",
+        hide_short_help = true
+    )]
     body_rate: u64,
     /// Maximum time that an HTTP/1.1 client may pause while it sends a request body.
-    #[arg(long, value_name = "DURATION", default_value = duration_text(IngressLimits::default().body_pause), value_parser = duration)]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = duration_text(IngressLimits::default().body_pause),
+        value_parser = duration,
+        help_heading = "Tuning",
+        hide_short_help = true
+    )]
     body_pause: Duration,
     /// Maximum number of open connections. Further connections receive a 503 response.
-    #[arg(long, value_name = "N", default_value_t = IngressLimits::default().connections)]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = IngressLimits::default().connections,
+        help_heading = "Tuning",
+        hide_short_help = true
+    )]
     connections: u32,
     /// Time for which the host keeps accepting requests after SIGTERM, while /ready returns 503. Behind a load
     /// balancer, set this to the time that its health checks need to detect the shutdown, such as 15s.
-    #[arg(long, value_name = "DURATION", default_value = "0s", env = "WEFT_SHUTDOWN_DELAY", value_parser = duration)]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "0s",
+        env = "WEFT_SHUTDOWN_DELAY",
+        value_parser = duration,
+        help_heading = "Shutdown"
+    )]
     shutdown_delay: Duration,
     /// Time limit for running requests to finish after --shutdown-delay.
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "30s",
+        value_parser = duration,
+        help_heading = "Shutdown"
+    )]
     drain_timeout: Duration,
     /// Format of log lines on stderr. Defaults to the value of --output.
     #[arg(long, value_enum, env = "WEFT_LOG_FORMAT")]

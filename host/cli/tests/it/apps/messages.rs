@@ -33,9 +33,10 @@ routes:
         text += "subscriptions:\n";
     }
     for subscription in subscriptions {
-        let provider = match subscription.contains("provider:") {
-            true => "",
-            false => "provider: events, ",
+        let provider = if subscription.contains("provider:") {
+            ""
+        } else {
+            "provider: events, "
         };
         writeln!(text, "  - {{ {provider}{subscription} }}").unwrap();
     }

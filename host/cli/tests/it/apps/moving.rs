@@ -258,7 +258,10 @@ async fn a_migration_waits_while_its_server_is_down_and_can_be_cancelled() {
         let why = String::from_utf8(refused.stderr).unwrap();
         assert!(why.contains("is being migrated"), "{why}");
         let cancelled = weft.cli(&["provider", "cancel", "values"]).await;
-        assert_eq!(cancelled, "default/store/values keeps its old backend\n");
+        assert_eq!(
+            cancelled,
+            "cancelled the migration: the data of default/store/values stays where it is\n"
+        );
     };
     let (deployed, ()) = tokio::join!(deploy, gone);
     let why = String::from_utf8(deployed.stderr).unwrap();

@@ -202,7 +202,7 @@ routes:
 
     offered.write(&offers(""));
     weft.cli(&["deploy", offered.path().to_str().unwrap()]).await;
-    let why = "a database of another app, which does not allow this one is denied to actors";
+    let why = "s database without an entry in its `allowFrom` is denied to actors";
     for (path, body, kind) in [
         ("/query", query, "QueryError::InvalidQuery"),
         ("/batch", query, "QueryError::InvalidQuery"),

@@ -138,9 +138,10 @@ impl RestrictedLattice {
     /// Runs a command as `user` in the namespace `team`; the error is its text if it was refused.
     fn in_team(&self, user: &str, args: &[&str]) -> Result<String, String> {
         let output = self.run(user, &[args, &["--namespace", "team"]].concat());
-        match output.status.success() {
-            true => Ok(String::from_utf8(output.stdout).unwrap()),
-            false => Err(String::from_utf8(output.stderr).unwrap()),
+        if output.status.success() {
+            Ok(String::from_utf8(output.stdout).unwrap())
+        } else {
+            Err(String::from_utf8(output.stderr).unwrap())
         }
     }
 

@@ -68,12 +68,13 @@ async fn a_node_program_calls_an_actor() {
     ));
     lattice.deploy(&app).await;
     let (has_next, port) = (std::env::var_os("WEFT_TEST_NEXT").is_some(), free_port());
-    let (omit, next) = match has_next {
-        true => (
+    let (omit, next) = if has_next {
+        (
             "",
             format!("npx next build; npx next start --hostname 127.0.0.1 --port {port}"),
-        ),
-        false => ("--omit optional", String::new()),
+        )
+    } else {
+        ("--omit optional", String::new())
     };
     let commands = format!(
         "export WEFT_NATS={} NEXT_TELEMETRY_DISABLED=1; cp -r {EXAMPLES}/node/. .

@@ -45,9 +45,10 @@ impl Lattice {
             .env("WEFT_TOKEN", token)
             .output()
             .unwrap();
-        match output.status.success() {
-            true => Ok(String::from_utf8(output.stdout).unwrap()),
-            false => Err(String::from_utf8(output.stderr).unwrap()),
+        if output.status.success() {
+            Ok(String::from_utf8(output.stdout).unwrap())
+        } else {
+            Err(String::from_utf8(output.stderr).unwrap())
         }
     }
 }
@@ -74,7 +75,7 @@ async fn the_deployer_of_an_app_changes_no_other_one_until_it_is_revoked() {
         );
     }
     let events = lattice.by_token(&token, &["events"]).unwrap();
-    assert_has(&events, "team/shop  lattice:token:ci at h2  + app team/shop");
+    assert_has(&events, "team/shop  token ci (host h2)  + app team/shop");
     assert!(
         !events.contains("blog") && !events.contains("+ token"),
         "{events}"
@@ -150,5 +151,5 @@ async fn events_are_followed_with_what_a_subject_proves_of_their_sender() {
     events.kill().unwrap();
     events.wait().unwrap();
     assert_has(&first.unwrap().unwrap(), "host h2 (cordoned)");
-    assert_has(&second.unwrap().unwrap(), "lattice:tool:team as ");
+    assert_has(&second.unwrap().unwrap(), " via NATS (namespace team");
 }

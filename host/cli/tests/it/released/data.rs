@@ -61,9 +61,10 @@ fn assert_contains(at: &str, old: &Value, new: &Value) {
             for (name, value) in old {
                 let at = format!("{at}.{name}");
                 let now = new.get(name).unwrap_or_else(|| panic!("{at} is missing"));
-                match PASSING.contains(&name.as_str()) {
-                    true => assert_eq!(value.is_number(), now.is_number(), "{at}"),
-                    false => assert_contains(&at, value, now),
+                if PASSING.contains(&name.as_str()) {
+                    assert_eq!(value.is_number(), now.is_number(), "{at}")
+                } else {
+                    assert_contains(&at, value, now)
                 }
             }
         }

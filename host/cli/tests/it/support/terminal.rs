@@ -1,6 +1,7 @@
 //! A shell of a user who has installed `weft` and the tools for components in Rust.
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -67,9 +68,10 @@ impl Terminal {
     }
 
     fn end(mut self) -> Result<String, String> {
-        match self.shell.wait().unwrap().success() {
-            true => Ok(self.output()),
-            false => Err(self.output()),
+        if self.shell.wait().unwrap().success() {
+            Ok(self.output())
+        } else {
+            Err(self.output())
         }
     }
 
@@ -117,5 +119,26 @@ impl Drop for Terminal {
     fn drop(&mut self) {
         let _ = kill_process_group(Pid::from_child(&self.shell), Signal::KILL);
         let _ = self.shell.wait();
+    }
+}
+
+/// A folder in which tests share the compiled dependencies of Rust projects. The projects have packages of the same
+/// name, so only one test uses the folder at a time.
+pub(crate) struct SharedBuild {
+    _lock: File,
+}
+
+impl SharedBuild {
+    const FOLDER: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/project-build");
+
+    pub(crate) fn lock() -> Self {
+        let file = File::create(format!("{}.lock", Self::FOLDER)).unwrap();
+        file.lock().unwrap();
+        Self { _lock: file }
+    }
+
+    /// The line of a shell that makes cargo use the folder.
+    pub(crate) fn export(&self) -> String {
+        format!("export CARGO_BUILD_BUILD_DIR='{}'\n", Self::FOLDER)
     }
 }

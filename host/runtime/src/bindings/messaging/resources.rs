@@ -84,11 +84,12 @@ pub(super) fn add(interface: &mut Interface<'_>, name: &str) -> wasmtime::Result
 fn add_types(types: &mut Interface<'_>) -> wasmtime::Result<()> {
     resource::<Client>(types, "client")?;
     types.func_wrap("[static]client.connect", |context, (name,): (String,)| {
-        let client = match name.is_empty() || context.data().call().target().links.named(&name).is_some() {
-            true => Ok(Client(name)),
-            false => Err(Error::Connection(
+        let client = if name.is_empty() || context.data().call().target().links.named(&name).is_some() {
+            Ok(Client(name))
+        } else {
+            Err(Error::Connection(
                 "this actor has no link of that name".to_owned(),
-            )),
+            ))
         };
         Ok((handle(context, client)?,))
     })?;

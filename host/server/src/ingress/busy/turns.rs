@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::GuestFuture;
 
@@ -102,10 +102,6 @@ impl Turns {
             ..Queue::default()
         })))
     }
-
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock()
-    }
 }
 
 /// A guest that is polled only during its turn.
@@ -119,7 +115,7 @@ pub(super) struct InTurn<O> {
 impl<O> InTurn<O> {
     pub(super) fn new(guest: GuestFuture<O>, turns: Arc<Turns>, actor: u64) -> Self {
         let guest_id = {
-            let mut queue = turns.queue();
+            let mut queue = turns.0.lock();
             queue.last_id += 1;
             GuestId(queue.last_id)
         };
@@ -137,7 +133,7 @@ struct Turn<'a>(&'a Turns);
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let next = self.0.queue().give_back();
+        let next = self.0.0.lock().give_back();
         // Wake the guest after releasing the lock, because the guest may need the lock at once.
         if let Some(next) = next {
             next.wake();
@@ -150,7 +146,7 @@ impl<O> Future for InTurn<O> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<O> {
         let this = &mut *self;
-        if !this.turns.queue().enter(this.actor, this.guest_id, cx.waker()) {
+        if !this.turns.0.lock().enter(this.actor, this.guest_id, cx.waker()) {
             return Poll::Pending;
         }
         let _turn = Turn(&this.turns);
@@ -160,7 +156,7 @@ impl<O> Future for InTurn<O> {
 
 impl<O> Drop for InTurn<O> {
     fn drop(&mut self) {
-        let next = self.turns.queue().leave(self.guest_id);
+        let next = self.turns.0.lock().leave(self.guest_id);
         if let Some(next) = next {
             next.wake();
         }

@@ -74,9 +74,10 @@ impl WatchSource {
             shared,
             ..
         } = &*self.record;
-        match shared {
-            true => Bucket::shared(bucket),
-            false => Bucket::scoped(actor.namespace(), actor.app(), bucket),
+        if *shared {
+            Bucket::shared(bucket)
+        } else {
+            Bucket::scoped(actor.namespace(), actor.app(), bucket)
         }
     }
 

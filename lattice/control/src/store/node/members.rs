@@ -129,9 +129,10 @@ impl Node {
             Member {
                 id: NodeId(*node),
                 name: name.clone(),
-                role: match conf.voters.contains(node) {
-                    true => Role::Voter,
-                    false => Role::Learner,
+                role: if conf.voters.contains(node) {
+                    Role::Voter
+                } else {
+                    Role::Learner
                 },
                 behind: progress.map(|progress| last.saturating_sub(progress.matched)),
                 is_active: progress.map(|_| self.is_active(*node)),

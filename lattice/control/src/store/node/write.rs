@@ -197,9 +197,10 @@ impl Node {
             }
         }
         // Update the origin before the changes become visible, because a reader of a change may look up its epoch.
-        let voters = match self.is_formed() {
-            true => self.consensus().members.conf.voters.len(),
-            false => self.shared.origin.load().voters,
+        let voters = if self.is_formed() {
+            self.consensus().members.conf.voters.len()
+        } else {
+            self.shared.origin.load().voters
         };
         if !epochs.is_empty() || self.shared.origin.load().voters != voters {
             let mut origin = Origin::clone(&self.shared.origin.load());

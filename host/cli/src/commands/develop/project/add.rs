@@ -92,11 +92,12 @@ pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
 /// Fails if the app has no actor with this name.
 pub(super) fn check_actor(manifest: &Manifest, actor: &str) -> Result<(), Failure> {
     let known: Vec<_> = manifest.actors.keys().map(String::as_str).collect();
-    match known.contains(&actor) {
-        true => Ok(()),
-        false => Err(Failure::text(
+    if known.contains(&actor) {
+        Ok(())
+    } else {
+        Err(Failure::text(
             Exit::Input,
             format!("the app has no actor `{actor}`: it has {}", known.join(", ")),
-        )),
+        ))
     }
 }

@@ -272,9 +272,10 @@ impl Watcher<'_> {
     fn report_failure(&self, failure: &Failure) -> Result<(), Failure> {
         let (message, url) = (&failure.message, &self.host.url);
         let Apps { apps, .. } = self.host.client.get("/v1/apps")?;
-        let state = match apps.is_empty() {
-            true => "nothing is served yet".to_owned(),
-            false => format!("{url} still serves the old build"),
+        let state = if apps.is_empty() {
+            "nothing is served yet".to_owned()
+        } else {
+            format!("{url} still serves the old build")
         };
         let event = json!({ "event": "failed", "message": message, "has_old_build": !apps.is_empty() });
         self.report(&format!("{message}\n{state}; waiting for a change"), &event)

@@ -75,9 +75,10 @@ impl Draft {
         self.edit(&format!("wit/{actor}.wit"), by_hand, |text| {
             let world = text.find(&format!("world {actor}-actor"))?;
             let (head, body) = text.split_at(world + text[world..].find('{')? + 1);
-            Some(match body.lines().any(|line| line.trim() == item) {
-                true => text.to_owned(),
-                false => format!("{head}\n    {item}{body}"),
+            Some(if body.lines().any(|line| line.trim() == item) {
+                text.to_owned()
+            } else {
+                format!("{head}\n    {item}{body}")
             })
         });
     }

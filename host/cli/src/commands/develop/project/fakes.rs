@@ -261,9 +261,10 @@ fn replace_actor(deployment: &mut Deployment, name: &str, file: &Path) -> Result
     };
     if let Some(actor) = manifest.actors.get_mut(name) {
         let digest = ComponentRef::Digest(component.digest.to_string());
-        match has_answers {
-            true => *actor = Actor::new(actor.name.value.clone(), digest),
-            false => actor.component.value = digest,
+        if has_answers {
+            *actor = Actor::new(actor.name.value.clone(), digest)
+        } else {
+            actor.component.value = digest
         }
     }
     files.insert(name.to_owned(), component);

@@ -18,7 +18,7 @@ use http::header::{
 };
 use http::uri::Authority;
 use http::{HeaderMap, StatusCode};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use weft_host::admin::problem::Problem;
 use weft_runtime::digest::Digest;
@@ -64,15 +64,11 @@ impl Access {
         }
     }
 
-    fn secrets(&self) -> MutexGuard<'_, Secrets> {
-        self.secrets.lock()
-    }
-
     /// Creates and prints the next sign-in link. Its code is in the URL fragment, which is not sent to proxies or link
     /// previews.
     pub(super) fn print_link(&self) -> Result<String, Failure> {
         let code = secret();
-        self.secrets().code = Some(Digest::of(code.as_bytes()));
+        self.secrets.lock().code = Some(Digest::of(code.as_bytes()));
         let link = format!("http://{}/#code={code}", self.address);
         print(&match self.output {
             Output::Text => format!("sign in one browser: {link}"),
@@ -132,7 +128,7 @@ pub(super) async fn sign_in(
         .and_then(|host| host.port_u16())
         .unwrap_or_default();
     let (cookie, key) = (format!("weft-console-{port}={}", secret()), secret());
-    let mut secrets = access.secrets();
+    let mut secrets = access.secrets.lock();
     secrets
         .code
         .take_if(|code| *code == given)
@@ -161,7 +157,8 @@ pub(super) async fn require_session(
     let key = headers.get(KEY).ok_or_else(signed_out)?.as_bytes();
     let is_known = |cookie: &[u8]| {
         access
-            .secrets()
+            .secrets
+            .lock()
             .sessions
             .contains(&[cookie.trim_ascii(), key].map(Digest::of))
     };

@@ -5,13 +5,13 @@ use weft_api::{GoneHost, Host, RegionCapacity, Rollout, Schedule, Token};
 use super::labels;
 use crate::commands::deploy::rollout;
 use crate::output::print_stderr;
-use crate::table::{Column, joined, moment, or_dash, text};
+use crate::table::{Column, joined, moment, or_dash, sender, text, whole_seconds};
 
 pub(super) const ROLLOUTS: &[Column<Rollout>] = &[
     ("APP", |one| text(&one.app)),
     ("REVISION", |one| one.revision.to_string()),
     ("STATE", rollout::state),
-    ("BY", |one| text(&one.by)),
+    ("BY", |one| sender(&one.by)),
     ("DETAILS", rollout::details),
 ];
 
@@ -49,8 +49,8 @@ pub(super) const TOKENS: &[Column<Token>] = &[
     ("PAYLOADS", |token| {
         if token.payloads { "yes" } else { "no" }.to_owned()
     }),
-    ("BY", |token| text(&token.by)),
-    ("AT", |token| text(&token.at)),
+    ("BY", |token| sender(&token.by)),
+    ("AT", |token| whole_seconds(&token.at)),
 ];
 
 fn time(seconds: Option<i64>) -> String {

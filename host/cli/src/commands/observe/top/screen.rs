@@ -185,9 +185,10 @@ impl Screen {
             text(&self.error.clone().or(silent).unwrap_or_default()).red(),
             notice,
         );
-        match self.is_typing || !self.filter.is_empty() {
-            true => frame.render_widget(Line::from(format!("/{}  (esc clears)", text(&self.filter))), keys),
-            false => frame.render_widget(KEYS.dim(), keys),
+        if self.is_typing || !self.filter.is_empty() {
+            frame.render_widget(Line::from(format!("/{}  (esc clears)", text(&self.filter))), keys)
+        } else {
+            frame.render_widget(KEYS.dim(), keys)
         }
     }
 

@@ -26,8 +26,11 @@ pub(super) enum Sort {
     P50,
     P95,
     P99,
+    /// Invocations that are running.
     InFlight,
+    /// Calls that wait for a free instance.
     Queued,
+    /// Calls that were rejected because the actor was overloaded.
     Shed,
     Instances,
 }

@@ -335,9 +335,10 @@ fn content(file: &mut tar::Entry<'_, impl Read>, len_max: u64) -> Result<Vec<u8>
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)
         .map_err(|error| damaged(format!("{name} can't be read: {error}")))?;
-    match bytes.len() as u64 == len {
-        true => Ok(bytes),
-        false => Err(damaged(format!("it ends within {name}"))),
+    if bytes.len() as u64 == len {
+        Ok(bytes)
+    } else {
+        Err(damaged(format!("it ends within {name}")))
     }
 }
 

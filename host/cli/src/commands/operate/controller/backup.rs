@@ -259,12 +259,13 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
 /// Rejects `-`, which means stdin or stdout to other programs. An archive can't be streamed, because it is written to a
 /// temporary file and renamed, and is read twice.
 fn check_name(file: &Path) -> Result<(), Failure> {
-    match file == Path::new("-") {
-        true => Err(Failure::text(
+    if file == Path::new("-") {
+        Err(Failure::text(
             Exit::Usage,
             "stdin and stdout (`-`) are not supported: name a file",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

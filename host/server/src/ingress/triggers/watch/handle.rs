@@ -81,12 +81,11 @@ pub(super) async fn handle(
         }
         None => false,
     };
-    let settled = match is_handled {
-        true => change.ack().await,
-        false => {
-            let delay = redelivery_delay(change.attempt);
-            change.nak(delay).await
-        }
+    let settled = if is_handled {
+        change.ack().await
+    } else {
+        let delay = redelivery_delay(change.attempt);
+        change.nak(delay).await
     };
     if let Err(error) = settled {
         tracing::warn!(
