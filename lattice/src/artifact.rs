@@ -176,7 +176,7 @@ pub struct ArtifactStats {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FetchError {
     /// There is no other host to ask.
-    #[error("there is no other host to fetch {0} from: push it again")]
+    #[error("there is no other host to fetch {0} from: push the artifact again")]
     NoSource(ArtifactDigest),
     /// No host provided it.
     #[error("failed to fetch {digest} from {}", describe_failures(.sources))]
@@ -237,7 +237,7 @@ pub enum ReplicateError {
         failure: Failure,
     },
     /// The host's reply is invalid.
-    #[error("{host} sent an invalid reply; does it run another version of Weft?")]
+    #[error("{host} sent an invalid reply; check that the hosts run compatible versions of Weft")]
     Answer {
         /// The host.
         host: Address,

@@ -224,7 +224,7 @@ impl Transaction {
     /// # Errors
     /// [`CommitError::EmptyKey`] and [`CommitError::TooLarge`].
     pub fn check(&self) -> Result<(), CommitError> {
-        within("the transaction's sender", self.by.len(), SENDER_LEN_MAX)?;
+        within("the name of the transaction's author", self.by.len(), SENDER_LEN_MAX)?;
         within("the transaction's list of operations", self.ops.len(), OPS_MAX)?;
         within(
             "the transaction's list of comparisons",
@@ -340,7 +340,7 @@ pub enum CommitError {
         found: Option<Index>,
     },
     /// A key is empty.
-    #[error("a key is empty: give it a name")]
+    #[error("the transaction contains an empty key, which the control store does not allow")]
     EmptyKey,
     /// A limit of this module was exceeded. Nothing was changed.
     #[error("{subject} has length {len}, but the limit is {max}: make it smaller or split it")]
@@ -358,8 +358,8 @@ pub enum CommitError {
     /// The transaction was proposed, but a quorum did not confirm it in time. It may still be applied, so read the keys
     /// again or retry with the same id.
     #[error(
-        "no majority of the controllers confirmed the change in time, but it may still be applied: check before you \
-         repeat it"
+        "no majority of the controllers confirmed the change in time, but it may still be applied: check whether it \
+         took effect before you retry"
     )]
     Unconfirmed,
     /// The storage failed. Whether the transaction was applied is known once it works again: retry with the same id.

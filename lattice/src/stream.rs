@@ -159,7 +159,7 @@ impl Streams {
         let window = self.0.shared.reserve()?;
         let end = Arc::new(End::new(self.0.shared.clone(), Side::Callee, window));
         if !end.route_to(id, from) {
-            return Err(StreamError::Reset("it is open already".into()));
+            return Err(StreamError::Reset("a stream with this id is already open".into()));
         }
         end.grant();
         Ok(Duplex::new(end))
@@ -169,7 +169,7 @@ impl Streams {
     pub fn peer_gone(&self, peer: &Address) {
         for end in self.0.shared.ends() {
             if end.is_with(peer) {
-                end.reset_here("its other end has gone");
+                end.reset_here("the host at the other end is gone");
             }
         }
     }

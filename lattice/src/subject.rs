@@ -24,7 +24,7 @@ pub struct Address(Arc<str>);
 
 /// A name that can't be part of a subject.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` can't be part of a subject: expected 1 to {TOKEN_LEN_MAX} letters, digits, `-` or `_`")]
+#[error("`{0}` can't be part of a NATS subject: expected 1 to {TOKEN_LEN_MAX} letters, digits, `-` or `_`")]
 pub struct SubjectError(String);
 
 /// Builds the subjects of one lattice.

@@ -45,7 +45,7 @@ pub enum TransportError {
         may_have_started: bool,
     },
     /// There is no connection. The message was not sent.
-    #[error("not connected to the lattice: is its server up?")]
+    #[error("not connected to the lattice: check that the NATS server is running")]
     Disconnected,
     /// The connection was lost during the wait for the reply, which is lost with it.
     #[error("the connection to the lattice was lost before the reply on `{0}` came")]
@@ -54,7 +54,7 @@ pub enum TransportError {
     #[error("too many requests of this host are in flight: try again later")]
     Full,
     /// The message is longer than the connection allows. It was not sent, or it is the reply.
-    #[error("a message of {len} bytes on `{subject}` is longer than {len_max}: send it as a stream")]
+    #[error("a message of {len} bytes on `{subject}` is longer than the limit of {len_max} bytes: send it as a stream")]
     TooLarge {
         /// The subject of the message.
         subject: Subject,

@@ -145,7 +145,8 @@ pub enum ArtifactError {
         source: io::Error,
     },
     /// The file's bytes don't match the digest in its name.
-    #[error("{} does not hold {digest}: delete it, and deploy the component again", path.display())]
+    #[error("the content of {} does not match its digest {digest}: delete the file, and deploy the component \
+        again", path.display())]
     Damaged {
         /// The component.
         digest: Digest,
@@ -153,7 +154,7 @@ pub enum ArtifactError {
         path: PathBuf,
     },
     /// The folder can't be read.
-    #[error("failed to read the folder of components {}", path.display())]
+    #[error("failed to read the component folder {}", path.display())]
     Folder {
         /// The folder.
         path: PathBuf,
@@ -176,7 +177,7 @@ pub enum ArtifactError {
     #[error("the component {0} is still being fetched from another host")]
     Fetching(Digest),
     /// The artifact is used as an actor's files, but is not a file artifact.
-    #[error("{0} is not an artifact with files: make one with `weft push FOLDER`")]
+    #[error("{0} is not an uploaded folder of files: upload a folder with `weft push FOLDER`, and use its digest")]
     NoFiles(Digest),
     /// The component can't be run.
     #[error(transparent)]
@@ -366,7 +367,9 @@ impl Components {
             None => {
                 let description = loaded.describe(component.bytes.len());
                 if let Err(error) = self.write_description(component.digest, &description) {
-                    tracing::warn!(component = %component.digest, error = error_chain(&error), "failed to write the description of a component: the next start loads it");
+                    tracing::warn!(component = %component.digest, error = error_chain(&error), "failed to cache a \
+                        component's metadata: the host will load the component at its next start to regenerate the \
+                        metadata");
                 }
                 Arc::new(self.lazy(component.digest, description))
             }
@@ -534,7 +537,8 @@ impl Components {
             let description: Description = serde_json::from_str(text).ok()?;
             return description.is_current().then_some(description);
         }
-        tracing::warn!(path = %path.display(), "the description of a component has a wrong authentication code: regenerating it");
+        tracing::warn!(path = %path.display(), "a component's cached metadata failed its integrity check: regenerating \
+            the metadata");
         None
     }
 

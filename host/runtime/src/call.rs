@@ -88,7 +88,7 @@ impl<'a> Step for Reflected<'a> {
     ) -> wasmtime::Result<Self::Output> {
         let function = instance
             .get_func(&mut *store, export)
-            .ok_or_else(|| wasmtime::format_err!("the callee has no such function"))?;
+            .ok_or_else(|| wasmtime::format_err!("the called actor does not export the requested function"))?;
         function.call_async(store, self.params, self.results).await?;
         Ok(self.results.first())
     }
@@ -309,7 +309,7 @@ async fn resolve_and_run<'a, S: SerializableStep>(
         let (kind, cause) = if links.is_denied(interface) {
             (
                 ErrorKind::Denied,
-                wasmtime::format_err!("{interface} is linked to another app, which does not allow this one"),
+                wasmtime::format_err!("{interface} is linked to another app, whose `allowFrom` does not list this app"),
             )
         } else {
             (
@@ -511,7 +511,7 @@ async fn instantiate_and_step<S: Step>(
     let export = *component
         .functions
         .get(function)
-        .ok_or_else(|| wasmtime::format_err!("the callee has no such function"))?;
+        .ok_or_else(|| wasmtime::format_err!("the called actor does not export the requested function"))?;
     let instance = live.instantiate(&component).await?;
     drop(component);
     record.started = Some(record.call.arrived.elapsed());

@@ -77,8 +77,8 @@ pub enum ComponentError {
         offset: usize,
     },
     /// It uses a feature of WebAssembly that is disabled.
-    #[error("{} uses a feature of WebAssembly that is disabled here: {reason}; \
-             build it without that feature", path.display())]
+    #[error("{} uses a WebAssembly feature that is disabled in Weft: {reason}; build it without that \
+        feature", path.display())]
     Feature {
         /// The file.
         path: PathBuf,
@@ -95,7 +95,7 @@ pub enum ComponentError {
         imports: Vec<Unlinked>,
     },
     /// Getting its machine code failed.
-    #[error("failed to get the machine code of {}", path.display())]
+    #[error("failed to compile or load the machine code of {}", path.display())]
     Aot {
         /// The file.
         path: PathBuf,
@@ -104,7 +104,7 @@ pub enum ComponentError {
         source: AotError,
     },
     /// wasmtime rejects the component, for example because it needs more tables than a slot has.
-    #[error("{} can't be run here", path.display())]
+    #[error("the WebAssembly engine rejected the component {}", path.display())]
     Refused {
         /// The file.
         path: PathBuf,
@@ -116,7 +116,8 @@ pub enum ComponentError {
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// Its stored description does not match it.
-    #[error("the component {digest} does not match its stored description; remove {}.json from the folder of components and restart the host", .digest.to_hex())]
+    #[error("the component {digest} does not match its cached metadata; remove {}.json from the host's component \
+        folder and restart the host", .digest.to_hex())]
     Misdescribed {
         /// The component.
         digest: Digest,

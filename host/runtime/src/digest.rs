@@ -33,7 +33,7 @@ impl Digest {
 
 /// A string is not a valid digest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not a digest: expected sha256: and 64 lower-case hexadecimal digits")]
+#[error("`{0}` is not a digest: expected `sha256:` followed by 64 lower-case hexadecimal digits")]
 pub struct DigestError(String);
 
 impl FromStr for Digest {

@@ -220,7 +220,8 @@ impl Engine {
             let mut config = base_config(profile, abi);
             if slots < SLOTS_MIN && slots_wanted.is_none() {
                 tracing::warn!(
-                    "no instance pool could be reserved; each start allocates memory, which is some ten times slower"
+                    "no instance pool could be reserved; each instance allocates its memory when it starts, which is \
+                     about ten times slower"
                 );
                 report.pagemap_scan = false;
                 break wasmtime::Engine::new(&config)?;
@@ -240,7 +241,7 @@ impl Engine {
                     tracing::warn!(
                         slots,
                         error = format!("{error:#}"),
-                        "failed to reserve the pool, trying half of it"
+                        "failed to reserve memory for the instance pool: retrying with half as many slots"
                     );
                     slots /= 2;
                 }

@@ -384,7 +384,7 @@ impl Links {
                         resolved.use_provider(actor, provider, bucket.clone(), *shared, quota);
                     }
                     None => faults.push(format!(
-                        "{} is linked to {name}, which is not open",
+                        "{} is linked to the provider {name}, which is not open",
                         link.interface
                     )),
                 },

@@ -174,8 +174,8 @@ impl Quota {
         let refusals = rates.into_iter().filter_map(|(rate, verb, what)| {
             let (since, per_s) = (rate.refused_since()?, rate.per_s?);
             let reason = format!(
-                "its actors may {verb} {per_s} {what} a second on each host, and were refused for exceeding that \
-                 within the last minute; raise the quota with `weft quota put`"
+                "the namespace's actors may {verb} {per_s} {what} a second on each host, and were refused for \
+                 exceeding that within the last minute; raise the quota with `weft quota put`"
             );
             Some((reason, since))
         });

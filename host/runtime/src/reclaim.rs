@@ -99,7 +99,7 @@ impl MemoryReclaimer {
                 tracing::debug!(
                     components = released.len(),
                     ?unused,
-                    "unloaded components whose unused slots held memory"
+                    "unloaded components to free the memory held by their unused instance slots"
                 );
             }
             self.wake(&tasks);
@@ -133,7 +133,8 @@ impl MemoryReclaimer {
             Ok(Err(error)) => {
                 tracing::error!(
                     error = format!("{error:#}"),
-                    "swap was turned on, and creating an engine that is safe with it failed: turn it off (`swapoff -a`)"
+                    "swap was turned on, and the host failed to create a swap-safe WebAssembly engine: turn swap off \
+                     (`swapoff -a`)"
                 );
                 false
             }

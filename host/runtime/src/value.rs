@@ -16,7 +16,7 @@ use weft_lattice::codec::{Fields, Names, Type, TypeError, Value};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
     /// The type is meaningful only inside one instance, or the wire format does not support it.
-    #[error("{0} can't be passed from one actor to another: hand over plain values in its place")]
+    #[error("{0} can't be passed from one actor to another: pass plain values instead")]
     Unsupported(&'static str),
     /// The type is not valid in a component.
     #[error(transparent)]

@@ -44,7 +44,7 @@ pub(crate) async fn run(connector: Connector, shared: Arc<Shared>) {
                 lingering.spawn(linger(old));
             }
             Err(error) => {
-                tracing::warn!(%error, "the NATS server is in lame duck mode, and no other one answers");
+                tracing::warn!(%error, "the NATS server is in lame duck mode, and connecting to another server failed");
                 sleep(RETRY_PAUSE).await;
             }
         }

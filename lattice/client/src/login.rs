@@ -62,7 +62,7 @@ pub(crate) fn read_credentials(path: &Path) -> io::Result<(String, KeyPair)> {
         lines
             .find(|line| line.contains("---") && line.contains("BEGIN"))
             .and_then(|_| lines.next())
-            .ok_or_else(|| io::Error::other(format!("it has no {what}")))
+            .ok_or_else(|| io::Error::other(format!("the credentials file has no {what}")))
     };
     Ok((block("JWT")?.to_owned(), key_of(block("seed")?)?))
 }

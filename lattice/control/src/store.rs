@@ -69,7 +69,7 @@ const QUEUE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The reason that callers get while the file is closed after a disk failure.
 fn closed() -> String {
-    "its disk failed, and the host tries to reopen the store every second".to_owned()
+    "the controller's disk failed, and the host tries to reopen the store every second".to_owned()
 }
 
 /// Sends messages to other controllers. Messages may be lost, duplicated or delayed.
@@ -164,10 +164,12 @@ pub enum OpenError {
     #[error("`{}` is already open: stop the other host, or give this host a separate data folder", .0.display())]
     InUse(PathBuf),
     /// The file is not a control store.
-    #[error("`{}` is not a control store: move the file away, and the host creates a new store", .0.display())]
+    #[error("`{}` is not a control store file: move the file away, and the host creates a new, empty \
+        store", .0.display())]
     Foreign(PathBuf),
     /// The file was written by a later version.
-    #[error("`{}` has format {found}, and this version knows up to {known}: use the newer version", .path.display())]
+    #[error("`{}` has storage format {found}, but this version of Weft supports only formats up to {known}: use a \
+        newer version", .path.display())]
     Newer {
         /// The file.
         path: PathBuf,
@@ -177,7 +179,8 @@ pub enum OpenError {
         known: u64,
     },
     /// The file is damaged.
-    #[error("`{}` is damaged: restore the file from a backup, or move it away and deploy again", .path.display())]
+    #[error("`{}` is damaged: restore the file from a backup, or move it away to start with an empty control store and \
+        deploy again", .path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -199,8 +202,9 @@ pub enum OpenError {
     Thread(#[source] io::Error),
     /// The Raft node could not be started from the stored log.
     #[error(
-        "failed to continue the log of `{}`: if there are other controllers, move the file away and start the host again; if this \
-         is the only one, `weft controller recover` keeps its records and begins a new log", .path.display()
+        "failed to resume the Raft log in `{}`: if there are other controllers, move the file away and start the host \
+         again; if this is the only controller, `weft controller recover` keeps the stored data and starts a new \
+         log", .path.display()
     )]
     Log {
         /// The file.
@@ -524,7 +528,7 @@ impl Store {
             Err(TrySendError::Full(())) => {
                 match tokio::time::timeout(QUEUE_WAIT_MAX, queue.reserve()).await {
                     Ok(place) => place.map_err(|_| CommitError::Closed)?,
-                    Err(_) => return Err(CommitError::Unavailable("its write queue is full".to_owned())),
+                    Err(_) => return Err(CommitError::Unavailable("the write queue is full".to_owned())),
                 }
             }
         };

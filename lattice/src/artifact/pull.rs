@@ -41,13 +41,13 @@ pub enum SourceError {
     #[error("{0}")]
     Refused(Failure),
     /// Its reply can't be decoded.
-    #[error("its reply can't be decoded: {0}; does it run another version of Weft?")]
+    #[error("the host's reply can't be decoded: {0}; check that the hosts run compatible versions of Weft")]
     Unreadable(EnvelopeError),
     /// Its reply does not fit the request, or contradicts an earlier one.
-    #[error("its reply does not match the request: {0}")]
+    #[error("the host's reply does not match the request: {0}")]
     Contradiction(&'static str),
     /// The artifact is longer than this host accepts.
-    #[error("it has {size} bytes, and this host accepts at most {len_max}")]
+    #[error("the artifact has {size} bytes, but this host accepts at most {len_max}")]
     TooLarge {
         /// Its length.
         size: u64,
@@ -55,7 +55,7 @@ pub enum SourceError {
         len_max: u64,
     },
     /// All of its bytes arrived, and their digest does not match.
-    #[error("its copy is damaged: check its disk")]
+    #[error("that host's copy is damaged: check its disk")]
     Damaged,
 }
 
@@ -261,7 +261,7 @@ impl ChunkReader<'_> {
             return Err(SourceError::Contradiction("the artifact's size changed"));
         }
         if part.data.len() as u64 != len {
-            return Err(SourceError::Contradiction("fewer bytes than before"));
+            return Err(SourceError::Contradiction("a chunk is shorter than requested"));
         }
         Ok(part.data)
     }

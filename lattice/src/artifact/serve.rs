@@ -95,7 +95,8 @@ impl Serve {
         self.artifacts.spawn(async move {
             let _permit = permit;
             if verified.await {
-                tracing::warn!(%digest, "another host received a damaged copy of an artifact that is intact here");
+                tracing::warn!(%digest, "another host received a damaged copy of an artifact that is intact on this \
+                    host");
             } else {
                 tracing::error!(%digest, "deleted an artifact that was damaged on this host's disk: check the disk");
             }
@@ -113,12 +114,12 @@ async fn read(artifacts: &Artifacts, digest: ArtifactDigest, offset: u64, len: u
             shared.counters.served_bytes.fetch_add(data.len() as u64, Relaxed);
             ArtifactReply::Part { size, data }
         }
-        Ok(None) => ArtifactReply::failed(FailureKind::NotFound, "it is not here"),
+        Ok(None) => ArtifactReply::failed(FailureKind::NotFound, "the artifact is not on that host"),
         Err(error) => {
             tracing::error!(%digest, %error, "failed to read an artifact for another host");
             ArtifactReply::failed(
                 FailureKind::Unavailable,
-                format!("it can't be read here: {error}"),
+                format!("that host failed to read the artifact: {error}"),
             )
         }
     }

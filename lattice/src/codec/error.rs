@@ -43,7 +43,7 @@ pub enum Problem {
     #[error("the field `{0}` is missing")]
     Missing(String),
     /// A field that the type does not have.
-    #[error("the field `{0}` is unknown here: are both sides built against the same interface?")]
+    #[error("the field `{0}` is unknown to the receiver: are both sides built against the same interface?")]
     Unknown(String),
     /// A field or flag occurs twice.
     #[error("`{0}` occurs twice")]
@@ -66,19 +66,19 @@ pub enum Problem {
     #[error("a char must be a string of one character")]
     Char,
     /// An indefinite length.
-    #[error("the length is indefinite: send a definite one")]
+    #[error("CBOR items of indefinite length are not supported: encode the value with a definite length")]
     Indefinite,
     /// The bytes end inside the value.
     #[error("unexpected end of input")]
     End,
     /// Bytes come after the value.
-    #[error("{0} bytes are left over")]
+    #[error("{0} bytes are left over after the value")]
     Trailing(usize),
     /// Not CBOR.
     #[error("not well-formed CBOR")]
     Malformed,
     /// Nested deeper than the limit.
-    #[error("nested deeper than {0}")]
+    #[error("the value is nested deeper than {0} levels")]
     TooDeep(usize),
     /// The value would take more memory than the limit.
     #[error("the value takes more than {0} bytes of memory: send it in parts")]

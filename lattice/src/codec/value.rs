@@ -195,7 +195,7 @@ pub struct Fields<T> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TypeError {
     /// A name occurs twice.
-    #[error("the name `{0}` occurs twice in one type: rename one")]
+    #[error("the name `{0}` occurs twice in one type: make the names unique")]
     Repeated(String),
 }
 

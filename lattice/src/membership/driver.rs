@@ -228,7 +228,7 @@ impl Driver {
         match Digest::decode(message) {
             Ok(digest) => self.shared.view.lock().apply_digest(digest, self.now()),
             Err(error) => {
-                debug!(%error, "dropped an invalid digest");
+                debug!(%error, "dropped an invalid membership digest");
                 Vec::new()
             }
         }

@@ -341,7 +341,8 @@ impl Client {
         let left = pending.deadline.saturating_duration_since(Instant::now());
         let remaining_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
         if remaining_ms == 0 {
-            let failure = Failure::not_started(FailureKind::Deadline, "no time was left to call");
+            let failure = Failure::not_started(FailureKind::Deadline, "the deadline passed before the call could be \
+                sent");
             return Err((failure, Next::Nothing));
         }
         let is_host = row.peer.control.is_some();
@@ -378,7 +379,7 @@ impl Client {
         let gone = row.peer.until_gone();
         if row.peer.is_gone() {
             cancel.peer = None;
-            let failure = Failure::not_started(FailureKind::Unavailable, "the host is gone");
+            let failure = Failure::not_started(FailureKind::Unavailable, "the target host is gone");
             return Err((failure, Next::Other));
         }
         let replied = async {
@@ -396,7 +397,8 @@ impl Client {
             biased;
             replied = replied => replied,
             () = gone => {
-                let failure = Failure::started(FailureKind::Unavailable, "the host stopped responding, and is considered gone");
+                let failure = Failure::started(FailureKind::Unavailable, "the target host stopped responding, and is \
+                    considered gone");
                 let next = if pending.idempotent { Next::OtherForBudget } else { Next::Nothing };
                 return Err((failure, next));
             }
@@ -511,7 +513,7 @@ impl Shared {
         }
         // A host that could not decode the request does not know its id.
         if reply.id != pending.request.id && reply.id != InvocationId([0; 16]) {
-            let failure = Failure::started(FailureKind::Unavailable, "the reply is to another call");
+            let failure = Failure::started(FailureKind::Unavailable, "the reply carries the id of a different call");
             return Err((failure, Next::Nothing));
         }
         let failure = match reply.outcome {

@@ -341,7 +341,7 @@ impl Server {
             return reply;
         }
         let detail = format!(
-            "the reply of {} bytes is longer than {len_max}: send it as a stream",
+            "the reply of {} bytes is longer than the limit of {len_max} bytes: send it as a stream",
             reply.len()
         );
         let failure = Failure::started(FailureKind::Unavailable, detail);
@@ -377,7 +377,7 @@ impl Server {
                 return self.refuse(
                     id,
                     FailureKind::Overloaded,
-                    "too many recent calls to check for duplicates",
+                    "the target host's table for detecting duplicate calls is full",
                 );
             }
         }
@@ -399,10 +399,11 @@ impl Server {
                 }
                 DeadlineCheck::Late => {
                     stats.late.fetch_add(1, Relaxed);
-                    Some((FailureKind::Deadline, "the request came too late"))
+                    Some((FailureKind::Deadline, "the request arrived after its deadline"))
                 }
                 DeadlineCheck::Unknown => {
-                    Some((FailureKind::Unavailable, "the caller's clock is not known here"))
+                    Some((FailureKind::Unavailable, "the target host does not know the caller's clock yet, so it can't \
+                        check the request's deadline"))
                 }
             };
             if let Some((kind, detail)) = failure {
@@ -419,12 +420,12 @@ impl Server {
         }
         drop(call_table);
         if left.is_zero() {
-            return self.refuse(id, FailureKind::Deadline, "the request has no time left");
+            return self.refuse(id, FailureKind::Deadline, "the request's deadline has already passed");
         }
         if !scope.allows(&request.target) {
             let detail = match scope.origin() {
-                CallOrigin::Front => "the subject belongs to another actor",
-                _ => "the subject belongs to another namespace",
+                CallOrigin::Front => "the request was sent on the NATS subject of another actor",
+                _ => "the request was sent on the NATS subject of another namespace",
             };
             return self.refuse(id, FailureKind::Denied, detail);
         }
@@ -438,7 +439,8 @@ impl Server {
             return self.refuse(id, FailureKind::Overloaded, detail);
         }
         if request.hops > HOPS_MAX {
-            let detail = format!("a chain of more than {HOPS_MAX} calls: does it call itself?");
+            let detail = format!("the call chain is more than {HOPS_MAX} calls deep: check whether actors call each \
+                other in a loop");
             return self.refuse(id, FailureKind::Denied, detail);
         }
         // A timeout of centuries must not overflow the deadline.

@@ -200,13 +200,13 @@ impl End {
             FrameKind::Reset(why) => self.close_with(&mut state, &why),
             FrameKind::Data(_) | FrameKind::End if number < state.expected || state.ended => {}
             FrameKind::Data(_) | FrameKind::End if number > state.expected => {
-                self.fail(&mut state, "a part of it was lost");
+                self.fail(&mut state, "a frame was lost in transit");
             }
             FrameKind::Data(data) => {
                 state.expected += 1;
                 state.received += cost(data.len());
                 if state.received > state.granted {
-                    return self.fail(&mut state, "the sender exceeded its flow-control credit");
+                    return self.fail(&mut state, "the writer exceeded its flow-control credit");
                 }
                 self.shared.received.fetch_add(data.len() as u64, Relaxed);
                 state.unread.push_back(data);
@@ -228,7 +228,7 @@ impl End {
             _ if number <= at => state.missing = None,
             Some(missing) if missing.at == at && missing.claimed <= number => {
                 if missing.since.elapsed() >= MISSING_FRAMES_TIMEOUT {
-                    self.fail(state, "its last part was lost");
+                    self.fail(state, "the last frame was lost in transit");
                 }
             }
             _ => {
@@ -275,7 +275,7 @@ impl End {
     pub(super) fn discard(&self) {
         let mut state = self.state.lock();
         if !state.used && state.reset.is_none() {
-            state.reset = Some("the callee did not accept it".into());
+            state.reset = Some("the called host did not accept the stream".into());
         }
     }
 
@@ -289,7 +289,7 @@ impl End {
             return;
         }
         if now.saturating_duration_since(state.last_received) > SILENCE_MAX {
-            self.fail(&mut state, "nothing was received from its other end");
+            self.fail(&mut state, "nothing was received from the other end");
         } else if now.saturating_duration_since(state.last_sent) >= KEEP_ALIVE_INTERVAL {
             self.send_control(&mut state, FrameKind::Credit, None);
         }
@@ -359,7 +359,7 @@ impl End {
     pub(super) fn close_reader(&self) {
         let mut state = self.state.lock();
         if state.reset.is_none() && !(state.ended && state.unread.is_empty()) {
-            self.fail(&mut state, "its reader has gone");
+            self.fail(&mut state, "the reader closed the stream early");
         }
         self.release_half(state);
     }
@@ -368,7 +368,7 @@ impl End {
     pub(super) fn close_writer(&self) {
         let mut state = self.state.lock();
         if state.reset.is_none() && !state.finished {
-            self.fail(&mut state, "its writer has gone");
+            self.fail(&mut state, "the writer was dropped before it finished");
         }
         self.release_half(state);
     }

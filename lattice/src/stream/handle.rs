@@ -131,7 +131,7 @@ impl Writer {
     async fn send(&self, subject: &Subject, frame: Bytes) -> Result<(), StreamError> {
         let sent = self.0.shared.transport.publish(subject, frame).await;
         sent.map_err(|error| {
-            self.0.reset_here("it could not be sent");
+            self.0.reset_here("a frame could not be sent");
             StreamError::Reset(error.to_string().into())
         })
     }

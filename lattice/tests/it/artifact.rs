@@ -286,7 +286,7 @@ async fn an_artifact_is_replicated_to_another_host() {
         .replicate(digest_of(b"nothing"), &b.address)
         .await
         .unwrap_err();
-    assert!(error.to_string().contains("it is not here"), "{error}");
+    assert!(error.to_string().contains("is not on that host"), "{error}");
 }
 
 /// A transport that counts the requests for chunks that have no reply yet.

@@ -293,7 +293,7 @@ fn an_error_names_the_position_and_the_problem() {
         ),
         (
             "82 01 a1 6178 00",
-            "`args[1]`: the field `x` is unknown here: are both sides built against the same interface?",
+            "`args[1]`: the field `x` is unknown to the receiver: are both sides built against the same interface?",
         ),
         (
             "82 01 a1 656974656d73 81 a2 626964 07 626964 07",
@@ -303,7 +303,7 @@ fn an_error_names_the_position_and_the_problem() {
         ("82 18 01", "`args[1]`: unexpected end of input"),
         (
             "9f 01 ff",
-            "`args`: the length is indefinite: send a definite one",
+            "`args`: CBOR items of indefinite length are not supported: encode the value with a definite length",
         ),
         (
             "82 01 a1 656974656d73 9b0000000000ffffff",

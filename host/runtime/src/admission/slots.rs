@@ -111,7 +111,8 @@ impl PoolSlots {
                     asked,
                     granted = now,
                     places = root_len,
-                    "fewer slots are reserved than requested: the reservations of all apps exceed this host's pool"
+                    "fewer slots are reserved than requested: the reservations of all apps exceed this host's instance \
+                     pool"
                 );
             }
         }

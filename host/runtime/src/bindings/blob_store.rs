@@ -125,7 +125,7 @@ fn linked(call: &Invocation, link: NameIndex, name: &str) -> Result<ContainerRef
             return Err(BlobError::AccessDenied);
         }
         return Err(BlobError::Unavailable(
-            "this actor is linked to no blob store".to_owned(),
+            "this actor is not linked to a blob store".to_owned(),
         ));
     };
     let name = link.container.as_deref().unwrap_or(name);

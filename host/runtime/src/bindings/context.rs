@@ -57,7 +57,7 @@ impl Wasi {
             && call.actor.may_log_failure()
         {
             tracing::error!(actor = call.actor.name.as_str(), %error,
-                "failed to open the files of an actor: it runs without them");
+                "failed to open the folder of an actor's `files`: the actor runs without those files");
         }
         Box::new(Self {
             context: builder.build(),

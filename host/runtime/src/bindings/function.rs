@@ -202,7 +202,8 @@ pub(super) fn hold(state: &mut InstanceState, len: usize) -> wasmtime::Result<He
     if (held.0.fetch_add(held.1, Relaxed) + held.1) as u64 > max {
         state.memory.refused = true;
         wasmtime::bail!(
-            "its running operations and unread results take more than {max} bytes: start fewer at once, or raise `limits.memory`"
+            "the actor's pending operations and unread results use more than {max} bytes: start fewer at once, or \
+             raise `limits.memory`"
         );
     }
     Ok(held)

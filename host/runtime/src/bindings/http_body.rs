@@ -199,8 +199,8 @@ impl Pipe {
             tracing::warn!(
                 actor = self.call.actor.name.as_str(),
                 invocation = %self.call.id,
-                "the end of a response was not sent: its actor announced a content-length of {announced} and wrote \
-                 {written} bytes"
+                "the end of an HTTP response was not sent: the actor announced a content-length of {announced} and \
+                 wrote {written} bytes"
             );
         }
     }
@@ -211,7 +211,7 @@ impl Pipe {
             tracing::warn!(
                 actor = self.call.actor.name.as_str(),
                 invocation = %self.call.id,
-                "a response may be truncated: its actor ended without finishing the body"
+                "a response may be truncated: the actor ended without finishing the body"
             );
         }
     }
@@ -228,7 +228,8 @@ impl Pipe {
             actor = self.call.actor.name.as_str(),
             invocation = %self.call.id,
             written = state.written,
-            "a guest waits to write more of a body that nobody reads yet: it has to call {} before it writes more than {} MiB",
+            "an actor is blocked writing an HTTP body that nobody reads yet: the actor must call {} before it writes \
+             more than {} MiB",
             match self.side {
                 Side::Request => "outgoing-handler.handle",
                 Side::Response => "response-outparam.set",

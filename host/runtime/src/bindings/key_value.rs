@@ -340,7 +340,8 @@ operation!(BATCH, delete_many, KeyValueDeleteMany, (keys: Vec<String>) -> (), |a
 async fn numbered_page(at: &BucketRef, number: u64) -> Result<NumberedPage, KeyValueError> {
     if number >= PAGES_MAX {
         return Err(KeyValueError::Unavailable(format!(
-            "numbered pages end after {PAGES_MAX}; use wasi:keyvalue@{DRAFT2}, whose cursor is the last key"
+            "listing keys by page number is limited to {PAGES_MAX} pages; use wasi:keyvalue@{DRAFT2}, whose cursor is \
+             the last key"
         )));
     }
     let mut cursor: Option<String> = None;

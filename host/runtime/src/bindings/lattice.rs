@@ -61,7 +61,7 @@ fn set(mut context: Context<'_>, args: Args) -> wasmtime::Result<(Result<(), Str
                 actor = call.actor.name.as_str(),
                 invocation = %call.id,
                 reason,
-                "failed to select a link; add one of this name to the actor's links"
+                "failed to select a link by name; add a link with the requested name to the actor's `links`"
             );
         }
     }

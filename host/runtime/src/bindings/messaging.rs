@@ -105,7 +105,7 @@ pub(super) fn add(interface: &mut Interface<'_>, name: &str) -> wasmtime::Result
 enum SendError {
     #[error("nothing is linked to {CONSUMER}")]
     Unlinked,
-    #[error("denied: {CONSUMER} is linked to a provider of another app, which does not allow this one")]
+    #[error("denied: {CONSUMER} is linked to another app's provider, whose `allowFrom` does not list this app")]
     Denied,
     #[error("{0}")]
     Quota(String),

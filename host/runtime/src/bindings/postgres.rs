@@ -198,7 +198,8 @@ fn entries(rows: Rows) -> Result<Vec<Vec<ResultRowEntry>>, Failure> {
     let Rows { columns, types, rows } = rows;
     if types.len() != columns.len() {
         return Err(Failure::Value(
-            "the database does not return the types of its columns, as Postgres does".to_owned(),
+            "this interface requires a Postgres database: the linked database does not report the types of its \
+             columns".to_owned(),
         ));
     }
     let named = || std::iter::zip(&columns, &types);

@@ -157,7 +157,8 @@ impl Fallback {
     ) -> wasmtime::Result<()> {
         let answer = match (self, params) {
             (Self::Variables, [Val::String(name)]) => variable(call, name),
-            (Self::Variables, _) => wasmtime::bail!("it imports Spin's variables with other types"),
+            (Self::Variables, _) => wasmtime::bail!("the component imports Spin's variables interface with an \
+                unexpected function signature"),
             (Self::Refusal { text, case }, _) => {
                 if call.actor.may_log_failure() {
                     tracing::warn!(actor = call.actor.name.as_str(), "a call was refused: {text}");
@@ -183,7 +184,7 @@ fn variable(call: &Invocation, name: &str) -> Result<String, (&'static str, Stri
         return Err((
             "invalid-name",
             format!(
-                "`{}`: expected lower-case words that are joined by `_`",
+                "invalid variable name `{}`: expected lower-case words joined by `_`",
                 excerpt(name)
             ),
         ));

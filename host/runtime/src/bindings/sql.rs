@@ -141,7 +141,7 @@ pub(super) fn database(call: &Invocation, import: Import) -> Result<Arc<dyn Sql>
             }
         } else {
             SqlError::Unavailable {
-                message: "this actor is linked to no database".to_owned(),
+                message: "this actor is not linked to a database".to_owned(),
             }
         }
     })
@@ -194,7 +194,7 @@ fn take(
     transaction
         .0
         .take()
-        .ok_or_else(|| wasmtime::format_err!("the transaction is in use"))
+        .ok_or_else(|| wasmtime::format_err!("the SQL transaction is in use by another operation"))
 }
 
 fn query_within<'a>(

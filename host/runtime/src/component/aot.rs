@@ -151,7 +151,8 @@ impl AotCache {
         if let Some(entry) = entry
             && let Err(error) = entry.put(&path)
         {
-            tracing::info!(%error, "failed to share machine code with other data folders");
+            tracing::info!(%error, "failed to add compiled machine code to the cache that the hosts on this machine \
+                share");
         }
         trim(&self.folder, self.bytes_max, &path);
         self.open(engine, &path)
@@ -193,13 +194,13 @@ impl AotCache {
             Ok(Ok(component)) => Found::Hit(component),
             Ok(Err(_)) => Found::Bad(
                 CacheResult::Stale,
-                "it was made by another build or for another processor",
+                "the file was compiled by another build of Weft or for another processor",
             ),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Found::Miss,
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                Found::Bad(CacheResult::Corrupt, "its authentication code is wrong")
+                Found::Bad(CacheResult::Corrupt, "the file failed its integrity check")
             }
-            Err(_) => Found::Bad(CacheResult::Corrupt, "it can't be read"),
+            Err(_) => Found::Bad(CacheResult::Corrupt, "the file can't be read"),
         }
     }
 

@@ -55,13 +55,15 @@ pub enum CompileError {
         source: std::io::Error,
     },
     /// The compiler rejects the component.
-    #[error("the compiler refuses it: {0}")]
+    #[error("the compiler rejected the component: {0}")]
     Refused(String),
     /// The child failed, and the component is not at fault.
     #[error("the compile process failed: {0}")]
     Failed(String),
     /// The child was ended by one of its limits, or by the system.
-    #[error("the compile process was ended ({status}): the component exceeds the limits of {} s, {CPU_SECONDS_MAX} s of processor time and {} GiB", WALL_TIME_MAX.as_secs(), ADDRESS_SPACE_MAX >> 30)]
+    #[error("the compile process was terminated ({status}): the component probably exceeds a compile limit ({} s in \
+        total, {CPU_SECONDS_MAX} s of processor time, {} GiB of \
+        memory)", WALL_TIME_MAX.as_secs(), ADDRESS_SPACE_MAX >> 30)]
     Ended {
         /// How it ended.
         status: String,
@@ -202,7 +204,7 @@ pub fn run_child(
     rename_candidates(&mut component);
     if let Some(name) = reserved_export(&component) {
         return Ok(Err(format!(
-            "the name of its export `{name}` is reserved for the host; rename it"
+            "the component's export `{name}` uses a name that is reserved for the host; rename the export"
         )));
     }
     let shared = is_incremental.then(SharedCode::of_user).flatten();
@@ -235,7 +237,7 @@ fn bound_this_process() {
         };
         if let Err(error) = setrlimit(resource, limit) {
             // A lower limit is already in force, and stays so.
-            eprintln!("failed to bound the compile process: {error}");
+            eprintln!("failed to set a resource limit on the compile process: {error}");
         }
     };
     if platform::LIMITS_ADDRESS_SPACE {
@@ -277,7 +279,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn hanging_compile_process_is_killed_at_its_time_limit() {
         let error = compiled_by("exec sleep 1000000").await.unwrap_err();
-        assert!(error.to_string().contains("ended (after 300 s)"), "{error}");
+        assert!(error.to_string().contains("terminated (after 300 s)"), "{error}");
     }
 
     #[tokio::test]
@@ -294,7 +296,7 @@ mod tests {
         let failed = failed.unwrap_err().to_string();
         assert_eq!(failed, "the compile process failed: No space left on device");
         let refused = compiled_by("echo bad opcode >&2; exit 65").await.unwrap_err();
-        assert_eq!(refused.to_string(), "the compiler refuses it: bad opcode");
+        assert_eq!(refused.to_string(), "the compiler rejected the component: bad opcode");
     }
 
     #[tokio::test]

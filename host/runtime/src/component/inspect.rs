@@ -254,7 +254,7 @@ impl Inspection {
 pub fn inspect(component: &ComponentBytes) -> Result<Inspection, String> {
     let decoded = decode(&component.bytes).map_err(|error| format!("{error:#}"))?;
     let DecodedWasm::Component(resolve, world) = &decoded else {
-        return Err("it is a WIT package in binary form, which holds types and no code".to_owned());
+        return Err("the file is a binary WIT package, which holds types and no code".to_owned());
     };
     let world = &resolve.worlds[*world];
     let imports: Vec<Import> = world

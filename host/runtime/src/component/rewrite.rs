@@ -47,22 +47,22 @@ const MEMORY_PAGES_MAX: u64 = (512 << 20) / PAGE_LEN;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotRestorable {
     /// The component is not valid.
-    #[error("it is not valid")]
+    #[error("the component is not valid")]
     Invalid,
     /// An inner component contains code, or core modules are imported or exported.
-    #[error("it is composed of several components")]
+    #[error("the component is composed of several components")]
     Composed,
     /// A core module has a start function, whose effects can differ between instances.
-    #[error("it has a start function")]
+    #[error("the component has a start function")]
     Start,
     /// An instruction or a built-in changes state that cannot be reset.
-    #[error("it uses `{0}`")]
+    #[error("the component uses `{0}`")]
     Uses(&'static str),
     /// The component has no memory, several memories, or a memory that is 64-bit, shared or has a custom page size.
-    #[error("it does not have exactly one 32-bit memory")]
+    #[error("the component does not have exactly one 32-bit memory")]
     Memories,
     /// The limit on core instances leaves no room for the added instance that calls the reset functions.
-    #[error("it has {CORE_INSTANCES_MAX} core instances or more")]
+    #[error("the component has {CORE_INSTANCES_MAX} core instances or more")]
     CoreInstances,
 }
 

@@ -55,7 +55,8 @@ impl SharedCode {
         match Self::open(&folder) {
             Ok(shared) => Some(shared),
             Err(error) => {
-                tracing::info!(path = %folder.display(), %error, "the cache of compiled components is not shared with other data folders");
+                tracing::info!(path = %folder.display(), %error, "failed to open the shared cache of compiled \
+                    components: this host uses only its own cache");
                 None
             }
         }
@@ -71,7 +72,7 @@ impl SharedCode {
         if about.uid() != rustix::process::geteuid().as_raw() || about.permissions().mode() & 0o077 != 0 {
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
-                "others may write to it: `chmod 700` it, or delete it",
+                "other users have access to the cache folder: run `chmod 700` on the folder, or delete it",
             ));
         }
         // Hosts that start at the same time must create only one key.
@@ -81,7 +82,7 @@ impl SharedCode {
         let key = key.try_into().map_err(|_| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                "its file `key` does not hold 32 bytes: delete it",
+                "the file `key` in the cache folder is not 32 bytes long: delete that file",
             )
         })?;
         Ok(Self {

@@ -14,7 +14,7 @@ const TYPES_LEN: usize = 16;
 pub(crate) const RESOURCE: &str = "a resource";
 
 /// Describes all other types that can't be passed between actors.
-pub const FOREIGN: &str = "a type that can't cross actors";
+pub const FOREIGN: &str = "a type that can't be passed between actors";
 
 /// A function's parameters and result in WIT syntax, with named types expanded.
 pub struct Signature {

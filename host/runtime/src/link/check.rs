@@ -15,7 +15,7 @@ pub fn exports(import: &Interface, target: &Description) -> Result<Vec<usize>, S
     let wanted: InterfacePattern = import
         .interface
         .parse()
-        .map_err(|error| format!("its import {}: {error}", import.interface))?;
+        .map_err(|error| format!("the caller's import {} is invalid: {error}", import.interface))?;
     let Some(export) = target
         .exports
         .iter()
@@ -32,7 +32,7 @@ pub fn exports(import: &Interface, target: &Description) -> Result<Vec<usize>, S
             names.join(", ")
         };
         return Err(format!(
-            "it imports {}, and the target exports {offered}",
+            "the caller imports {}, but the target exports {offered}",
             import.interface
         ));
     };
@@ -43,7 +43,7 @@ pub fn exports(import: &Interface, target: &Description) -> Result<Vec<usize>, S
             let found = export.functions.iter().find(|own| own.name == function.name);
             let Some((found, at)) = found.zip(target.position(&export.interface, &function.name)) else {
                 return Err(format!(
-                    "it imports the function `{}` of {}, which the target's {} does not have",
+                    "the caller imports the function `{}` of {}, which the target's {} does not have",
                     function.name, import.interface, export.interface
                 ));
             };

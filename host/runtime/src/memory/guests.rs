@@ -140,7 +140,7 @@ impl GuestMemoryMonitor {
         if self.is_tight && !was_tight {
             tracing::warn!(
                 ?bounds,
-                "the cgroup's memory is nearly used up: calls are shed until some is free"
+                "the cgroup's memory is nearly used up: calls are rejected until memory is freed"
             );
         }
         self.is_tight

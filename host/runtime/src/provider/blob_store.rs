@@ -34,7 +34,7 @@ pub enum Written {
 
 /// The error text for a cursor from before a migration.
 const LISTING_OUTDATED: &str =
-    "its data was migrated since this listing began: list again from the beginning";
+    "the blob store was migrated since this listing began: list again from the beginning";
 
 /// The store behind a [`Gate`].
 pub(super) struct Guarded {

@@ -59,7 +59,8 @@ impl Gate {
             Self::Sql(gate) => gate.hold_writes().await,
             Self::BlobStore(gate) => gate.hold_writes().await,
         };
-        held.ok_or_else(|| io::Error::other("running writes or transactions did not end in time: try again"))
+        held.ok_or_else(|| io::Error::other("running writes or transactions did not finish in time for the store to be \
+            copied: try again"))
     }
 }
 
@@ -72,7 +73,7 @@ pub fn verify(capability: Capability, path: &Path) -> io::Result<()> {
         Capability::KeyValue => weft_redb::verify(path),
         Capability::Sql => weft_sqlite::verify(path),
         _ if path.join("objects").is_dir() => Ok(()),
-        _ => Err(io::Error::other("it has no folder `objects`")),
+        _ => Err(io::Error::other("the blob store has no `objects` folder")),
     }
 }
 
@@ -115,7 +116,7 @@ pub enum ReplaceError {
     #[error(transparent)]
     Unchanged(io::Error),
     /// The provider is closed, and has to be opened again.
-    #[error("failed to open the store again")]
+    #[error("failed to reopen the provider's store")]
     Closed(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
@@ -160,7 +161,8 @@ impl Provider {
             (Gate::KeyValue(gate), Backend::KeyValue(store)) => drop(gate.replace(store)),
             (Gate::Sql(gate), Backend::Sql(database)) => drop(gate.replace(database)),
             (Gate::BlobStore(gate), Backend::BlobStore(store)) => drop(gate.replace(store)),
-            _ => return Err(ReplaceError::Closed("it has another capability".into())),
+            _ => return Err(ReplaceError::Closed("the reopened store is of a different kind (key-value, SQL or blob) \
+                than the provider".into())),
         }
         swapped.map_err(ReplaceError::Unchanged)
     }

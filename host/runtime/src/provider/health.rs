@@ -109,7 +109,7 @@ impl BackendError for BlobError {
 
     fn reason(&self) -> String {
         match self {
-            Self::AccessDenied => "the server refuses the key".to_owned(),
+            Self::AccessDenied => "the server rejected the access key".to_owned(),
             Self::Unavailable(reason) => reason.clone(),
             Self::Backend(error) => error_chain(&**error),
             other => other.to_string(),
@@ -399,7 +399,7 @@ impl Health {
                         Err((error.reason(), error.check_status() == BackendStatus::Denied))
                     }
                     Ok(_) => Ok(()),
-                    Err(_) => Err((format!("it did not answer within {CHECK_TIMEOUT:?}"), false)),
+                    Err(_) => Err((format!("the provider did not answer within {CHECK_TIMEOUT:?}"), false)),
                 };
                 if answer.is_err() {
                     let failures = self.failed_checks.fetch_add(1, Relaxed) + 1;
@@ -451,7 +451,7 @@ impl Health {
                 tracing::warn!(
                     provider,
                     reason,
-                    "the provider does not answer: calls fail at once until it does"
+                    "the provider does not answer: calls fail immediately until the provider recovers"
                 );
                 self.downs.fetch_add(1, Relaxed);
                 *before = HealthState::Down {

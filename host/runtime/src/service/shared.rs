@@ -114,7 +114,7 @@ impl SharedInstances {
         let ((jobs, inbox), unused) = (mpsc::unbounded_channel(), CancellationToken::new());
         let (report, failure) = watch::channel(Some((
             ErrorKind::Unavailable,
-            "its instance was stopped".to_owned(),
+            "the actor's instance was stopped".to_owned(),
         )));
         let instance = Arc::new(Shared {
             jobs,

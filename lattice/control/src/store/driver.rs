@@ -160,7 +160,8 @@ impl Driver {
             Input::Form => self.replace_node(false, Node::form),
             Input::Abandon => {
                 if let Err(error) = self.back_up() {
-                    tracing::error!(%error, "failed to copy the control store before another one replaces it");
+                    tracing::error!(%error, "failed to back up this host's control store, so it was not replaced by \
+                        the other control store");
                     return;
                 }
                 self.replace_node(true, Node::abandon);
@@ -305,7 +306,7 @@ impl Driver {
     }
 
     fn end(&mut self) {
-        self.end_with("its Raft node on this host has crashed: restart the host".to_owned());
+        self.end_with("the control store's Raft node on this host has crashed: restart the host".to_owned());
     }
 
     fn end_with(&mut self, reason: String) {

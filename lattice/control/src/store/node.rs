@@ -634,7 +634,7 @@ impl Node {
     fn no_leader(&self) -> String {
         let names = &self.consensus().members.names;
         if names.is_empty() {
-            return "this controller has not joined the others yet".to_owned();
+            return "this controller has not joined the other controllers yet".to_owned();
         }
         let names: Vec<_> = names.values().map(String::as_str).collect();
         format!(

@@ -167,8 +167,8 @@ async fn what_is_too_large_is_refused_by_name() {
         ),
         (many, "the transaction's list of operations has length 1001"),
         (heavy, "the transaction has length "),
-        (by().put("", ""), "a key is empty"),
-        (Transaction::by(&long), "the transaction's sender"),
+        (by().put("", ""), "contains an empty key"),
+        (Transaction::by(&long), "the transaction's author"),
     ] {
         let error = store.commit(transaction).await.unwrap_err().to_string();
         assert!(error.starts_with(subject), "{error}");
@@ -228,7 +228,7 @@ fn refuses_files_that_are_not_a_store_of_a_known_format() {
     drop(db);
     let newer = open().to_string();
     assert!(
-        newer.ends_with("has format 3, and this version knows up to 2: use the newer version"),
+        newer.ends_with("format 3, but this version of Weft supports only formats up to 2: use a newer version"),
         "{newer}"
     );
 

@@ -43,7 +43,7 @@ pub struct NatsSettings {
 pub enum NatsError {
     /// No server accepted the connection.
     #[error(
-        "failed to connect to NATS at {servers}: does a server run there, and are the credentials right?"
+        "failed to connect to NATS at {servers}: check that the server is running and that the credentials are right"
     )]
     Connect {
         /// The servers.
@@ -63,11 +63,12 @@ pub enum NatsError {
     #[error("failed to set up the connection to NATS")]
     Subscribe(#[from] async_nats::SubscribeError),
     /// The server does not allow this user to subscribe to its inbox.
-    #[error("the NATS server does not answer on this host's inbox: check the NATS user's permissions for it")]
+    #[error("the NATS server does not answer on this host's inbox: check that the NATS user may use the inbox subject")]
     Inbox(#[from] TransportError),
     /// The prefix of an inbox is invalid.
     #[error(
-        "`{0}` can't be the inbox: it must begin with `_INBOX` and contain only letters, digits, `-`, `_` and `.`"
+        "`{0}` is not a valid NATS inbox prefix: it must begin with `_INBOX` and contain only letters, digits, `-`, \
+         `_` and `.`"
     )]
     InboxName(String),
 }

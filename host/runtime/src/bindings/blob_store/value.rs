@@ -28,7 +28,7 @@ const WRITE_LEN_MAX: usize = 256 << 10;
 /// The most bytes that a guest can read as one list, which the host must buffer. Equals the limit of a key-value batch.
 const LIST_LEN_MAX: u64 = 16 << 20;
 pub(super) const TOO_MANY: &str =
-    "too many objects are being read, written and listed by this invocation: finish or drop some first";
+    "this invocation has too many blob reads, writes and listings open: finish or drop some before starting more";
 
 pub(super) fn add_to_linker(types: &mut LinkerInstance<'_, InstanceState>) -> wasmtime::Result<()> {
     types.resource(
@@ -108,11 +108,11 @@ impl OutgoingValue {
             let mut value = self.lock();
             let written = mem::replace(
                 &mut value.written,
-                Written::Failed("its commit was cancelled".to_owned()),
+                Written::Failed("the commit of the blob was cancelled".to_owned()),
             );
             (written, value.store.clone(), value.to.clone())
         };
-        let to = to.ok_or_else(|| failed("the value has no destination: set its object with write-data"))?;
+        let to = to.ok_or_else(|| failed("the outgoing-value has no destination: pass it to write-data first"))?;
         let writer = match written {
             Written::Nothing => store.ok_or_else(unlinked)?.write(Some(&to)).await?,
             Written::Ready(writer) => writer,
@@ -132,7 +132,7 @@ fn failed(why: impl Into<String>) -> BlobError {
 }
 
 fn unlinked() -> BlobError {
-    failed("this actor is linked to no blob store")
+    failed("this actor is not linked to a blob store")
 }
 
 impl Outgoing {
@@ -141,7 +141,7 @@ impl Outgoing {
         let is_there = self.store.as_ref().is_some_and(|own| Arc::ptr_eq(own, store));
         if !is_there && !matches!(self.written, Written::Nothing) {
             return Err(
-                "the value was started through another link: select the link before creating the value"
+                "the outgoing-value was started through another link: select the link before creating the value"
                     .to_owned(),
             );
         }
@@ -294,7 +294,8 @@ pub(super) fn write_data<'a>(
             let mut value = value.lock();
             if value.to.as_ref().is_some_and(|to| *to != object) {
                 return Ok((Err(
-                    "the value belongs to another object: create one value for each object".to_owned(),
+                    "the outgoing-value is already assigned to another object: create a separate value for each \
+                     object".to_owned(),
                 ),));
             }
             if let Err(reason) = value.set_store(&at.store) {
@@ -381,7 +382,7 @@ fn consume_sync<'a>(mut context: Context<'a>, (handle,): (Resource<IncomingValue
         } = context.data_mut().table().delete(handle)?;
         if read.size > LIST_LEN_MAX {
             return Ok((Err(format!(
-                "the value is too large for a list: {}, at most {LIST_LEN_MAX}; consume it as a stream",
+                "the blob is too large to return as a list ({} bytes, limit {LIST_LEN_MAX}); consume it as a stream",
                 read.size
             )),));
         }

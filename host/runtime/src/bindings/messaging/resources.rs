@@ -88,7 +88,7 @@ fn add_types(types: &mut Interface<'_>) -> wasmtime::Result<()> {
             Ok(Client(name))
         } else {
             Err(Error::Connection(
-                "this actor has no link of that name".to_owned(),
+                "this actor has no link with the name passed to client.connect".to_owned(),
             ))
         };
         Ok((handle(context, client)?,))
@@ -211,7 +211,8 @@ fn add_requests(requests: &mut Interface<'_>) -> wasmtime::Result<()> {
             );
             Ok(Box::pin(async move {
                 let subject =
-                    subject.ok_or_else(|| Error::Other("the message expects no reply".to_owned()))?;
+                    subject.ok_or_else(|| Error::Other("cannot reply, because the message has no reply \
+                        subject".to_owned()))?;
                 publish(&call, call.links(REQUEST_REPLY), addressed(reply, subject))
                     .await
                     .map_err(Error::from)

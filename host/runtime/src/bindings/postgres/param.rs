@@ -120,7 +120,8 @@ pub(super) fn of(value: PgValue) -> Result<SqlValue, String> {
         }
         V::TxidSnapshot(_) => {
             return Err(
-                "a txid-snapshot is one number here and three in Postgres: use pg-snapshot".to_owned(),
+                "txid-snapshot is not supported, because it holds one number where Postgres needs three: use \
+                 pg-snapshot".to_owned(),
             );
         }
         V::TsVector(all) => {
@@ -198,7 +199,7 @@ fn bits(len: Option<u32>, bytes: &[u8]) -> Text {
         Some(len) => usize::try_from(len)
             .ok()
             .filter(|len| *len <= all)
-            .ok_or_else(|| format!("there are {all} bits, and {len} were given"))?,
+            .ok_or_else(|| format!("the bit string contains only {all} bits, but its declared length is {len}"))?,
     };
     let bit = |at: usize| {
         if bytes[at / 8] & (0x80 >> (at % 8)) == 0 {
@@ -216,7 +217,7 @@ fn hex(bytes: &[u8], between: &str) -> String {
 }
 
 fn utf8(bytes: &[u8]) -> Text {
-    let text = std::str::from_utf8(bytes).map_err(|_| "it is not UTF-8".to_owned())?;
+    let text = std::str::from_utf8(bytes).map_err(|_| "the value is not UTF-8".to_owned())?;
     Ok(text.to_owned())
 }
 

@@ -14,7 +14,7 @@ use super::wit::wasmcloud::postgres::types::{
 /// # Errors
 /// If no case fits, in one sentence.
 pub(super) fn of(of_type: &str, value: SqlValue) -> Result<PgValue, String> {
-    let none = || format!("its type {of_type} is not supported here: select it as text, by `::text`");
+    let none = || format!("this value of type {of_type} is not supported by this interface: cast it with `::text`");
     Ok(match (of_type, value) {
         (_, SqlValue::Null) => PgValue::Null,
         (_, SqlValue::Boolean(is)) => PgValue::Bool(is),
@@ -51,8 +51,8 @@ fn of_text(of_type: &str, text: String) -> Option<PgValue> {
 }
 
 fn array(element: &str, text: &str) -> Result<PgValue, String> {
-    let what = "an array of one dimension, without NULL, is all that this interface has a case for";
-    let all = elements(text).ok_or_else(|| format!("{what}: select it as text, by `::text`"))?;
+    let what = "this interface supports only an array of one dimension, without NULL";
+    let all = elements(text).ok_or_else(|| format!("{what}: cast the column with `::text`"))?;
     fn each<T>(all: Vec<String>, read: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
         all.iter().map(|text| read(text)).collect()
     }
@@ -85,7 +85,7 @@ fn array(element: &str, text: &str) -> Result<PgValue, String> {
         _ => Some(PgValue::TextArray(all)),
     };
     read.ok_or_else(|| {
-        format!("an element of its type {element} can't be read: select it as text, by `::text`")
+        format!("an array element of type {element} can't be converted: cast the column with `::text`")
     })
 }
 
@@ -270,8 +270,8 @@ mod tests {
             ("_int4", "{1,NULL}", "without NULL"),
             ("_int4", "{{1},{2}}", "of one dimension"),
             ("_int4", "[2:3]={1,2}", "of one dimension"),
-            ("_int4", "{x}", "can't be read"),
-            ("date", "soon", "is not supported here"),
+            ("_int4", "{x}", "can't be converted"),
+            ("date", "soon", "is not supported by this interface"),
         ] {
             let found = read(of_type, text);
             assert!(found.contains(expected), "{of_type} {text}: {found}");

@@ -127,6 +127,6 @@ async fn keys(call: &Invocation, at: BucketRef) -> Result<Vec<String>, Error> {
         }
     }
     Err(Error::Other(format!(
-        "the keys take more than {KEYS_BYTES_MAX} bytes: list them in pages, with wasi:keyvalue"
+        "the list of keys exceeds {KEYS_BYTES_MAX} bytes: use wasi:keyvalue, which lists keys in pages"
     )))
 }

@@ -115,7 +115,7 @@ fn add_newest(postgres: &mut Interface<'_>, abi: Abi) -> wasmtime::Result<()> {
         |mut context, (builder, roots): (Resource<Builder>, String)| {
             if roots.len() > ROOTS_LEN_MAX {
                 return Ok((Err(Error::Other(format!(
-                    "certificates are limited to {ROOTS_LEN_MAX} bytes"
+                    "the root CA certificates are limited to {ROOTS_LEN_MAX} bytes"
                 ))),));
             }
             context.data_mut().table().get_mut(&builder)?.roots = Some(roots.into());
@@ -159,7 +159,7 @@ fn add_newest(postgres: &mut Interface<'_>, abi: Abi) -> wasmtime::Result<()> {
 async fn open(call: &Invocation, text: &str, roots: Option<Arc<str>>) -> Result<Connection, Error> {
     let opened = async {
         if text.len() > ADDRESS_LEN_MAX {
-            return Err(format!("an address is limited to {ADDRESS_LEN_MAX} bytes"));
+            return Err(format!("a Postgres address is limited to {ADDRESS_LEN_MAX} bytes"));
         }
         let address = Address::of_guest(text).map_err(|error| error.to_string())?;
         let mut found = Vec::new();

@@ -95,14 +95,16 @@ impl Node {
             let name = names.get(node).map_or("", String::as_str);
             tracing::error!(
                 controller = name,
-                "a controller's records differ from the majority: replacing them with the leader's records"
+                "a controller's stored records differ from those of the majority: replacing them with the leader's \
+                 records"
             );
         }
         if own != digest && wrong.is_empty() {
             tracing::error!(
                 index,
                 controller = names.get(&from).map_or("", String::as_str),
-                "the records of this controller and of another one differ: the majority will decide which are right"
+                "this controller's stored records differ from another controller's: the majority of controllers will \
+                 decide which copy is right"
             );
             if conf.voters.contains(&from) && count(false, 0) >= majority {
                 // The leader itself has diverged. The next leader will repair it.

@@ -149,7 +149,8 @@ impl Node {
             members: names.iter().map(member).collect(),
             home: self.home.clone(),
             fault: is_resyncing.then(|| {
-                "its records differ from the majority, and are being replaced from the leader".to_owned()
+                "the controller's stored records differ from those of the majority, and are being replaced with the \
+                 leader's records".to_owned()
             }),
         }
     }

@@ -18,7 +18,7 @@ impl Node {
         if is_known || index <= self.consensus().applied {
             // This node has already applied the snapshot's index. raft-rs tells the leader so.
             if !is_known && self.raft.step(message).is_err() {
-                tracing::debug!("an old snapshot was refused");
+                tracing::debug!("rejected an outdated Raft snapshot");
             }
             return;
         }
