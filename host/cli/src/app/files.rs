@@ -49,7 +49,7 @@ pub(crate) fn read(
             .any(|other| other.manifest.app.value == deployment.manifest.app.value)
         {
             let app = &deployment.manifest.app.value;
-            let text = format!("two files define the app {app}: rename one of them");
+            let text = format!("two files define the app {app}: change `name` in one of the manifests");
             return Err(Failure::text(Exit::Usage, text));
         }
         deployments.push(deployment);
@@ -76,10 +76,10 @@ pub(crate) fn printed(mut deployments: Vec<Deployment>) -> Result<Deployment, Fa
     match (deployments.pop(), deployments.is_empty()) {
         (Some(only), true) => Ok(only),
         (Some(_), false) => refused(
-            "--print-manifest prints a single manifest: name only components, which are combined into one app, \
-             and leave out files that are manifests already",
+            "--print-manifest prints a single manifest: pass only components, which are combined into one app, and \
+             leave out files that are manifests already",
         ),
-        (None, _) => refused("--print-manifest prints the manifest of components: name at least one"),
+        (None, _) => refused("--print-manifest generates a manifest from components: pass at least one .wasm file"),
     }
 }
 
@@ -149,7 +149,8 @@ pub(crate) fn one(
     if is_component(file) || is_reference(&file.to_string_lossy()) {
         if !overrides.is_empty() {
             let text =
-                "--overlay and --set are for manifests: `weft up --print-manifest` makes one for a component";
+                "--overlay and --set are for manifests, not components: generate a manifest with `weft up \
+                 --print-manifest`";
             return Err(Failure::text(Exit::Usage, text));
         }
         let registries = registries.registries(file.to_str())?;

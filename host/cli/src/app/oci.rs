@@ -84,16 +84,19 @@ enum Problem {
     #[error("the registry returned {found} in place of {wanted}: the content is damaged or was replaced")]
     Digest { wanted: String, found: Digest },
     #[error(
-        "it is not a component: {0}; expected one layer of the type {LAYER}, which `weft push --to` creates"
+        "the OCI artifact is not a WebAssembly component: {0}; expected one layer of the type {LAYER}, which `weft \
+         push --to` creates"
     )]
     Layout(String),
-    #[error("it is an index with {0} manifests for Wasm: name one by its digest")]
+    #[error("the reference points to an OCI index with {0} manifests for Wasm: select a single manifest with \
+        @sha256:DIGEST")]
     Index(usize),
     #[error(transparent)]
     Tls(#[from] weft_tls::TlsError),
-    #[error("it is {len} bytes long, but components are limited to {COMPONENT_LEN_MAX} bytes")]
+    #[error("the component is {len} bytes long, but components are limited to {COMPONENT_LEN_MAX} bytes")]
     TooLarge { len: u64 },
-    #[error("the target reference contains a digest, but the content determines the digest: name a tag only")]
+    #[error("the target reference contains a digest, but the content determines the digest: remove `@sha256:...` and \
+        use only a tag")]
     Pinned,
 }
 
@@ -126,7 +129,7 @@ impl Manifest {
             check(wanted, &text)?;
         }
         serde_json::from_slice(&text)
-            .map_err(|error| Problem::Unexpected(format!("its manifest can't be read ({error})")))
+            .map_err(|error| Problem::Unexpected(format!("the OCI manifest can't be parsed ({error})")))
     }
 
     /// Returns the digest of the Wasm manifest in an index. If there are several, chooses the manifest for `wasip2`.
@@ -272,7 +275,7 @@ async fn try_push(
         manifests: Vec::new(),
     };
     let manifest = serde_json::to_vec(&manifest)
-        .map_err(|error| Problem::Unexpected(format!("the manifest can't be written ({error})")))?;
+        .map_err(|error| Problem::Unexpected(format!("the OCI manifest can't be serialized ({error})")))?;
     registry.put_blob(component.bytes.clone().into()).await?;
     registry.put_blob(config.into()).await?;
     let digest = Digest::of(&manifest);

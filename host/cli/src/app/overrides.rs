@@ -78,7 +78,7 @@ fn assigned(set: &str) -> Result<String, &'static str> {
     }
     keys.push(key);
     if keys.iter().any(String::is_empty) {
-        return Err("a part of the key is empty");
+        return Err("the key has an empty segment: expected a dotted path such as actors.api.config.mode");
     }
     let value = rest.as_str();
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_.+-".contains(letter);

@@ -76,8 +76,8 @@ pub(crate) fn pack(
     }
     if entries(&bytes).is_none() {
         let text = format!(
-            "expected at most {FILES_MAX} files and folders, with paths of 1 to {PATH_LEN_MAX} bytes, and no path \
-             that is both a file and a folder"
+            "failed to pack the actor's `files`: expected at most {FILES_MAX} files and folders, with paths of 1 to \
+             {PATH_LEN_MAX} bytes, and no path that is both a file and a folder"
         );
         return Err(PackError {
             span: mounts.first().map(|mount| mount.span).unwrap_or_default(),
@@ -157,7 +157,7 @@ impl Packer {
                 .strip_prefix(&root)
                 .ok()
                 .and_then(Path::to_str)
-                .ok_or_else(|| format!("the name {shown} is not UTF-8: rename it"))?;
+                .ok_or_else(|| format!("the path {shown} is not UTF-8: rename the file or folder"))?;
             if !entry.file_type().is_file() || !wanted.is_match(below) {
                 continue;
             }
@@ -178,13 +178,14 @@ impl Packer {
         }
         has_found
             .then_some(())
-            .ok_or_else(|| "no file matches: correct the entry, or remove it".to_owned())
+            .ok_or_else(|| "no file matches: correct or remove this entry of `files`".to_owned())
     }
 
     fn add_artifact(&mut self, reference: &str, to: &str, registries: &Registries) -> Result<(), String> {
         let artifact = source::pull(reference, registries).map_err(|failure| failure.message)?;
         for (path, content) in
-            entries(&artifact.bytes).ok_or("it has no files: make one with `weft push FOLDER --to`")?
+            entries(&artifact.bytes).ok_or("the OCI artifact has no files: publish a folder with `weft push FOLDER \
+                --to oci://...`")?
         {
             if !self.excludes(path) {
                 self.make_room(content.len() as u64)?;

@@ -99,15 +99,16 @@ pub(crate) fn read(folder: &Path, backend: &str) -> Result<Vec<SchemaFile>, Fail
     }
     if let Some(other) = other_dialect {
         let problem = format!(
-            "there is a folder `{other}` with migrations for another database, but none for {backend}: add the folder \
-             `{backend}` with this database's files, or leave that folder empty if it needs none"
+            "there is a folder `{other}` with migrations for another database, but none for {backend}: add the \
+             folder `{backend}` with the migrations for {backend} (an empty folder is enough if no migrations are \
+             needed)"
         );
         files.push(unreadable(&other, problem));
     }
     files.sort_by_cached_key(|file| (order(&file.name), file.name.clone()));
     if let Some(twice) = files.windows(2).find(|pair| pair[0].name == pair[1].name) {
         let text = format!(
-            "there are two migrations named {}: keep it in one folder only",
+            "there are two migrations named {}: keep the file in one folder only",
             twice[0].name
         );
         return Err(Failure::text(Exit::Input, text));
@@ -211,7 +212,7 @@ fn doubt(file: &Found, all: &BTreeSet<String>) -> Option<String> {
     let (name, lower) = (&file.name, file.name.to_lowercase());
     if file.path.with_added_extension("conf").exists() {
         return Some(format!(
-            "{name}.conf contains Flyway settings, which Weft does not apply: remove it"
+            "{name}.conf contains Flyway settings, which Weft does not apply: remove the .conf file"
         ));
     }
     let may_undo = lower
@@ -221,8 +222,8 @@ fn doubt(file: &Found, all: &BTreeSet<String>) -> Option<String> {
     let is_twin = |other: &&String| **other != lower && order(other) == order(&lower) && !is_undo(other, all);
     let twin = all.iter().filter(|_| may_undo).find(is_twin)?;
     Some(format!(
-        "{name} has the same number as {twin} and may undo it: if it does, end its name in .down.sql; \
-         otherwise give it its own number"
+        "{name} has the same number as {twin} and may undo it: if {name} is a down migration, end its name in \
+         .down.sql; otherwise give it an unused number"
     ))
 }
 
@@ -240,7 +241,8 @@ fn layout_problem(name: &str, all: &BTreeSet<String>) -> Option<String> {
              with one migration.sql or up.sql; rename the file, or move it out of the folder of migrations"
         )),
         _ if order(name).is_empty() => Some(format!(
-            "{name} does not begin with a number: name it like 0002_users.sql, or move it out of the folder"
+            "{name} does not begin with a number: rename the file to a name such as 0002_users.sql, or move it out \
+             of the folder"
         )),
         _ => None,
     }

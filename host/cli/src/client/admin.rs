@@ -142,7 +142,7 @@ impl HostArgs {
         let flags = &self.0;
         if !flags.lattice.is_named() {
             if flags.namespace.is_some() {
-                let text = "--namespace only works with a lattice: name its NATS server with --nats";
+                let text = "--namespace only works with a lattice: pass the URL of its NATS server with --nats";
                 return Err(Failure::text(Exit::Usage, text));
             }
             if let Some(server) = &flags.server {
@@ -153,7 +153,7 @@ impl HostArgs {
         if flags.server.is_some() {
             return Err(Failure::text(
                 Exit::Usage,
-                "--server and --nats exclude each other: remove one",
+                "--server and --nats exclude each other: use only one of these flags",
             ));
         }
         let mut faults = Vec::new();
@@ -176,7 +176,7 @@ fn tcp_endpoint(server: &str) -> Result<Endpoint, Failure> {
     let missing = || {
         Failure::text(
             Exit::Usage,
-            format!("--server needs a token in {TOKEN}: `weft token create` makes one"),
+            format!("--server needs a token in {TOKEN}: create a token with `weft token create`"),
         )
     };
     Ok(Endpoint::Tcp(address.to_owned(), header.ok_or_else(missing)?))
@@ -369,7 +369,7 @@ impl AdminClient {
                 if buffer.len() > LINE_LEN_MAX {
                     return Err(Failure::text(
                         Exit::Failed,
-                        "the host sent a line that is too long",
+                        "the host's streamed response contains a line that is too long",
                     ));
                 }
             }
@@ -461,7 +461,8 @@ async fn over_socket<T>(
                 let socket = socket.display();
                 Failure::text(
                     Exit::Unreachable,
-                    format!("no host answers on {socket} ({error}); start one with `weft up`, or name its data folder with --data"),
+                    format!("no host answers on {socket} ({error}); start a host with `weft up`, or pass the data \
+                        folder of a running host with --data"),
                 )
             })?;
     over_stream(stream, &socket.display().to_string(), request, read).await
@@ -478,7 +479,7 @@ async fn over_tcp<T>(
         .map_err(|error| {
             Failure::text(
                 Exit::Unreachable,
-                format!("no host answers on {address} ({error}); was it started with --admin?"),
+                format!("no host answers on {address} ({error}); was the host started with --admin?"),
             )
         })?;
     over_stream(stream, address, request, read).await
@@ -518,7 +519,7 @@ async fn over_stream<T>(
 
 fn unresponsive_host(address: &str) -> Failure {
     let text = format!(
-        "the host on {address} does not answer within {} s: is its process stopped, or its disk stuck?",
+        "the host on {address} did not respond within {} s: is its process stopped, or its disk stuck?",
         READ_TIMEOUT.as_secs()
     );
     Failure::text(Exit::Unreachable, text)
@@ -544,7 +545,7 @@ pub(crate) async fn read_body(response: Response<Body>) -> Result<Bytes, Failure
 
 /// The failure for a response body that does not have the expected type.
 fn unreadable(error: &serde_json::Error) -> Failure {
-    let text = format!("failed to read the host's answer ({error}): is it another version of weft?");
+    let text = format!("failed to read the host's answer ({error}): does the host run another version of weft?");
     Failure::text(Exit::Failed, text)
 }
 
@@ -568,8 +569,8 @@ fn refused(status: StatusCode, document: &[u8]) -> Failure {
     let Problem { code, detail, .. } = problem;
     match problem.may_have_started {
         _ if code == "draining" => Failure::text(Exit::Unreachable, detail),
-        Some(true) => Failure::text(exit_of(status), format!("{detail} ({code}; it may have run)")),
-        Some(false) => Failure::text(exit_of(status), format!("{detail} ({code}; it has not run)")),
+        Some(true) => Failure::text(exit_of(status), format!("{detail} ({code}; the request may have run)")),
+        Some(false) => Failure::text(exit_of(status), format!("{detail} ({code}; the request has not run)")),
         None => Failure::text(exit_of(status), detail),
     }
 }
@@ -636,7 +637,7 @@ mod tests {
         let trap = document("trap", r#","may_have_started":true"#);
         assert_eq!(
             told(StatusCode::INTERNAL_SERVER_ERROR, &trap),
-            (Exit::Failed, "no (trap; it may have run)".to_owned())
+            (Exit::Failed, "no (trap; the request may have run)".to_owned())
         );
         let (exit, text) = told(StatusCode::BAD_GATEWAY, "<html>");
         assert!(exit == Exit::Failed && text.contains("502"), "{text}");

@@ -288,7 +288,7 @@ async fn send_with_namespace_rights(
         };
         Failure::text(
             exit,
-            format!("no answer for the namespace `{namespace}`: {failure}"),
+            format!("the request for the namespace `{namespace}` got no answer over NATS: {failure}"),
         )
     })?;
     let HttpResponse {

@@ -93,7 +93,7 @@ impl LatticeArgs {
     ) -> Option<LatticeSettings> {
         let flags = &self.0;
         if flags.nats.is_empty() {
-            faults.push("no NATS server: name one with --nats nats://HOST:4222".to_owned());
+            faults.push("no NATS server is set: pass --nats nats://HOST:4222".to_owned());
         }
         for (at, url) in flags.nats.iter().enumerate() {
             // The message omits the URL, because it may contain a password.
@@ -108,7 +108,8 @@ impl LatticeArgs {
         let certificate = flags.nats_cert.as_ref().and_then(|text| {
             let pair = text.split_once(':');
             if pair.is_none() {
-                faults.push(format!("--nats-cert `{text}`: expected CERT:KEY, two files"));
+                faults.push(format!("--nats-cert `{text}`: expected CERT:KEY, the paths of the certificate file and \
+                    the key file"));
             }
             pair.map(|(certificate, key)| (PathBuf::from(certificate), PathBuf::from(key)))
         });

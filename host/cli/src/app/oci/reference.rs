@@ -75,10 +75,10 @@ impl FromStr for Reference {
         };
         if digest.is_some_and(|digest| digest.parse::<Digest>().is_err()) {
             return Err(wrong(
-                "what follows the @ is not sha256: and 64 hexadecimal digits",
+                "the digest after `@` must be `sha256:` followed by 64 hexadecimal digits",
             ));
         }
-        let (registry, path) = name.split_once('/').ok_or(wrong("it names no repository"))?;
+        let (registry, path) = name.split_once('/').ok_or(wrong("the repository is missing"))?;
         let host = |byte: u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte);
         let authority = registry.parse::<http::uri::Authority>();
         if registry.is_empty() || !registry.bytes().all(host) || authority.is_err() {

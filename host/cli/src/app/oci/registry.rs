@@ -240,7 +240,7 @@ impl<'r> Registry<'r> {
         let wanted = |name| parameter(challenge, name);
         let no_realm = || {
             Problem::Unexpected(format!(
-                "it asks for a token, but names no token service: {challenge}"
+                "the authentication challenge has no valid `realm` (the URL of the token service): {challenge}"
             ))
         };
         let mut url = Url::parse(wanted("realm").ok_or_else(no_realm)?).map_err(|_| no_realm())?;
@@ -292,7 +292,7 @@ impl<'r> Registry<'r> {
             "https" => Ok(()),
             scheme if scheme == self.scheme => Ok(()),
             _ => Err(Problem::Unexpected(format!(
-                "it refers to {}, which is not over TLS",
+                "the response refers to {}, which does not use TLS",
                 url.origin().ascii_serialization()
             ))),
         }
@@ -302,7 +302,7 @@ impl<'r> Registry<'r> {
         let whole = Limited::new(answer.into_body(), len_max).collect().await;
         whole.map(|whole| whole.to_bytes().into()).map_err(|error| {
             Problem::Unexpected(format!(
-                "its response was cut off, or is longer than the expected {len_max} bytes ({error})"
+                "the response was cut off, or is longer than the expected {len_max} bytes ({error})"
             ))
         })
     }
@@ -328,11 +328,11 @@ impl<'r> Registry<'r> {
                     .collect()
             });
         let remedy = match status.as_u16() {
-            401 => "run `docker login`, or name a user with --registry-user and WEFT_REGISTRY_PASSWORD",
+            401 => "run `docker login`, or set --registry-user and WEFT_REGISTRY_PASSWORD",
             403 => "check this user's permissions for the repository",
             404 => "are the repository and the tag right?",
             429 | 500.. => "try again later",
-            _ => "does it implement the OCI distribution specification?",
+            _ => "does the registry implement the OCI distribution specification?",
         };
         Err(Problem::Answer { status, said, remedy })
     }
@@ -362,7 +362,7 @@ fn header(text: &str) -> Result<http::HeaderValue, Problem> {
 fn location(url: &Url, headers: &HeaderMap) -> Result<Url, Problem> {
     let location = headers.get(LOCATION).and_then(|value| value.to_str().ok());
     let joined = location.and_then(|location| url.join(location).ok());
-    joined.ok_or_else(|| Problem::Unexpected("it has no valid Location header".to_owned()))
+    joined.ok_or_else(|| Problem::Unexpected("the response has no valid Location header".to_owned()))
 }
 
 /// The value of a parameter of a challenge such as `realm="...",service="..."`.

@@ -212,7 +212,7 @@ async fn endless_and_invalid_redirects_are_errors() {
         to.clone_into(&mut fake.leads_to.lock());
         let error = pulled(&fake).await.unwrap_err();
         assert!(
-            error.contains("307") || error.contains("not over TLS"),
+            error.contains("307") || error.contains("does not use TLS"),
             "{to}: {error}"
         );
     }

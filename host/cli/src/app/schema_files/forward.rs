@@ -231,8 +231,8 @@ fn forward_part(text: &str, dialect: Dialect) -> Result<String, Problem> {
                 if let Some(at) = unclear {
                     return problem(
                         at,
-                        "this comment may begin a part that undoes the migration: replace it by `-- migrate:down` if it \
-                         does, and reword it if the statements below it should run",
+                        "this comment may begin a section that undoes the migration: to skip the statements below \
+                         it, replace the comment with `-- migrate:down`; to run them, reword the comment",
                     );
                 }
                 statement.push(piece);
@@ -323,13 +323,13 @@ mod tests {
     #[test]
     fn what_is_not_understood_is_a_problem_with_its_line() {
         for (text, expected) in [
-            ("SELECT 1;\n-- Down\nDROP t;", "may begin a part that undoes"),
-            ("-- Up\n-- Down: drop it\nDROP t;", "may begin a part that undoes"),
+            ("SELECT 1;\n-- Down\nDROP t;", "may begin a section that undoes"),
+            ("-- Up\n-- Down: drop it\nDROP t;", "may begin a section that undoes"),
             (
                 "-- Up\n-- Rollback script\nDROP t;",
-                "may begin a part that undoes",
+                "may begin a section that undoes",
             ),
-            ("-- Up\n-- Undo changes\nDROP t;", "may begin a part that undoes"),
+            ("-- Up\n-- Undo changes\nDROP t;", "may begin a section that undoes"),
             (
                 "\n--changeset me:2 ignore:true\nDROP t;",
                 "another migration tool",

@@ -59,7 +59,7 @@ fn list(host: &HostArgs, output: Output) -> Result<(), Failure> {
     let stored = stored.read()?;
     print_table(&stored.artifacts)?;
     print_stderr(&format!(
-        "{} components, {}; unused ones are kept up to {}",
+        "{} components, {}; unused components are kept up to a total of {}",
         stored.artifacts.len(),
         show_bytes(stored.bytes),
         show_bytes(stored.unpinned_bytes_max)

@@ -66,7 +66,7 @@ pub(crate) fn run(delete: &Delete, output: Output) -> Result<(), Failure> {
     let [app] = &found.apps[..] else {
         return Err(Failure::text(
             Exit::Failed,
-            format!("the host did not return one app for the name `{name}`"),
+            format!("the host did not return exactly one app for the name `{name}`"),
         ));
     };
     let deleted: Answer<Changed> = client.send(Method::DELETE, &format!("/v1/apps/{}", app.name), &())?;

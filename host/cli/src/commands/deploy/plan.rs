@@ -57,7 +57,7 @@ pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
     if let Some(index) = planned.app_index {
         // Print only the flag, because a complete command would have to repeat all flags of this command.
         print(&format!(
-            "\nto make `weft deploy` fail if the app changes before then, add: --expect {index}"
+            "\nto make `weft deploy` fail if the app changes after this plan, add: --expect {index}"
         ))?;
     }
     Ok(true)

@@ -256,13 +256,15 @@ fn next(text: &str, known: &Secrets) -> Result<(SecretName, u64), Failure> {
                 (None, _) => {
                     return Err(Failure::text(
                         Exit::Input,
-                        format!("there is no secret `{text}` yet: name its app, as in shop/{text}"),
+                        format!("there is no secret `{text}` yet: to create a secret, include its app, as in \
+                            shop/{text}"),
                     ));
                 }
                 (Some(one), Some(other)) => {
                     return Err(Failure::text(
                         Exit::Input,
-                        format!("`{text}` may be {one} or {other}: name its app, too"),
+                        format!("the secret name `{text}` is ambiguous, because it matches {one} and {other}: use \
+                            the full name"),
                     ));
                 }
             }
@@ -298,7 +300,7 @@ fn key(keys: &Keyring, file: &KeyFile, output: Output) -> Result<(), Failure> {
         Output::Text => {
             let public = public.unwrap_or_default();
             print(&format!(
-                "{}\nkeys, the newest last: {}\npublic key of the newest: {public}",
+                "{}\nkeys, the newest last: {}\npublic key of the newest key: {public}",
                 path.display(),
                 ids.join(", ")
             ))

@@ -102,7 +102,7 @@ fn answer(import: &Import) -> String {
         .collect();
     answer += ": ";
     answer += &if named.is_empty() {
-        "there is none".to_owned()
+        "no such provider is deployed".to_owned()
     } else {
         named.join(", ")
     };

@@ -153,17 +153,17 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
         (
             get.failed || get.over.is_some(),
             traces,
-            "--failed and --over are for traces",
+            "--failed and --over apply only to `weft get traces`",
         ),
         (
             get.dead || get.payloads,
             messages,
-            "--dead and --payloads are for messages",
+            "--dead and --payloads apply only to `weft get messages`",
         ),
         (
             get.actor.is_some() || get.limit.is_some(),
             traces || messages,
-            "--actor and --limit are for traces and messages",
+            "--actor and --limit apply only to `weft get traces` and `weft get messages`",
         ),
     ] {
         if is_given && !fits {
@@ -226,8 +226,8 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
                 .filter_map(|controller| controller.fault.as_deref());
             faults.for_each(print_stderr);
             match &list.leader {
-                Some(_) if list.may_fail == 1 => print_stderr("1 more voter may fail"),
-                Some(_) => print_stderr(&format!("{} more voters may fail", list.may_fail)),
+                Some(_) if list.may_fail == 1 => print_stderr("1 more voter may fail without blocking changes"),
+                Some(_) => print_stderr(&format!("{} more voters may fail without blocking changes", list.may_fail)),
                 None if list.controllers.is_empty() => print_stderr(
                     "the controllers have no leader, so changes are blocked. A new lattice first waits for the number \
                      of controllers that --bootstrap-expect sets",
@@ -274,7 +274,7 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
 /// Prints the manifest of an app.
 fn manifest(get: &Get, output: Output) -> Result<(), Failure> {
     let (Kind::Apps, Some(name)) = (get.kind, &get.name) else {
-        let text = "--manifest is for an app: `weft get app NAME --manifest`";
+        let text = "--manifest is for an app: use `weft get app NAME --manifest`";
         return Err(Failure::text(Exit::Usage, text));
     };
     let revision = get
@@ -691,7 +691,7 @@ mod tests {
         assert_eq!(shown(Value::Null), "-");
         assert_eq!(
             shown(migration("copying", None)),
-            "migrates to postgres: copying, 3 rows, waits: h2"
+            "migrates to postgres: copying, 3 rows, waiting: h2"
         );
         assert_eq!(
             shown(migration("failed", Some("it is full"))),

@@ -140,7 +140,7 @@ pub(crate) fn waterfall(trace: &Trace) -> String {
         } else {
             "behind"
         };
-        format!("corrected: the clock of {host} is about {by} {way}")
+        format!("times were corrected: the clock of {host} is about {by} {way}")
     }));
     lines.extend(trace.is_truncated.then(|| "more spans are not shown".to_owned()));
     lines.join("\n")
@@ -218,7 +218,7 @@ shop/web get          h1    2.4 ms  ██████████████�
   → get               h1    1.2 ms        ░░░░░░░░░░░░        trap
     shop/pricing get  h2    10 us            █                trap
 cause: shop/pricing get on h2: no price
-corrected: the clock of h2 is about 3.00 s ahead";
+times were corrected: the clock of h2 is about 3.00 s ahead";
         assert_eq!(waterfall(&trace).split_once('\n').unwrap().1, expected);
     }
 }

@@ -172,7 +172,8 @@ fn recover(folder: &Path, from: Option<RecordsFile>, output: Output) -> Result<(
             "age_s": taken.age.as_secs(),
         })),
         Output::Text => print(&format!(
-            "took {taken}\n{host} is the only controller, with all changes up to {index}: start it with --controller"
+            "recovered from {taken}\n{host} is the only controller, with all changes up to commit {index}: start the \
+             host with --controller"
         )),
     }
 }
@@ -231,11 +232,11 @@ pub(crate) fn run(controller: &Controller, output: Output) -> Result<(), Failure
         from, records, hosts, ..
     } = taken.read()?;
     print(&match from {
-        Some(from) => format!("the controller took {records} records from {from}"),
+        Some(from) => format!("the controller restored {records} control store records from the host {from}"),
         None => {
             let hosts: Vec<_> = hosts.into_iter().collect();
             format!(
-                "{} now use the {records} records of the controller",
+                "{} now use the controller's {records} control store records",
                 hosts.join(", ")
             )
         }

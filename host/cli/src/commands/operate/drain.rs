@@ -189,8 +189,8 @@ fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drain
                 let stuck = reason(format!("placement of {name}")).filter(|reason| reason.starts_with("0 "));
                 is_final &= stuck.is_some() && started.elapsed() >= DETECTION_DELAY;
                 waiting.push(format!(
-                    "{name} has no other host: {}",
-                    stuck.unwrap_or("none was chosen yet")
+                    "{name} has no other host to run on: {}",
+                    stuck.unwrap_or("no host has been chosen yet")
                 ));
                 left.insert(name);
             } else if let Some(reason) = reason(format!("actor {name}")).filter(|_| left.contains(&name)) {
@@ -274,7 +274,8 @@ fn wait_until_it_runs(client: &AdminClient, actor: &str) -> Result<(), Failure> 
         };
         if Instant::now() >= until {
             let text = format!(
-                "{actor} is not running on all of its other hosts yet, so it also stays on this host: {}",
+                "{actor} is not running on all of its other hosts yet, so it also stays on the host that is being \
+                 drained: {}",
                 condition.reason
             );
             return Err(Failure::text(Exit::Failed, text));
@@ -295,7 +296,7 @@ fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<
             .and_then(|command| command.host.as_ref());
         if started_by == Some(&drain.name) {
             drained.reasons.push(format!(
-                "only this host runs the external provider {}: name another `host` in the manifest",
+                "only this host runs the external provider {}: set another `host` in the manifest",
                 provider.name
             ));
         }
@@ -306,7 +307,8 @@ fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<
     let names: Vec<_> = stored.map(|provider| provider.name).collect();
     if !drain.move_data && !names.is_empty() {
         drained.reasons.push(format!(
-            "it stores the data of {}: `weft drain {own} --move-data` moves it, `--keep-data` leaves it",
+            "the host stores the data of {}: `weft drain {own} --move-data` moves the data to another host; with \
+             `--keep-data`, the data stays on {own} and is unavailable while {own} is stopped",
             names.join(", ")
         ));
     }
@@ -338,10 +340,10 @@ fn needed_by_controllers(client: &AdminClient, own: &str) -> Result<Option<Strin
         .filter_map(|controller| controller.fault.clone());
     let remedy = away.next().unwrap_or_else(|| {
         let missing = 3_usize.saturating_sub(known.controllers.len()).max(1);
-        format!("first start {missing} more with --controller")
+        format!("first add controllers (start {missing} more with --controller)")
     });
     Ok(Some(format!(
-        "without it the controllers have no majority, which would block all changes: {remedy}"
+        "without this host the controllers have no majority, which would block all changes: {remedy}"
     )))
 }
 
@@ -365,7 +367,8 @@ fn hand_over_lead(client: &AdminClient, own: &str) -> Result<bool, Failure> {
     let until = Instant::now() + START_MAX;
     while known.leader.as_deref().is_none_or(|leader| leader == own) {
         if Instant::now() >= until {
-            let text = format!("{own} still leads the controllers: try again");
+            let text = format!("{own} is still the leader of the controllers, because the transfer of leadership did \
+                not finish in time: try again");
             return Err(Failure::text(Exit::Failed, text));
         }
         std::thread::sleep(POLL_INTERVAL);

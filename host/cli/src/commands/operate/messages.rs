@@ -70,7 +70,7 @@ pub(crate) fn run(command: &Command, output: Output) -> Result<(), Failure> {
     }
     match output {
         Output::Json => print_json(&total)?,
-        Output::Text => print(&format!("delivered again: {}", total.retried.len()))?,
+        Output::Text => print(&format!("messages delivered again: {}", total.retried.len()))?,
     }
     match total.unknown.first().filter(|_| !all) {
         Some(id) => Err(Failure::text(
@@ -142,7 +142,7 @@ fn check(listed: &DeadMessages) -> Result<(), Failure> {
     } else {
         Err(Failure::text(
             Exit::Failed,
-            text(&format!("failed to read {}", listed.errors.join("; "))),
+            text(&format!("failed to read some dead messages: {}", listed.errors.join("; "))),
         ))
     }
 }

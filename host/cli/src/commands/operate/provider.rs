@@ -124,8 +124,8 @@ fn if_host_is_older(failure: Failure) -> Failure {
     if !failure.message.contains("there is nothing here") {
         return failure;
     }
-    let text = "the host that answered runs a version without backups: update it, or connect to a newer host with \
-                --data or --server";
+    let text = "the host that answered runs a version of weft that does not support backups: update that host, or \
+        connect to a newer host with --data or --server";
     Failure::text(failure.exit, text)
 }
 
@@ -198,7 +198,8 @@ pub(crate) fn migrate_data(
                 "the leading controller runs an older version, which does not check the stores before a copy";
             if options.replace {
                 let text = format!(
-                    "{older}: update it first, because --replace would empty a store that is copied into itself"
+                    "{older}: update that controller first, because --replace would empty the store if the old and \
+                     new settings point to the same store"
                 );
                 return Err(Failure::text(Exit::Failed, text));
             }
@@ -213,7 +214,7 @@ pub(crate) fn migrate_data(
     }
     for name in unchanged {
         print_stderr(&format!(
-            "weft: the new settings of {name} name the same store, so nothing is copied"
+            "weft: the new settings of {name} point to the same store, so nothing is copied"
         ));
     }
     moves.iter().try_for_each(|begun| follow(client, begun))
@@ -276,7 +277,7 @@ pub(crate) fn progress(capability: Capability, moving: &Move) -> String {
         (keys, _) => keys.map(|keys| format!(", {keys} {unit}")),
     };
     let waiting = moving.waiting.as_ref();
-    let waiting = waiting.map(|waiting| format!(", waits: {waiting}"));
+    let waiting = waiting.map(|waiting| format!(", waiting: {waiting}"));
     let host = moving.to_host.as_ref().map(|host| format!(" on {host}"));
     format!(
         "migrates to {}{}: {}{}{}",

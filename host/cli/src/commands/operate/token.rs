@@ -76,7 +76,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             }
             if let Role::NamespaceDeployer(name) = &role {
                 print_stderr(&format!(
-                    "weft: `{name}` is treated as a namespace; to name an app, write NAMESPACE/APP"
+                    "weft: `{name}` is treated as a namespace; for a single app, write NAMESPACE/APP"
                 ));
             }
             print_stderr("weft: keep this token: it can't be shown again");

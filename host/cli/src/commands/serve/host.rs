@@ -102,7 +102,7 @@ fn labels(texts: &[String], faults: &mut Vec<String>) -> BTreeMap<String, String
     }
     if labels.len() > HOST_LABELS_MAX {
         faults.push(format!(
-            "{} labels: at most {HOST_LABELS_MAX} are allowed",
+            "--label is set for {} labels: at most {HOST_LABELS_MAX} are allowed",
             labels.len()
         ));
     }

@@ -130,9 +130,9 @@ pub(crate) fn run(up: Up, output: Output) -> Result<(), Failure> {
         }
         let files: Vec<_> = up.files.iter().map(|file| file.display().to_string()).collect();
         let text = format!(
-            "{} exports no {INCOMING_HANDLER}@0.2 or {HANDLER}@0.3, so there is nothing to serve: name a \
-             component that handles HTTP, `weft deploy` this one beside an app that calls it, or `weft run` it if it \
-             is a command",
+            "{} exports no {INCOMING_HANDLER}@0.2 or {HANDLER}@0.3, so there is nothing to serve: pass a component \
+             that handles HTTP. Use `weft deploy` for a component that other actors call, and `weft run` for a \
+             command-line program",
             files.join(", ")
         );
         return Err(Failure::text(Exit::Input, text));
@@ -222,7 +222,7 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
         Some(_) => Ok(()),
         None => Err(Failure::text(
             Exit::Failed,
-            "stopped because an essential part of the host panicked: the log has the details",
+            "stopped because an essential task of the host panicked: the log has the details",
         )),
     }
 }
@@ -233,8 +233,8 @@ fn print_manifest(deployments: Vec<Deployment>) -> Result<(), Failure> {
     // Only a manifest that can be deployed is printed.
     files::check(&deployment, &text).map_err(|failure| {
         let text = format!(
-            "{}\nno manifest is printed, because a host would reject it: also name the component that exports what \
-             is missing",
+            "{}\nno manifest is printed, because a host would reject it: also pass the components that export the \
+             missing interfaces",
             failure.message
         );
         Failure::text(failure.exit, text)

@@ -48,7 +48,7 @@ fn name(text: &str) -> Result<String, &'static str> {
         );
     }
     if RESERVED.split(' ').any(|word| word == text) {
-        return Err("it is a keyword or a reserved name: choose another name");
+        return Err("this name is a keyword or is reserved: choose another name");
     }
     Ok(text.to_owned())
 }
@@ -67,7 +67,7 @@ pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
         .lang
         .or_else(|| others.find_map(|other| Language::of_actor(&draft, other)));
     let language =
-        language.ok_or_else(|| Failure::text(Exit::Usage, "name the actor's language with --lang"))?;
+        language.ok_or_else(|| Failure::text(Exit::Usage, "choose the actor's language with --lang"))?;
     let values = Values {
         app: manifest.app.value.app(),
         actor,
@@ -83,7 +83,7 @@ pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
         let call = Language::of_actor(&draft, caller).map(|language| values.fill(language.call()));
         draft
             .hints
-            .extend(call.map(|call| format!("call it in {caller}:\n{call}")));
+            .extend(call.map(|call| format!("to call the new actor, add this code to {caller}:\n{call}")));
     }
     language.add_actor(&mut draft, values)?;
     draft.save(output)
@@ -97,7 +97,7 @@ pub(super) fn check_actor(manifest: &Manifest, actor: &str) -> Result<(), Failur
     } else {
         Err(Failure::text(
             Exit::Input,
-            format!("the app has no actor `{actor}`: it has {}", known.join(", ")),
+            format!("the app has no actor `{actor}`: its actors are {}", known.join(", ")),
         ))
     }
 }

@@ -94,7 +94,7 @@ impl Interfaces {
         }
         let module = code::module(&self.resolve, &exports);
         self.wrap(module)
-            .map_err(|why| format!("1: failed to make a component: {why}"))
+            .map_err(|why| format!("1: failed to build a component from this fake: {why}"))
     }
 
     fn wrap(&mut self, mut module: Vec<u8>) -> Result<Vec<u8>, String> {
@@ -149,11 +149,11 @@ fn add_line(resolve: &Resolve, exports: &mut [Export<'_>], line: &str) -> Result
     let arguments = call
         .map(|call| call.to_wasm_params(&params))
         .transpose()
-        .map_err(|error| format!("the arguments don't fit {types}: {error}"))?;
+        .map_err(|error| format!("the arguments don't match the signature {types}: {error}"))?;
     let result = match types.results().next() {
         Some(ty) => Some(
             wasm_wave::from_str(&ty, result)
-                .map_err(|error| format!("the result does not fit {types}: {error}"))?,
+                .map_err(|error| format!("the result does not match the signature {types}: {error}"))?,
         ),
         None if result.is_empty() => None,
         None => return Err(format!("{name} returns nothing: remove the result")),

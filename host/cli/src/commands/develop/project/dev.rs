@@ -125,7 +125,7 @@ impl Watcher<'_> {
                         &json!({ "event": "serving", "url": url, "swap_ms": ms }),
                     )?;
                     if std::mem::take(&mut opens) && open_browser(url).is_none() {
-                        print_stderr("weft: no browser was opened: that needs a desktop with xdg-open");
+                        print_stderr("weft: no browser was opened: --open needs a desktop with xdg-open");
                     }
                 }
             }
@@ -226,7 +226,8 @@ impl Watcher<'_> {
                 .or_insert_with(|| files.clone());
             if first != files {
                 print_stderr(&format!(
-                    "weft: the migrations of {name} have changed: start `weft dev` again to run them on its server"
+                    "weft: the migrations of {name} have changed: start `weft dev` again to run them on the database \
+                     server"
                 ));
                 files.clone_from(first);
             }

@@ -39,7 +39,7 @@ impl Draft {
     pub(super) fn create(&mut self, file: &str, text: String) -> Result<(), Failure> {
         if self.has(file) {
             let text = format!(
-                "{} exists already: choose another name, or remove it",
+                "{} exists already: choose another name, or remove that file",
                 self.project.path(file).display()
             );
             return Err(Failure::text(Exit::Input, text));
@@ -71,7 +71,7 @@ impl Draft {
 
     /// Adds an item to the WIT world of an actor, unless the world already contains it.
     pub(super) fn add_to_world(&mut self, actor: &str, item: &str) {
-        let by_hand = format!("add `{item}` to the world that {actor} is built with");
+        let by_hand = format!("add `{item}` to the WIT world that {actor} is built with");
         self.edit(&format!("wit/{actor}.wit"), by_hand, |text| {
             let world = text.find(&format!("world {actor}-actor"))?;
             let (head, body) = text.split_at(world + text[world..].find('{')? + 1);
@@ -101,7 +101,7 @@ impl Draft {
     pub(super) fn declare(&mut self, path: &[&str], entry: &str) -> Result<(), Failure> {
         let edited = edit::insert(&self.manifest_text()?, path, entry).ok_or_else(|| {
             let text = format!(
-                "failed to add to {} in {}: write it as a plain map, without a YAML alias",
+                "failed to add to {} in {}: write that section as a plain map, without a YAML alias",
                 path.join("."),
                 self.project.manifest.display()
             );

@@ -13,13 +13,14 @@ pub(super) struct LineError {
     pub(super) expected: &'static str,
 }
 
-const NAME: &str = "expected NAME=VALUE, with `_` for `-` in the name";
+const NAME: &str = "expected NAME=VALUE, where NAME uses `_` instead of `-`";
 const CLOSED: &str =
     "the quote that begins this value is not closed: close it, or put other quotes around the whole value";
 const AFTER_QUOTE: &str =
     "expected only a comment after the closing quote: put other quotes around the whole value";
 const ESCAPE: &str = r#"between double quotes, a backslash must be followed by n, r, t, \, ", ', $ or a space: use single quotes instead"#;
-const UNDEFINED: &str = "between double quotes, `$` refers to a variable, and this one is not set: use single quotes, or write `\\$`";
+const UNDEFINED: &str = "between double quotes, `$` refers to a variable, but that variable is not set: for a \
+    literal `$`, use single quotes, or write `\\$`";
 
 type Variables = BTreeMap<String, String>;
 

@@ -77,7 +77,7 @@ impl Fakes {
         }
         if let Some(name) = self.keep.iter().find(|name| self.has(name)) {
             return Err(refused(format!(
-                "--fake fills only empty stores: remove --keep or --fake for {name}"
+                "--fake fills only empty stores, but --keep uses the real backend: remove --keep or --fake for {name}"
             )));
         }
         for (name, provider) in &mut manifest.providers {

@@ -43,7 +43,7 @@ pub(super) fn follow(
             .filter(|entry| !printed.contains(&entry.span_id))
             .collect();
         if new.len() == REQUESTS_MAX {
-            print_stderr("weft: some requests are not shown");
+            print_stderr("weft: some requests are not shown, because too many arrived at once");
         }
         for entry in new {
             let (spans, is_old) = (

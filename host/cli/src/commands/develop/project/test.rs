@@ -100,7 +100,7 @@ fn command(project: &Project, given: &[OsString]) -> Result<Command, Failure> {
     let (.., [program, arg]) = runner.ok_or_else(|| {
         Failure::text(
             Exit::Usage,
-            "no tests were found: name their command, as in `weft test -- ./check.sh`",
+            "no tests were found: pass the test command, as in `weft test -- ./check.sh`",
         )
     })?;
     let mut command = Command::new(program);

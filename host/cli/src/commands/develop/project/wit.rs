@@ -126,7 +126,7 @@ const PACKAGES: &[Package] = &[
         version: "2.0.1",
         interfaces: &["lattice"],
         files: files!("wasmcloud-bus-2"),
-        about: "the choice among named links",
+        about: "named links, selected at run time",
     },
 ];
 
@@ -144,7 +144,7 @@ pub(super) fn run(command: &Command, output: Output) -> Result<(), Failure> {
     let actor = to
         .as_ref()
         .or(only)
-        .ok_or_else(|| Failure::text(Exit::Usage, "name the actor with --to"))?;
+        .ok_or_else(|| Failure::text(Exit::Usage, "choose the actor with --to"))?;
     check_actor(&manifest, actor)?;
     package.add(&mut draft, actor)?;
     draft.hints.push(format!(

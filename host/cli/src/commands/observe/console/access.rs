@@ -176,6 +176,6 @@ fn signed_out() -> Problem {
     Problem::new(
         StatusCode::UNAUTHORIZED,
         "session",
-        "open the last link that `weft console` has printed",
+        "not signed in: open the last link that `weft console` has printed",
     )
 }

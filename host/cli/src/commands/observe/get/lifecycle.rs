@@ -60,7 +60,7 @@ fn time(seconds: Option<i64>) -> String {
 /// Returns the row of a host that is gone, and prints to stderr the details that the table has no columns for.
 pub(super) fn gone_host(gone: GoneHost) -> Host {
     print_stderr(&format!(
-        "{} has been gone since {}; labels: {}; actors placed there: {}",
+        "{} has been gone since {}; labels: {}; actors placed on that host: {}",
         text(&gone.host),
         or_dash(moment(gone.since)),
         labels(Some(&gone.labels)),

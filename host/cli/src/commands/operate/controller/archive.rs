@@ -60,16 +60,17 @@ struct Version {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ArchiveError {
     /// The file can't be opened.
-    #[error("failed to open it")]
+    #[error("failed to open the file")]
     Open(#[source] io::Error),
     /// The file is not an exported archive.
-    #[error("it is not an archive from `weft controller export`: {0}")]
+    #[error("the file is not an archive from `weft controller export`: {0}")]
     Foreign(String),
     /// The file was written by a later version of Weft.
-    #[error("its format is {found}, but this version of weft reads up to {FORMAT}: use weft {weft} or later")]
+    #[error("the archive's format is {found}, but this version of weft reads only formats up to {FORMAT}: use weft \
+        {weft} or later")]
     Newer { found: u32, weft: String },
     /// The file is incomplete or was modified.
-    #[error("it is damaged: {0}; use another copy, or export again")]
+    #[error("the archive is damaged: {0}; use another copy, or export again")]
     Damaged(String),
 }
 
@@ -110,8 +111,8 @@ impl Writer {
         }
         if lines.len() as u64 > RECORDS_LEN_MAX {
             let text = format!(
-                "the records take {} bytes, but an archive is limited to {RECORDS_LEN_MAX}: instead, stop the \
-                 controller and copy control.redb from its data folder",
+                "the control store's records take {} bytes, but an archive is limited to {RECORDS_LEN_MAX} bytes of \
+                 records: instead, stop the controller and copy control.redb from its data folder",
                 lines.len()
             );
             return Err(io::Error::other(text));
@@ -268,7 +269,7 @@ fn read(tar: &mut tar::Archive<impl Read>) -> Result<Content, ArchiveError> {
     let mut second = second.ok_or_else(|| damaged(format!("{RECORDS} is missing")))?;
     let lines = content(&mut second, RECORDS_LEN_MAX)?;
     if digest_of_records(&about.store, about.index, &lines) != about.records_digest {
-        return Err(damaged(format!("{RECORDS} and {ABOUT} do not belong together")));
+        return Err(damaged(format!("{RECORDS} does not match the checksum in {ABOUT}")));
     }
     let records = serde_json::Deserializer::from_slice(&lines).into_iter::<StoredRecord>();
     let records = records
@@ -293,7 +294,8 @@ fn read(tar: &mut tar::Archive<impl Read>) -> Result<Content, ArchiveError> {
         }
         let before = components.insert(digest.to_string(), (at, bytes.len()));
         if before.is_some() || components.len() > about.components {
-            return Err(damaged(format!("{name} is one component too many")));
+            return Err(damaged(format!("{name} is a duplicate, or exceeds the number of components that {ABOUT} \
+                declares")));
         }
     }
     if components.len() < about.components {
@@ -314,7 +316,7 @@ fn about_of(text: &[u8]) -> Result<About, ArchiveError> {
     if about.components > COMPONENTS_MAX {
         let count = about.components;
         return Err(damaged(format!(
-            "{count} components are more than a lattice can have"
+            "{ABOUT} declares {count} components, which is more than a lattice can have"
         )));
     }
     Ok(about)
@@ -338,7 +340,7 @@ fn content(file: &mut tar::Entry<'_, impl Read>, len_max: u64) -> Result<Vec<u8>
     if bytes.len() as u64 == len {
         Ok(bytes)
     } else {
-        Err(damaged(format!("it ends within {name}")))
+        Err(damaged(format!("it is cut off in the middle of {name}")))
     }
 }
 
@@ -469,7 +471,7 @@ mod tests {
         };
         let newer = with("\"format\": 1", "\"format\": 2");
         assert!(
-            newer.contains("its format is 2") && newer.contains("or later"),
+            newer.contains("archive's format is 2") && newer.contains("or later"),
             "{newer}"
         );
         for (from, to, expected) in [
@@ -477,14 +479,14 @@ mod tests {
             (
                 "[]",
                 "{}",
-                "records.jsonl and lattice.json do not belong together",
+                "records.jsonl does not match the checksum in lattice.json",
             ),
             (
                 "\"components\": 2",
                 "\"components\": 3",
                 "it has 2 of 3 components",
             ),
-            ("\"components\": 2", "\"components\": 1", "one component too many"),
+            ("\"components\": 2", "\"components\": 1", "exceeds the number of components"),
         ] {
             let told = with(from, to);
             assert!(told.contains(expected) && told.contains("export again"), "{told}");
@@ -492,7 +494,7 @@ mod tests {
 
         fs::write(&path, "no archive at all").unwrap();
         assert!(refusal(&path).contains("not an archive from `weft controller export`"));
-        assert!(refusal(&folder.path().join("none")).contains("failed to open it"));
+        assert!(refusal(&folder.path().join("none")).contains("failed to open the file"));
         let mut other = tar::Builder::new(File::create(&path).unwrap());
         let mut header = tar::Header::new_ustar();
         header.set_size(0);

@@ -215,7 +215,8 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
     let needs = Needs::of(&archive.records);
     let components = complete(&client, &archive, &needs, refused, output).map_err(|failure| {
         let text = format!(
-            "the records were imported, but maybe not all components: {}; repeat the command with --replace",
+            "the control store's records were imported, but some components may not have been uploaded: {}; repeat \
+             the command with --replace",
             failure.message
         );
         Failure::text(failure.exit, text)
@@ -248,7 +249,8 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
     )];
     if replaced > 0 {
         lines.push(format!(
-            "the {replaced} previous records are saved in control.redb.before in the controller's data folder"
+            "the {replaced} previous records of the control store are saved in control.redb.before in the \
+             controller's data folder"
         ));
     }
     lines.extend(notes);
@@ -262,7 +264,7 @@ fn check_name(file: &Path) -> Result<(), Failure> {
     if file == Path::new("-") {
         Err(Failure::text(
             Exit::Usage,
-            "stdin and stdout (`-`) are not supported: name a file",
+            "stdin and stdout (`-`) are not supported: pass a file path",
         ))
     } else {
         Ok(())
@@ -276,14 +278,15 @@ fn records(client: &AdminClient) -> Result<StoredRecords, Failure> {
             continue;
         };
         if all.records.is_empty() {
-            let text = "the host has no records, so there is nothing to export: `weft get conditions` shows whether \
-                        it is missing the records of its lattice";
+            let text = "the host's control store has no records, so there is nothing to export: `weft get \
+                conditions` shows whether the host is missing the records of its lattice";
             return Err(Failure::text(Exit::Failed, text));
         }
         return Ok(all);
     }
     let text = format!(
-        "the records changed {READ_TRIES_MAX} times while they were read: try again when fewer changes are made"
+        "the control store changed {READ_TRIES_MAX} times while it was being exported: try again when fewer changes \
+         are made"
     );
     Err(Failure::text(Exit::Failed, text))
 }
@@ -363,7 +366,7 @@ impl Missing {
     fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if !self.components.is_empty() {
-            lines.push("components are missing; `weft push` them:".to_owned());
+            lines.push("these components are missing; upload them with `weft push`:".to_owned());
         }
         lines.extend(self.components.iter().map(|missing| {
             let refused = missing.refused.as_ref().map(|reason| format!(" ({reason})"));

@@ -212,7 +212,7 @@ fn check_replaceable(file: &Path, provider: &str) -> Result<(), Failure> {
         }));
     }
     let text = format!(
-        "{} exists and is not a backup of {provider}: name another file with --to",
+        "{} exists and is not a backup of {provider}: choose another file with --to",
         file.display()
     );
     is_replaceable
@@ -225,7 +225,7 @@ pub(super) fn back_up(wanted: &Backup, output: Output) -> Result<(), Failure> {
     if file == Path::new("-") {
         return Err(Failure::text(
             Exit::Usage,
-            "a backup is verified after it is written: name a file instead of `-`",
+            "a backup is verified after it is written: pass a file path instead of `-`",
         ));
     }
     let failed = |error: io::Error| {
@@ -323,8 +323,8 @@ impl<'f> Source<'f> {
         log.push("-wal");
         if Path::new(&log).metadata().is_ok_and(|log| log.len() > 0) {
             return Err(io::Error::other(
-                "some of its rows are in the `-wal` file beside it: make one complete file with `sqlite3 FILE '.backup COPY'`, \
-                 and restore that copy",
+                "some rows of this SQLite database are in its `-wal` file: make one complete file with `sqlite3 FILE \
+                 '.backup COPY'`, and restore that copy",
             ));
         }
         Ok(Self::Store(
@@ -387,8 +387,9 @@ pub(super) fn restore(wanted: &Restore, output: Output) -> Result<(), Failure> {
     if wanted.to.is_some() {
         serve_from(&client, provider, host, wanted.force).map_err(|failure| {
             let text = format!(
-                "the backup is on {host}, but that host does not serve it yet: {}. To complete the restore, and to leave the data \
-                 of the previous host behind, run `weft provider move {provider} --to {host} --no-copy --force`",
+                "the backup is on {host}, but that host does not serve it yet: {}. To complete the restore, run \
+                 `weft provider move {provider} --to {host} --no-copy --force`. The previous host's data then stays \
+                 on its disk, but is no longer used and is not merged into the restored data",
                 // The host's advice is about the options of `weft provider move`.
                 failure.message.split(": leave out --no-copy").next().unwrap_or_default()
             );
