@@ -241,7 +241,7 @@ impl Inner {
     async fn containers(&self, scope: Option<(&str, &str)>) -> Result<Vec<Container>, BlobError> {
         if self.layout.has_plain_keys && scope.is_none() {
             return Err(BlobError::Backend(
-                "with `layout: plain` every folder is a container, so they can't be listed".into(),
+                "containers can't be listed with `layout: plain`, because every folder is a container".into(),
             ));
         }
         // A name that is too long for one part of a key continues after the next slash.

@@ -63,7 +63,7 @@ impl Default for FsOptions {
 
 /// The folder can't be used.
 #[derive(Debug, thiserror::Error)]
-#[error("failed to open the blob store in {folder}: make it a folder that this user may write to")]
+#[error("failed to open the blob store in {folder}: the path must be a folder that this user may write to")]
 pub struct OpenError {
     folder: PathBuf,
     #[source]

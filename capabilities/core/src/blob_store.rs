@@ -393,7 +393,7 @@ pub enum BlobError {
         len_max: u64,
     },
     /// The store has reached its size limit.
-    #[error("the store is full: delete objects or give it more room")]
+    #[error("the store is full: delete objects or increase its capacity")]
     Full,
     /// Too many objects are being written. Retry later.
     #[error("the store is overloaded: too many objects are being written; try again later")]

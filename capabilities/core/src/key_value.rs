@@ -364,13 +364,14 @@ pub fn check_buckets(len: usize) -> Result<(), KeyValueError> {
 #[derive(Debug, thiserror::Error)]
 pub enum KeyValueError {
     /// The backend has no such bucket, and can't create it.
-    #[error("no such bucket: its name is up to {BUCKET_LEN_MAX} bytes without NUL")]
+    #[error("no such bucket, or its name is invalid: a name is limited to {BUCKET_LEN_MAX} bytes and can't contain \
+        NUL")]
     NoSuchStore,
     /// The caller lacks permission for the operation.
     #[error("access to the bucket is denied")]
     AccessDenied,
     /// The key is empty.
-    #[error("the key is empty: a key has 1 to {KEY_LEN_MAX} bytes")]
+    #[error("the key is empty: a key must be 1 to {KEY_LEN_MAX} bytes long")]
     EmptyKey,
     /// A size or a count exceeds its limit.
     #[error("the {what} is too large: {len}, at most {len_max}")]
@@ -389,13 +390,13 @@ pub enum KeyValueError {
         key: String,
     },
     /// The sum does not fit in an `i64`.
-    #[error("the sum for `{key}` is out of range: it must fit in 64 bits")]
+    #[error("the result of incrementing `{key}` is out of range: it must fit in 64 bits")]
     OutOfRange {
         /// The key.
         key: String,
     },
     /// The store has reached its size limit.
-    #[error("the store is full: {bytes_max} bytes; delete keys or raise its limit")]
+    #[error("the store is full (limit: {bytes_max} bytes); delete keys or raise its limit")]
     Full {
         /// The size limit in bytes.
         bytes_max: usize,

@@ -117,7 +117,7 @@ pub trait Sql: Send + Sync + 'static {
     /// Runs an operator's script, which may contain statements that actors may not use. Any settings that the script
     /// changes end with the script.
     fn run_script(&self, _script: Script, _deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
-        let message = "it can't run migrations on this host".to_owned();
+        let message = "this provider can't run migrations on this host".to_owned();
         Box::pin(std::future::ready(Err(SqlError::Unavailable { message })))
     }
 
@@ -190,7 +190,7 @@ pub enum SqlError {
     #[error("the database is busy; try again later")]
     Busy,
     /// The deadline passed.
-    #[error("the statement exceeded its deadline and was undone")]
+    #[error("the statement exceeded its deadline and was rolled back")]
     DeadlineExceeded,
     /// A size or a count exceeds its limit.
     #[error("the {what} is too large: at most {len_max}")]
@@ -222,7 +222,7 @@ pub enum SqlError {
         message: String,
     },
     /// The connection failed before the answer. The outcome is unknown.
-    #[error("the connection was lost before the answer: the change may have been committed")]
+    #[error("the connection was lost before the database responded: the change may have been committed")]
     MayHaveCommitted,
     /// The backend failed.
     #[error("the database failed")]

@@ -13,14 +13,15 @@ pub enum HttpError {
     HttpRequestDenied,
     /// The host's addresses are all private or reserved, and not in the allow-list. Contains the first address.
     #[error(
-        "the request is denied: the host has no public address, and the allow-list does not name a private one"
+        "the request is denied: the destination has no public address, and the actor's allow-list does not include its \
+         private address"
     )]
     DestinationIpProhibited(Option<IpAddr>),
     /// The method is CONNECT, which would open a tunnel to any host.
-    #[error("the method can't be used")]
+    #[error("the HTTP method is not allowed in outgoing requests")]
     HttpRequestMethodInvalid,
     /// The URI is not absolute, not `http` or `https`, or contains a user.
-    #[error("the URI can't be used: it must be an absolute http or https one, without a user")]
+    #[error("the URI is invalid: expected an absolute http or https URI without a user name")]
     HttpRequestUriInvalid,
     /// The path and query are too long.
     #[error("the URI is too long")]
@@ -29,13 +30,13 @@ pub enum HttpError {
     #[error("the request's headers are too large")]
     HttpRequestHeaderSectionSize,
     /// The name does not exist, or the lookup failed.
-    #[error("the host's name can't be resolved: {0}")]
+    #[error("the server's host name can't be resolved: {0}")]
     DnsError(String),
     /// Nothing listens at the address.
     #[error("the connection was refused")]
     ConnectionRefused,
     /// There is no route to the host.
-    #[error("the host can't be reached: {0}")]
+    #[error("the server can't be reached: {0}")]
     DestinationUnavailable(String),
     /// The connection was not established in time.
     #[error("connecting took too long")]
@@ -44,28 +45,28 @@ pub enum HttpError {
     #[error("the response took too long")]
     ConnectionReadTimeout,
     /// The connection ended before the response did.
-    #[error("the connection ended before the response did")]
+    #[error("the connection closed before the response was complete")]
     ConnectionTerminated,
     /// The client has reached its limit of connections.
     #[error("too many connections are open; try again later")]
     ConnectionLimitReached,
     /// The certificate is not trusted, or is not valid for this host.
-    #[error("the host's certificate is not accepted: {0}")]
+    #[error("the server's certificate is not accepted: {0}")]
     TlsCertificateError(String),
     /// The host supports no common version of TLS.
     #[error("no TLS connection could be made: {0}")]
     TlsProtocolError(String),
     /// The host ended the TLS handshake with this alert.
-    #[error("the host refused TLS: {0}")]
+    #[error("the server refused TLS: {0}")]
     TlsAlertReceived(String),
     /// The response's headers are too large.
     #[error("the response's headers are too large")]
     HttpResponseHeaderSectionSize,
     /// The host's response is not valid in the connection's HTTP version.
-    #[error("the host does not speak HTTP correctly: {0}")]
+    #[error("the server violated the HTTP protocol: {0}")]
     HttpProtocolError(String),
     /// The request's own body failed.
-    #[error("the request's body failed: {0}")]
+    #[error("failed to read the request's body: {0}")]
     RequestBody(String),
     /// This host has no trusted root certificates.
     #[error("https can't be used: {0}; install the system's CA certificates")]

@@ -77,7 +77,7 @@ impl Cache {
         interleave(&mut addresses);
         addresses.truncate(ADDRESSES_MAX);
         if addresses.is_empty() {
-            return Err(HttpError::DnsError("it has no address".to_owned()));
+            return Err(HttpError::DnsError("the name has no IP address".to_owned()));
         }
         let mut cached = self.cached.lock();
         if cached.len() >= NAMES_MAX {

@@ -244,7 +244,8 @@ impl Inner {
             .is_some_and(|options| options.link.is_some())
         {
             let text =
-                "it is a NATS link to another object, and links are not followed: write the object itself";
+                "the object is a NATS link to another object, and links are not followed: upload the content under \
+                 this name instead";
             return Err(BlobError::Backend(text.into()));
         }
         Ok((last.sequence, found))

@@ -14,7 +14,7 @@ use crate::jetstream::NAME_LEN_MAX;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// There is no address.
-    #[error("there is no address: write one as nats://HOST:PORT, or tls:// for TLS")]
+    #[error("no NATS address is set: use nats://HOST:PORT, or tls://HOST:PORT for TLS")]
     NoAddress,
     /// An address is invalid. The message omits the address, because it may contain a password.
     #[error(
@@ -43,7 +43,7 @@ pub enum OpenError {
     Name(String),
     /// The JetStream domain or API prefix is not a valid subject.
     #[error(
-        "`{0}` can't be the prefix of JetStream's API: write a subject of at most 80 bytes, without spaces and wildcards"
+        "`{0}` is not a valid JetStream API prefix: use a subject of at most 80 bytes, without spaces or wildcards"
     )]
     ApiPrefix(String),
 }
@@ -93,15 +93,15 @@ impl RequestError {
     /// The text for `Unavailable`. The traits have their own errors for the other kinds.
     pub(crate) fn text(&self) -> String {
         match self {
-            Self::Closed => "it was closed".to_owned(),
+            Self::Closed => "the NATS connection was closed".to_owned(),
             Self::Not(reason) => reason.to_string(),
-            Self::Lost => "the connection was lost before the answer".to_owned(),
+            Self::Lost => "the connection was lost before the NATS server responded".to_owned(),
             Self::NoResponders => "JetStream does not respond: is it enabled on this server?".to_owned(),
             Self::Denied => Reason::Denied.to_string(),
             Self::TooLarge { len, len_max } => {
-                format!("it has {len} bytes, and the server takes {len_max} at most")
+                format!("the message has {len} bytes, but the NATS server accepts at most {len_max}")
             }
-            Self::Late(limit) => format!("there was no answer within {limit:?}"),
+            Self::Late(limit) => format!("the NATS server did not respond within {limit:?}"),
         }
     }
 }

@@ -79,7 +79,7 @@ pub(crate) mod code {
 /// An error response of JetStream.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, thiserror::Error)]
 #[serde(default)]
-#[error("JetStream refuses it: {description} ({err_code}){}", self.remedy())]
+#[error("JetStream rejected the request: {description} ({err_code}){}", self.remedy())]
 pub(crate) struct Refusal {
     /// As in HTTP.
     pub(crate) code: u16,
@@ -162,7 +162,8 @@ pub(crate) fn read<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Failure> {
 pub(crate) fn reason(failure: Failure) -> Reason {
     match failure {
         Failure::RequestError(RequestError::NoResponders) => Reason::away(
-            "JetStream is off at this server: turn it on there, and for the user's account, or check domain and apiPrefix",
+            "JetStream is off at this server: enable JetStream on the server and for the user's account, or check \
+             domain and apiPrefix",
         ),
         Failure::RequestError(RequestError::Denied) => Reason::Denied,
         failure => Reason::away(error_chain(&failure)),
@@ -358,7 +359,7 @@ pub(crate) async fn streams(
         return Err(Failure::Refused(Refusal {
             code: UNAVAILABLE,
             err_code: 0,
-            description: format!("the servers that have the stream {missing} don't answer"),
+            description: format!("the NATS servers that store the stream {missing} did not respond"),
         }));
     }
     let streams = listed.streams.unwrap_or_default().into_iter();
@@ -447,7 +448,7 @@ pub(crate) fn direct(answer: Message) -> Result<Option<(u64, HeaderMap, Bytes)>,
     }
     let headers = answer.headers.unwrap_or_default();
     let sequence = headers.get(SEQUENCE).and_then(|text| text.as_str().parse().ok());
-    let sequence = sequence.ok_or_else(|| Failure::Unreadable("it has no sequence".into()))?;
+    let sequence = sequence.ok_or_else(|| Failure::Unreadable("the message has no sequence number".into()))?;
     Ok(Some((sequence, headers, answer.payload)))
 }
 

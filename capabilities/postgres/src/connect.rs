@@ -143,7 +143,7 @@ impl Connector {
     /// Opens a session with the first host that is reachable and has the required role.
     async fn session(self: Arc<Self>) -> Result<Session, SqlError> {
         let mut last = SqlError::Unavailable {
-            message: "no host".to_owned(),
+            message: "no Postgres host is configured".to_owned(),
         };
         // Read first: if sessions become unusable while this one is opened, it may be one of them.
         let generation = self.generation.load(Relaxed);
@@ -333,7 +333,7 @@ impl Canceller {
             first.store((self.number + 1) % hosts.len(), Relaxed);
             tracing::warn!(
                 host = hosts[self.number].0,
-                "this host accepts no writes: the next one is tried first"
+                "this Postgres server is read-only: new connections try the next server in the address first"
             );
         }
     }

@@ -18,7 +18,7 @@ pub enum OpenError {
     #[error("the address needs both `sslcert` and `sslkey`, or neither")]
     HalfIdentity,
     /// The address has no host.
-    #[error("the address names no host: write it as postgres://USER:PASSWORD@HOST:PORT/DATABASE")]
+    #[error("the address contains no host: write it as postgres://USER:PASSWORD@HOST:PORT/DATABASE")]
     NoHost,
     /// The file of trusted certificates can't be used.
     #[error(transparent)]

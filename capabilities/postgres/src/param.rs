@@ -20,7 +20,7 @@ pub(crate) fn check(statement: &Statement, params: &[SqlValue]) -> Result<(), Sq
     let places = statement.params();
     if places.len() != params.len() {
         let message = format!(
-            "it has {} parameters, and {} were given",
+            "the statement has {} parameters, but {} were given",
             places.len(),
             params.len()
         );
@@ -28,7 +28,7 @@ pub(crate) fn check(statement: &Statement, params: &[SqlValue]) -> Result<(), Sq
     }
     for (n, (place, param)) in places.iter().zip(params).enumerate() {
         if matches!(param, SqlValue::Blob(_)) && *place != Type::BYTEA {
-            let message = format!("parameter ${} is bytes, expected {}", n + 1, place.name());
+            let message = format!("parameter ${} is a blob, but the statement expects {}", n + 1, place.name());
             return Err(SqlError::Syntax { message });
         }
     }

@@ -54,12 +54,12 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
     let is = |known: &&str| known.eq_ignore_ascii_case(word);
     if word.is_empty() && only_space(statement) {
         return Err(SqlError::Syntax {
-            message: "it is empty".to_owned(),
+            message: "the statement is empty".to_owned(),
         });
     }
     if statement.contains('\0') {
         return Err(SqlError::Syntax {
-            message: "it has a NUL byte".to_owned(),
+            message: "the statement contains a NUL byte".to_owned(),
         });
     }
     if in_transaction

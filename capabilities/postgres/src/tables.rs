@@ -153,7 +153,7 @@ impl PostgresSql {
             if column.auto_increment && table.key != [column.name.as_str()] {
                 table
                     .others
-                    .push(format!("the numbering of the column {}", column.name));
+                    .push(format!("the auto-increment of the column {}", column.name));
             }
         }
         table.name = name;
@@ -172,7 +172,7 @@ impl PostgresSql {
             if is_new && is_deferrable {
                 table
                     .others
-                    .push(format!("the constraint {name}, which can be deferred,"));
+                    .push(format!("the deferrable constraint {name}"));
             }
             match what.as_str() {
                 "p" => table.key.push(column),

@@ -103,7 +103,7 @@ fn is_text(of_type: &Type) -> bool {
 /// Decodes a value of a type that [`check`] accepts.
 pub(crate) fn read(of_type: &Type, raw: &[u8]) -> Result<SqlValue, SqlError> {
     value(of_type, raw).ok_or_else(|| SqlError::Backend {
-        source: format!("the server sent a broken {}", of_type.name()).into(),
+        source: format!("the server sent a malformed value of type {}", of_type.name()).into(),
     })
 }
 

@@ -10,19 +10,21 @@ use weft_capabilities::KeyValueError;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process, or another provider of this one, has the file open.
-    #[error("{path} is open already: end the other process, or give this provider a file of its own")]
+    #[error("{path} is open already: stop the process that uses the file, or give this provider a file of its own")]
     Locked {
         /// The file.
         path: PathBuf,
     },
     /// The file is not a key-value store.
-    #[error("{path} is not a key-value store: name another file, or move this one away")]
+    #[error("{path} is not a key-value database file: set another path, or rename the file so that Weft creates an \
+        empty store")]
     Foreign {
         /// The file.
         path: PathBuf,
     },
     /// The file is damaged.
-    #[error("{path} is damaged ({message}): restore it from a backup, or move it away to start empty")]
+    #[error("{path} is damaged ({message}): restore the file from a backup, or rename the file so that Weft creates an \
+        empty store")]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -31,7 +33,8 @@ pub enum OpenError {
     },
     /// A newer version of Weft wrote the file.
     #[error(
-        "{path} has format {found}, which is newer than this version reads: use the version that wrote it"
+        "{path} has format {found}, which is newer than this version of Weft supports: use the version that wrote the \
+         file"
     )]
     Newer {
         /// The file.
@@ -40,7 +43,8 @@ pub enum OpenError {
         found: u64,
     },
     /// An older version of redb wrote the file.
-    #[error("{path} has the old redb format {found}: copy its keys with the version that wrote it")]
+    #[error("{path} has the old redb format {found}: open the file with the version that wrote it, and copy the keys \
+        to a new store")]
     Older {
         /// The file.
         path: PathBuf,

@@ -103,7 +103,8 @@ impl Writer {
         });
         // While this sender exists, the thread can't end.
         drop(jobs);
-        let lost = || KeyValueError::Unavailable("its writer ended before it answered".to_owned());
+        let lost = || KeyValueError::Unavailable("the store's writer thread stopped before it confirmed the \
+            write".to_owned());
         answer.await.unwrap_or_else(|_| Err(lost()))
     }
 
@@ -168,7 +169,7 @@ impl OpenFile {
             }
             Err(error) if was_open => tracing::error!(
                 error = &error as &dyn std::error::Error,
-                "failed to reopen the key-value store after an error of its disk; retrying every second"
+                "failed to reopen the key-value store after a disk error; retrying every second"
             ),
             Err(_) => {}
         }

@@ -203,7 +203,7 @@ impl Connection {
         let mut line = self
             .line
             .take()
-            .ok_or("the connection is closed: open another one")?;
+            .ok_or("the connection is closed: open a new connection")?;
         line.reply_bytes.store(0, Relaxed);
         let mut command = redis::cmd(name);
         for argument in arguments {

@@ -13,7 +13,7 @@ use crate::SendError;
 pub enum OpenError {
     /// There is no address.
     #[error(
-        "there is no address: write one as redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for TLS"
+        "no Redis address is set: use redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for TLS"
     )]
     NoAddress,
     /// An address is invalid. The message omits the address, because it may contain a password.
@@ -26,7 +26,7 @@ pub enum OpenError {
     },
     /// Only some addresses use TLS.
     #[error(
-        "some addresses are redis:// and some rediss://: the servers of one store all speak TLS, or none does"
+        "some addresses are redis:// and some rediss://: use TLS for all servers of a store, or for none"
     )]
     MixedTls,
     /// The file of trusted certificates can't be used.
@@ -41,7 +41,7 @@ pub enum OpenError {
     #[error("certFile needs TLS: write the addresses with rediss://")]
     IdentityWithoutTls,
     /// The client rejects the configuration.
-    #[error("the addresses can't be used")]
+    #[error("the Redis addresses are invalid")]
     Client(#[source] RedisError),
 }
 
@@ -106,7 +106,8 @@ pub(crate) fn of_sent(sent: SendError, limit: Duration) -> KeyValueError {
     match sent {
         SendError::Not(error) => error,
         SendError::Failed(error) => of_command(error),
-        SendError::Unanswered => KeyValueError::Unavailable(format!("there was no answer within {limit:?}")),
+        SendError::Unanswered => KeyValueError::Unavailable(format!("the Redis server did not respond within \
+            {limit:?}")),
     }
 }
 

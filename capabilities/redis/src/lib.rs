@@ -347,8 +347,8 @@ impl RedisKeyValue {
         };
         timeout(limit, all).await.unwrap_or_else(|_| {
             let late = format!(
-                "listing its buckets took longer than {limit:?}, which is {LISTING_TIMEOUTS} times the timeout of an \
-                 operation: raise that"
+                "listing the provider's buckets took longer than {limit:?}, which is {LISTING_TIMEOUTS} times the \
+                 operation timeout: raise `timeoutMs`"
             );
             Err(KeyValueError::Unavailable(late))
         })

@@ -185,7 +185,7 @@ async fn watch_over(mut connection: Connection, signal: &CheckSignal) -> Reason 
         match timeout(CHECK_WAIT, connection.send(&ping)).await {
             Ok(Err(error)) if error::judge(&error) != ConnectionImpact::Fine => return Reason::of(error),
             Ok(_) => {}
-            Err(_) => return Reason::Away(format!("it did not answer within {CHECK_WAIT:?}").into()),
+            Err(_) => return Reason::Away(format!("the Redis server did not answer within {CHECK_WAIT:?}").into()),
         }
     }
 }
@@ -373,7 +373,7 @@ impl Source {
         match timeout(CONNECT_WAIT, connected).await {
             Ok(connected) => connected.map(Connection).map_err(Reason::of),
             Err(_) => Err(Reason::Away(
-                format!("it did not answer within {CONNECT_WAIT:?}").into(),
+                format!("the Redis server did not answer within {CONNECT_WAIT:?}").into(),
             )),
         }
     }

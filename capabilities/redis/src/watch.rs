@@ -98,8 +98,8 @@ impl RedisKeyValue {
             Err(SendError::Failed(refused)) if matches!(refused.code(), Some("NOPERM" | "ERR")) => {
                 let off = || {
                     KeyValueError::Unavailable(format!(
-                        "the server does not notify of changes, and this user can't enable that: set {SETTING} to \"{NEEDED}\" in \
-                         its configuration ({refused})"
+                        "keyspace notifications are off on the Redis server, and this user can't enable them: set \
+                         {SETTING} to \"{NEEDED}\" in the server's configuration ({refused})"
                     ))
                 };
                 self.notifies(server, names).await?.then_some(()).ok_or_else(off)
@@ -215,11 +215,13 @@ impl RunningWatch {
                     // Another client stored something else than a string under this name.
                     Err(error @ KeyValueError::Backend(_)) => {
                         let error = error_chain(&error);
-                        tracing::debug!(error, bucket = %self.bucket, "skipped a changed key that is not a string");
+                        tracing::debug!(error, bucket = %self.bucket, "skipped a changed key whose Redis type is not \
+                            string");
                     }
                     Err(error) => {
                         let error = error_chain(&error);
-                        tracing::warn!(error, bucket = %self.bucket, "failed to read a changed key, so its watch ends");
+                        tracing::warn!(error, bucket = %self.bucket, "failed to read a changed key, so the watch on \
+                            the bucket ends");
                         return;
                     }
                 },

@@ -286,7 +286,8 @@ impl RemoteReading {
     fn took(mut self, chunk: Bytes) -> Result<(Bytes, Option<Self>), BlobError> {
         let (len, left) = (chunk.len() as u64, self.size - self.at);
         if chunk.len() > CHUNK_LEN_MAX || len > left || (len == 0 && left > 0) {
-            let wrong = format!("it sent a chunk of {len} bytes where {left} were left");
+            let wrong = format!("the provider sent a chunk of invalid size: {len} bytes, with {left} bytes of the \
+                object remaining");
             return Err(BlobError::Unavailable(wrong));
         }
         self.at += len;
@@ -375,7 +376,7 @@ impl BlobWriter for RemoteWriter {
             self.go_on()?;
             if self.to.as_ref().is_some_and(|told| told != to) {
                 return Err(BlobError::Backend(
-                    "the object was started under another name".into(),
+                    "the upload was started under another name than the one being committed".into(),
                 ));
             }
             let last = self.pending.split().freeze();

@@ -37,7 +37,7 @@ pub(crate) trait Read: Sized {
 
 /// The bytes don't match the function's types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("expected {0}: are both sides built for the same interface?")]
+#[error("expected {0}: check that the caller and the provider are built for the same interface")]
 pub(crate) struct Unreadable(pub(crate) &'static str);
 
 /// Encodes arguments or results, which are a tuple.
@@ -56,7 +56,7 @@ pub(crate) fn decode<T: Read>(bytes: &Bytes) -> Result<T, Unreadable> {
     };
     let value = T::read(&mut reader)?;
     if reader.cbor.position() != bytes.len() {
-        return Err(Unreadable("the end after the value"));
+        return Err(Unreadable("no more data after the value"));
     }
     Ok(value)
 }
@@ -102,7 +102,7 @@ impl<'b> Reader<'b> {
     pub(crate) fn case(&mut self) -> Result<(&'b str, usize), Unreadable> {
         let len = self.array(0)?;
         if !(1..=2).contains(&len) {
-            return Err(Unreadable("a case with at most one payload"));
+            return Err(Unreadable("a variant case with at most one payload"));
         }
         Ok((self.text()?, len))
     }
@@ -110,7 +110,7 @@ impl<'b> Reader<'b> {
     /// Reads the payload of a case in an array of `len` elements.
     pub(crate) fn payload<T: Read>(&mut self, len: usize) -> Result<T, Unreadable> {
         if (len == 2) == T::IS_UNIT {
-            return Err(Unreadable("the payload that the case has"));
+            return Err(Unreadable("the payload of the variant case"));
         }
         T::read(self)
     }

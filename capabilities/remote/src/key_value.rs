@@ -130,7 +130,7 @@ fn no_answer(why: NoAnswer, reads: bool) -> KeyValueError {
         FailureKind::Overloaded if !failure.may_have_started => KeyValueError::Overloaded,
         FailureKind::Denied if !failure.may_have_started => KeyValueError::AccessDenied,
         _ if failure.may_have_started && !reads => {
-            KeyValueError::Unavailable(format!("{failure}; it may have been written"))
+            KeyValueError::Unavailable(format!("{failure}; the change may have been written"))
         }
         _ => KeyValueError::Unavailable(failure.to_string()),
     }
@@ -249,7 +249,7 @@ impl KeyValue for RemoteKeyValue {
             if values.len() == keys.len() {
                 return Ok(values);
             }
-            let wrong = format!("it sent {} values for {} keys", values.len(), keys.len());
+            let wrong = format!("the provider sent {} values for {} keys", values.len(), keys.len());
             Err(KeyValueError::Unavailable(wrong))
         }
         .boxed()

@@ -187,7 +187,7 @@ impl Inner {
         }
         let unreadable = || {
             MessagingError::Unavailable(
-                "the answer can't be read: do all hosts run the same version?".to_owned(),
+                "the reply can't be decoded: check that all hosts run compatible versions".to_owned(),
             )
         };
         self.message(scope, &received).ok_or_else(unreadable)

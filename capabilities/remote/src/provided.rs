@@ -94,13 +94,13 @@ impl Called<'_> {
     /// Decodes the arguments.
     fn args<T: Read>(&self) -> Result<T, Failure> {
         cbor::decode(self.args).map_err(|error| {
-            let detail = format!("the arguments of `{}`: {error}", self.function);
+            let detail = format!("failed to decode the arguments of `{}`: {error}", self.function);
             Failure::not_started(FailureKind::RefusedByGuest, detail)
         })
     }
 
     fn unknown(&self, interface: &str) -> Failure {
-        let detail = format!("`{interface}` has no function `{}` here", self.function);
+        let detail = format!("`{interface}` has no function `{}` in this provider", self.function);
         Failure::not_started(FailureKind::NotFound, detail)
     }
 }
@@ -223,7 +223,7 @@ impl Shared {
         self.in_parts.fetch_add(1, Relaxed);
         let len = results.len();
         let Some(id) = self.sessions.keep(owner, Session::Outgoing(results.into())) else {
-            let detail = format!("there is no room to keep an answer of {len} bytes: try again later");
+            let detail = format!("the provider has no buffer space for a response of {len} bytes: try again later");
             return Err(Failure::started(FailureKind::Overloaded, detail));
         };
         let long = LongAnswer {

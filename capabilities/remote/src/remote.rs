@@ -158,7 +158,7 @@ impl Remote {
         let (ends, queue) = mpsc::channel(ENDS_MAX);
         let mut task = JoinSet::new();
         task.spawn(send_ends(shared.clone(), queue));
-        let nowhere = Location::Unknown("no host is known to have it yet".to_owned());
+        let nowhere = Location::Unknown("no host is known to run the provider yet".to_owned());
         Self(Arc::new(Inner {
             shared,
             at: ArcSwap::from_pointee(nowhere),
@@ -376,7 +376,7 @@ impl Shared {
     ) -> Result<Bytes, Failure> {
         self.in_parts.fetch_add(1, Relaxed);
         let len = usize::try_from(long.len).ok().filter(|len| *len <= PARTS_LEN_MAX);
-        let len = len.ok_or_else(|| unreadable(function.name, &"its length exceeds the transfer limit"))?;
+        let len = len.ok_or_else(|| unreadable(function.name, &"the response exceeds the transfer limit"))?;
         let run = self.pinned(run, &long.run)?;
         let part_len = self.body_len_max().saturating_sub(PART_OVERHEAD) as u64;
         let mut whole = BytesMut::new();
@@ -389,7 +389,7 @@ impl Shared {
                 failure
             })?;
             if part.is_empty() || part.len() > len - whole.len() {
-                return Err(unreadable(function.name, &"a part has the wrong length"));
+                return Err(unreadable(function.name, &"a chunk of the response has the wrong length"));
             }
             whole.extend_from_slice(&part);
         }
@@ -408,10 +408,11 @@ impl Shared {
         let (done,): (Result<T, PartsError>,) = decode(&results).map_err(|error| unreadable(name, &error))?;
         done.map_err(|error| {
             let (kind, why) = match error {
-                PartsError::NoRoom => (FailureKind::Overloaded, "has no room for a request in parts"),
+                PartsError::NoRoom => (FailureKind::Overloaded, "has no buffer space for a large request"),
                 PartsError::TooLong => (FailureKind::Denied, "rejects requests of this size"),
-                PartsError::Unknown => (FailureKind::Unavailable, "has dropped the parts of the request"),
-                PartsError::Misplaced => (FailureKind::Unavailable, "did not receive a part of the request"),
+                PartsError::Unknown => (FailureKind::Unavailable, "discarded the chunks of a large request before the \
+                    request was complete"),
+                PartsError::Misplaced => (FailureKind::Unavailable, "did not receive a chunk of a large request"),
             };
             Failure::not_started(kind, format!("the provider `{}` {why}", self.target))
         })
@@ -450,7 +451,7 @@ impl Shared {
 const PART_OVERHEAD: usize = 64;
 
 fn unreadable(what: &str, error: &dyn fmt::Display) -> Failure {
-    let detail = format!("the provider's answer to `{what}` can't be read: {error}");
+    let detail = format!("the provider's response to `{what}` can't be decoded: {error}");
     Failure::started(FailureKind::Unavailable, detail)
 }
 
@@ -460,6 +461,6 @@ struct Whole;
 
 impl Read for Whole {
     fn read(_: &mut Reader<'_>) -> Result<Self, Unreadable> {
-        Err(Unreadable("an answer in parts"))
+        Err(Unreadable("a chunked response"))
     }
 }

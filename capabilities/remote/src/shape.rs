@@ -154,7 +154,7 @@ impl Read for PartsError {
             "too-long" => Self::TooLong,
             "unknown" => Self::Unknown,
             "misplaced" => Self::Misplaced,
-            _ => return Err(Unreadable("an error of parts")),
+            _ => return Err(Unreadable("an error case of the `parts` interface")),
         })
     }
 }
@@ -168,7 +168,8 @@ impl Write for Bucket {
 
 impl Read for Bucket {
     fn read(from: &mut Reader<'_>) -> Result<Self, Unreadable> {
-        Self::from_prefix(from.text()?).ok_or(Unreadable("a bucket: three names, each with a NUL after it"))
+        Self::from_prefix(from.text()?).ok_or(Unreadable("a bucket identifier: three names, each followed by a NUL \
+            byte"))
     }
 }
 
@@ -239,7 +240,7 @@ impl Read for KeyValueError {
             "failed" => from
                 .payload(len)
                 .map(|why| Self::Backend(RemoteError(why).into())),
-            _ => Err(Unreadable("an error of key-value")),
+            _ => Err(Unreadable("a key-value error")),
         }
     }
 }
@@ -266,7 +267,7 @@ impl Read for SqlValue {
             ("real", len) => Self::Real(from.payload(len)?),
             ("text", len) => Self::Text(from.payload(len)?),
             ("blob", len) => Self::Blob(from.payload(len)?),
-            _ => return Err(Unreadable("a value of SQL")),
+            _ => return Err(Unreadable("an SQL value")),
         })
     }
 }
@@ -352,7 +353,7 @@ impl Read for SqlError {
             "failed" => from.payload(len).map(|why: String| Self::Backend {
                 source: RemoteError(why).into(),
             }),
-            _ => Err(Unreadable("an error of SQL")),
+            _ => Err(Unreadable("an SQL error")),
         }
     }
 }

@@ -17,8 +17,9 @@ const KEYS_MAX: usize = 32;
 /// The maximum number of bytes of a file.
 const FILE_LEN_MAX: u64 = 16 << 10;
 const HEAD: &str =
-    "# Root keys of a Weft lattice: the last one seals, all of them open. Who has this file can read every
-# secret of the lattice; without it none can be read. Keep a copy where the data is not.
+    "# Root keys of a Weft lattice: the last key encrypts new secrets, and every key decrypts.
+# Anyone who has this file can read every secret of the lattice. Without this file, no secret can be read.
+# Keep a backup of this file separately from the lattice's data.
 ";
 
 /// Root keys, the newest last. An empty keyring opens nothing.
@@ -40,8 +41,8 @@ pub enum KeyFileError {
         source: io::Error,
     },
     /// The file does not exist, or has no key.
-    #[error("there are no root keys in {}: create one with `weft secret key new --root-key {}`, or copy the \
-             lattice's key file there", .0.display(), .0.display())]
+    #[error("there are no root keys in {}: create a key with `weft secret key new --root-key {}`, or copy the \
+        lattice's key file to that path", .0.display(), .0.display())]
     Missing(PathBuf),
     /// A line is no valid key.
     #[error("line {line} of {} is not a root key: expected {ROOT_KEY} and 43 characters", path.display())]
@@ -52,7 +53,8 @@ pub enum KeyFileError {
         line: usize,
     },
     /// The file has too many keys.
-    #[error("{} can't have more than {KEYS_MAX} root keys: remove the oldest after `weft secret reseal`", .0.display())]
+    #[error("{} can't have more than {KEYS_MAX} root keys: run `weft secret reseal`, and then remove the oldest \
+        key", .0.display())]
     TooMany(PathBuf),
 }
 

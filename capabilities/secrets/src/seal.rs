@@ -68,23 +68,25 @@ pub struct RootKey {
 
 /// A string is not a valid public key.
 #[derive(Debug, thiserror::Error)]
-#[error("this is not a lattice's public key: expected {RECIPIENT}... from `weft secret key show`")]
+#[error("the value is not a lattice's public key: expected {RECIPIENT}... from `weft secret key show`")]
 pub struct RecipientError;
 
 /// Why a value can't be sealed or opened.
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
     /// The keyring has no key with this id.
-    #[error("it is sealed to the root key {0}, which is not among this host's keys: add it to the key file")]
+    #[error("the secret is sealed to the root key {0}, which is not among this host's keys: add that key to the host's \
+        key file")]
     UnknownKey(String),
     /// The value was sealed for another name or version, with another key, or is damaged.
-    #[error("it can't be opened: it was sealed for another name or version, or is damaged; put it again")]
+    #[error("the secret can't be decrypted: it was sealed for another name or version, or is damaged; set it again \
+        with `weft secret put`")]
     NotThis,
     /// The keyring has no key to seal with.
     #[error("there is no root key: create one with `weft secret key new`, and pass its file to --root-key")]
     NoKey,
     /// This public key can't be used for sealing.
-    #[error("nothing can be sealed to this public key: make another root key")]
+    #[error("the public key can't be used to encrypt secrets: create another root key")]
     Recipient,
 }
 

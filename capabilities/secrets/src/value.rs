@@ -16,7 +16,7 @@ pub struct Secret(Arc<Zeroizing<Vec<u8>>>);
 
 /// A value has more than [`SECRET_LEN_MAX`] bytes.
 #[derive(Debug, thiserror::Error)]
-#[error("the value has more than {} KiB", SECRET_LEN_MAX >> 10)]
+#[error("the secret's value has more than {} KiB", SECRET_LEN_MAX >> 10)]
 pub struct TooLong;
 
 impl Secret {

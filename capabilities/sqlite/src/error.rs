@@ -10,7 +10,7 @@ use weft_capabilities::sql::{ConstraintKind, RESULT_BYTES_MAX, SqlError};
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The file is not a database, or is damaged.
-    #[error("{path} is not a SQLite database, or is damaged: name another file, or restore it from a backup")]
+    #[error("{path} is not a SQLite database, or is damaged: set another path, or restore the file from a backup")]
     Foreign {
         /// The file.
         path: PathBuf,
@@ -22,7 +22,7 @@ pub enum OpenError {
         path: PathBuf,
     },
     /// The file's folder does not support a write-ahead log.
-    #[error("{path} can't have a write-ahead log: its folder must be writable and on a local file system")]
+    #[error("SQLite can't use a write-ahead log for {path}: its folder must be writable and on a local file system")]
     NoLog {
         /// The file.
         path: PathBuf,
@@ -95,10 +95,10 @@ pub(crate) fn of_statement(error: Error) -> SqlError {
             },
         },
         Error::MultipleStatement => SqlError::Syntax {
-            message: "it contains more than one statement; run each separately".to_owned(),
+            message: "the SQL contains more than one statement; run each separately".to_owned(),
         },
         Error::NulError(_) => SqlError::Syntax {
-            message: "it has a NUL byte".to_owned(),
+            message: "the statement contains a NUL byte".to_owned(),
         },
         _ => SqlError::Backend {
             source: Box::new(error),

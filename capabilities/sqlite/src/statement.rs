@@ -103,7 +103,7 @@ pub(crate) fn run(
 
 fn empty() -> SqlError {
     SqlError::Syntax {
-        message: "it is empty".to_owned(),
+        message: "the statement is empty".to_owned(),
     }
 }
 
@@ -138,7 +138,7 @@ fn bind_as(statement: &mut Statement<'_>, params: &[SqlValue], numbers: &[usize]
     let params_used = numbers.iter().copied().max().unwrap_or(0);
     if params_used != params.len() {
         let message = format!(
-            "it has parameters up to ${params_used}, and {} were given",
+            "the statement has parameters up to ${params_used}, but {} were given",
             params.len()
         );
         return Err(wrong_params(message).into());

@@ -168,7 +168,7 @@ impl<D: Sql> WithTables<D> {
         {
             table
                 .others
-                .push("a column rowid without a primary key".to_owned());
+                .push("a column named rowid without a primary key".to_owned());
         }
         table.name = name;
         Ok(table)

@@ -92,7 +92,7 @@ pub(crate) fn serve(
     let end = match reply.send(Ok(handle)) {
         Ok(()) => steps_of(connection, schema, deadline, &receiver),
         // The caller left before it received the handle.
-        Err(_) => End::RolledBack("its caller left", None),
+        Err(_) => End::RolledBack("the caller cancelled before the transaction began", None),
     };
     let (reason, asked) = match end {
         End::Committed => return,
@@ -123,7 +123,8 @@ fn steps_of(connection: &Connection, schema: &Schema, deadline: Instant, steps: 
         let idle_by = deadline.min(now + IDLE_MAX);
         let step = match steps.recv_timeout(idle_by.saturating_duration_since(now)) {
             Ok(step) => step,
-            Err(RecvTimeoutError::Disconnected) => return End::RolledBack("it was dropped", None),
+            Err(RecvTimeoutError::Disconnected) => return End::RolledBack("the caller dropped the transaction without \
+                committing", None),
             Err(RecvTimeoutError::Timeout) if idle_by == deadline => {
                 return End::RolledBack(EndReason::TIME_UP, None);
             }
@@ -174,7 +175,7 @@ fn steps_of(connection: &Connection, schema: &Schema, deadline: Instant, steps: 
                     }
                 };
             }
-            StepTask::Rollback(reply) => return End::RolledBack("it was asked for", Some(reply)),
+            StepTask::Rollback(reply) => return End::RolledBack("the caller requested a rollback", Some(reply)),
         }
     }
 }

@@ -24,7 +24,7 @@ use self::verifier::{Roots, Verifier};
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file of trusted certificates can't be used.
-    #[error("failed to read the certificates in {path}: name a file of PEM certificates")]
+    #[error("failed to read the certificates in {path}: expected a file of PEM certificates")]
     Certificates {
         /// The file.
         path: PathBuf,
@@ -33,7 +33,7 @@ pub enum TlsError {
         source: Box<dyn Error + Send + Sync>,
     },
     /// A client's private key can't be used.
-    #[error("failed to read the private key in {0}: name a PEM file with a key that has no password")]
+    #[error("failed to read the private key in {0}: expected a PEM file with a key that has no password")]
     Key(PathBuf),
     /// rustls refuses the configuration.
     #[error("failed to configure TLS")]
@@ -113,7 +113,7 @@ impl Trust {
 
     /// Returns the reason if no authority is trusted, in which case no server will be accepted.
     pub fn missing(&self) -> Option<&str> {
-        let reason = self.error.as_deref().unwrap_or("no trusted root was found");
+        let reason = self.error.as_deref().unwrap_or("no trusted root certificate was found");
         self.roots.is_empty().then_some(reason)
     }
 
@@ -233,7 +233,7 @@ fn parse(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsErr
 /// connection would otherwise fail with an error that does not name the file.
 fn roots(path: &Path, certificates: Vec<CertificateDer<'static>>) -> Result<RootCertStore, TlsError> {
     if certificates.is_empty() {
-        return Err(unusable(path, "it has no certificate"));
+        return Err(unusable(path, "the file contains no certificate"));
     }
     let mut roots = RootCertStore::empty();
     for certificate in certificates {

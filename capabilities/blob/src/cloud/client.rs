@@ -63,7 +63,7 @@ impl HttpService for Service {
 
 /// The server did not accept the credentials, or denies them access.
 #[derive(Debug, thiserror::Error)]
-#[error("the server answered {0}")]
+#[error("the server denied access with HTTP status {0}")]
 pub(super) struct Denied(StatusCode);
 
 /// Tells the cloud clients whether to retry: always if the request was not sent, and otherwise if it is idempotent.

@@ -48,7 +48,7 @@ impl Layout {
             Ok(path)
         } else {
             Err(BlobError::Backend(
-                "a plain key can't begin or end with a slash".into(),
+                "with `layout: plain`, an object key can't begin or end with a slash".into(),
             ))
         }
     }

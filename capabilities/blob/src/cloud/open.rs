@@ -177,11 +177,11 @@ pub enum OpenError {
     Tls(#[from] TlsError),
     /// There is a file of trusted certificates, but no TLS.
     #[error(
-        "caFile has no effect, as http:// is not encrypted: write the endpoint with https://, or remove caFile"
+        "caFile has no effect because http:// is not encrypted: use an https:// endpoint, or remove caFile"
     )]
     CaFileWithoutTls,
     /// The staging folder can't be used.
-    #[error("failed to open {folder}: make it a folder that this user may write to")]
+    #[error("failed to open {folder}: the path must be a folder that this user may write to")]
     Folder {
         /// The folder.
         folder: PathBuf,
@@ -190,7 +190,7 @@ pub enum OpenError {
         source: io::Error,
     },
     /// The client refuses the configuration.
-    #[error("the bucket {bucket} can't be used as it is configured")]
+    #[error("the configuration of the bucket {bucket} is invalid")]
     Client {
         /// The bucket.
         bucket: String,

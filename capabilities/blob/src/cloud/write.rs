@@ -202,7 +202,7 @@ impl BlobWriter for Writer {
         async move {
             if self.to.as_ref().is_some_and(|told| told != to) {
                 return Err(BlobError::Backend(
-                    "the object was started under another name".into(),
+                    "the upload was started under another name than the one being committed".into(),
                 ));
             }
             let sent = self.sent.take().ok_or_else(ended)?;

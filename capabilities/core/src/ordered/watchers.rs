@@ -94,7 +94,7 @@ impl Watchers {
             return Err(KeyValueError::Closed);
         }
         if table.listeners.len() >= WATCHES_MAX {
-            let full = format!("it has {WATCHES_MAX} watches already");
+            let full = format!("the limit of {WATCHES_MAX} watches is reached");
             return Err(KeyValueError::Unavailable(full));
         }
         let (watcher, changes) = changes();

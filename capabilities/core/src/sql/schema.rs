@@ -66,15 +66,17 @@ pub enum MigrationError {
     Read(#[from] SqlError),
     /// A file differs from what ran under its name.
     #[error(
-        "{0} was changed after it ran: restore it, and put the change into a new file; during development, `weft dev --fresh` deletes all local data and runs every file again"
+        "{0} was changed after it ran: restore the original file, and put the change into a new file; during \
+         development, `weft dev --fresh` deletes all local data and runs every file again"
     )]
     Changed(String),
     /// A file has run under another name.
-    #[error("{0} has run as {1}: give it that name again")]
+    #[error("the migration {0} has already run as {1}: rename the file back to that name")]
     Renamed(String, String),
     /// A file failed outside of its transaction.
     #[error(
-        "{0} is running, or has run in part: undo what it did, and delete its row in weft_migrations with `weft sql`"
+        "{0} is running, or has run in part: if the migration is no longer running, undo its changes, and delete its \
+         row in weft_migrations with `weft sql`"
     )]
     Incomplete(String),
     /// A file's name contains characters that are unsafe in an SQL string literal.
@@ -262,7 +264,7 @@ impl Migration {
         let failed = |error| Err(MigrationError::Failed(name.clone(), error));
         match (ran, is_recorded) {
             (Ok(()), Ok(false)) => failed(SqlError::RolledBack {
-                reason: "the file has a ROLLBACK",
+                reason: "the migration file contains a ROLLBACK",
             }),
             (Ok(()), _) => Ok(true),
             (Err(_), Ok(true)) => Ok(false),

@@ -372,7 +372,7 @@ pub trait SqlTables: Sql {
                         } else {
                             format!(" in the row {key}")
                         };
-                        let why = format!("has {why}{row}: change it or delete the row");
+                        let why = format!("has {why}{row}: change the value or delete the row in the old database");
                         return Err(table.refused(column, &why));
                     }
                 }
@@ -544,7 +544,8 @@ fn fit(table: &Table, row: &mut [SqlValue]) -> Result<(), TablesError> {
         }
         .map_err(|why| {
             let why = format!(
-                "has {why}, which the new database does not accept there: change it or delete the row"
+                "has {why}, which the new database does not accept in that column: change the value or delete the row \
+                 in the old database"
             );
             table.refused(column, &why)
         })?;
@@ -571,7 +572,7 @@ fn shown(key: &[SqlValue]) -> String {
 
 fn too_large(table: &Table) -> TablesError {
     TablesError::Refused(format!(
-        "a row of the table {} has more than {} MiB: change it or delete it",
+        "a row of the table {} has more than {} MiB: shrink or delete the row in the old database",
         table.name,
         RESULT_BYTES_MAX >> 20
     ))
@@ -588,8 +589,8 @@ fn target_error(table: &Table, error: SqlError) -> TablesError {
     };
     if is_final {
         TablesError::Refused(format!(
-            "the table {} can't be created or filled in the new database: {error}; create it there yourself with the \
-             schema that the app needs, or change its rows",
+            "the table {} can't be created or filled in the new database: {error}; create the table in the new \
+             database yourself with the schema that the app needs, or fix the rejected rows in the old database",
             table.name
         ))
     } else {

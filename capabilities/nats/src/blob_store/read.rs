@@ -56,7 +56,7 @@ impl Reader {
                 chunks: streams::empty().boxed(),
             });
         }
-        let nuid = meta.chunks_of().ok_or_else(|| broken("its nuid is invalid"))?;
+        let nuid = meta.chunks_of().ok_or_else(|| broken("the object's ID (nuid) is invalid"))?;
         let mut reader = Self {
             store,
             bucket,
@@ -100,7 +100,7 @@ impl Reader {
                     self.index = index + 1;
                     self.sequence = chunk.sequence.saturating_add(1);
                 }
-                _ => return Err(broken("a chunk is missing, or is not where it should be")),
+                _ => return Err(broken("a chunk is missing or out of order")),
             }
         }
     }
@@ -151,7 +151,7 @@ impl Reader {
                 None => self.chunk(self.sequence).await?,
             };
             if self.is_numbered && chunk.index != Some(self.index) {
-                return Err(broken("a chunk is missing, or is not where it should be"));
+                return Err(broken("a chunk is missing or out of order"));
             }
             self.take(chunk, 0).await?;
         }
@@ -184,5 +184,6 @@ impl Reader {
 }
 
 fn broken(text: &str) -> BlobError {
-    BlobError::Backend(format!("the object can't be read as it is in NATS: {text}; write it again").into())
+    BlobError::Backend(format!("the blob is damaged or incomplete in the NATS object store: {text}; upload it \
+        again").into())
 }

@@ -101,7 +101,8 @@ impl GarbageQueue {
 
     fn send(&self, report: Report) {
         if self.0.try_send(report).is_err() {
-            tracing::debug!(target: "weft", "the queue of unused chunks is full: a later sweep purges them");
+            tracing::debug!(target: "weft", "the cleanup queue for unused blob chunks is full: a later cleanup will \
+                delete the chunks");
         }
     }
 }
@@ -205,11 +206,12 @@ impl GarbageCollector {
             Job::Sweep(bucket) => match self.sweep(&bucket).await {
                 Ok(0) => {}
                 Ok(count) => {
-                    tracing::info!(target: "weft", bucket = bucket.name(), count, "purged unused chunks");
+                    tracing::info!(target: "weft", bucket = bucket.name(), count, "deleted unused blob chunks");
                 }
                 Err(error) => {
                     let error = error_chain(&error);
-                    tracing::debug!(target: "weft", bucket = bucket.name(), error, "failed to sweep a bucket of objects");
+                    tracing::debug!(target: "weft", bucket = bucket.name(), error, "failed to clean up the unused \
+                        chunks of an object store bucket");
                     // The next write to the bucket triggers another sweep.
                     self.buckets.remove(&bucket);
                 }
@@ -278,7 +280,7 @@ impl GarbageCollector {
         let (mut used, unclear) = users(&nuids, objects);
         if unclear.len() > LOOKUPS_MAX {
             return Err(Failure::Unreadable(
-                "the metadata of too many objects would have to be read".into(),
+                "the cleanup would have to read the metadata of too many objects".into(),
             ));
         }
         for object in &unclear {
@@ -318,7 +320,7 @@ impl GarbageCollector {
         }
         match names.finish() {
             (names, false) => Ok(names),
-            (_, true) => Err(Failure::Unreadable("it has too many objects to be swept".into())),
+            (_, true) => Err(Failure::Unreadable("the bucket has too many objects to be cleaned up".into())),
         }
     }
 }

@@ -345,7 +345,7 @@ impl BlobWriter for Writer {
         async move {
             if self.to.as_ref().is_some_and(|told| told != to) {
                 return Err(BlobError::Backend(
-                    "the object was started under another name".into(),
+                    "the upload was started under another name than the one being committed".into(),
                 ));
             }
             let place = self.place.take().ok_or_else(ended)?;

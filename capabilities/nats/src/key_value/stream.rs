@@ -103,12 +103,12 @@ impl Stream {
             && config.max_age != nanos(ttl)
         {
             let keeps = match config.max_age {
-                0 => "for ever".to_owned(),
+                0 => "indefinitely".to_owned(),
                 age => format!("for {:?}", Duration::from_nanos(age)),
             };
             return Err(Reason::away(format!(
-                "the bucket {} exists and keeps values {keeps}, not for {ttl:?}: name another bucket, or change \
-                 the age that its stream {name} has",
+                "the bucket {} exists and keeps values {keeps}, not for {ttl:?}: choose another bucket, or change the \
+                 max age of its stream {name}; NATS then deletes all values older than that age",
                 bucket.name
             )));
         }

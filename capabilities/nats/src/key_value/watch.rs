@@ -178,7 +178,7 @@ impl WatchMember {
             tracing::warn!(
                 key,
                 consumer = self.consumer,
-                "a changed key was delivered too often, and is given up"
+                "dropped the notification of a changed key after too many delivery attempts"
             );
             delivery.settle("+TERM").await;
             return None;

@@ -116,7 +116,8 @@ impl StreamOptions {
         match missing {
             None => Ok(()),
             Some(subject) => Err(Reason::away(format!(
-                "the stream {name} exists, but lacks the subject `{subject}`: add it there, or name another stream"
+                "the stream {name} exists, but lacks the subject `{subject}`: add the subject to the stream, or choose \
+                 another stream"
             ))),
         }
     }

@@ -148,7 +148,7 @@ async fn concurrently_started_nats_watches_respect_the_limit() {
     let (watches, refused): (Vec<_>, Vec<_>) = others.into_iter().partition(Result::is_ok);
     assert_eq!((watches.len(), refused.len()), (WATCHES_MAX - 1, 8));
     for error in refused.into_iter().filter_map(Result::err) {
-        assert!(error.to_string().contains("256 watches already"), "{error}");
+        assert!(error.to_string().contains("limit of 256 watches"), "{error}");
     }
     drop((first, watches));
     retry_while_unavailable(async || watch().await).await;

@@ -121,7 +121,7 @@ fn says_what_is_wrong_with_a_file() {
     drop(newer);
     let error = open(&at("newer")).err().unwrap();
     assert!(matches!(error, OpenError::Newer { found: 2, .. }), "{error:?}");
-    assert!(error.to_string().contains("use the version that wrote it"));
+    assert!(error.to_string().contains("use the version that wrote the file"));
 
     assert!(matches!(
         open(&at("no/such/folder")),

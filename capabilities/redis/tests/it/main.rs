@@ -155,7 +155,7 @@ async fn concurrently_started_redis_watches_respect_the_limit() {
         .partition(Result::is_ok);
     assert_eq!((watches.len(), refused.len()), (WATCHES_MAX, 8));
     for error in refused.into_iter().filter_map(Result::err) {
-        assert!(error.to_string().contains("64 watches already"), "{error}");
+        assert!(error.to_string().contains("limit of 64 watches"), "{error}");
     }
     drop(watches);
     retry_while_unavailable(async || store.watch(&bucket, Watch::new("", "g")).await).await;

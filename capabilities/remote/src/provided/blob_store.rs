@@ -115,7 +115,7 @@ impl Reading {
         while chunk.len() < len {
             if self.rest.is_empty() {
                 let next = self.chunks.next().await;
-                let ended = || BlobError::Unavailable("the object is shorter than its size".to_owned());
+                let ended = || BlobError::Unavailable("the object's data is shorter than its recorded size".to_owned());
                 self.rest = next.ok_or_else(ended)??;
             }
             let part = self.rest.len().min(len - chunk.len());
@@ -149,11 +149,11 @@ impl Called<'_> {
 }
 
 fn gone() -> BlobError {
-    BlobError::Unavailable("the transfer had ended, or was idle for too long".to_owned())
+    BlobError::Unavailable("the blob transfer had ended already, or was idle for too long".to_owned())
 }
 
 fn misplaced() -> BlobError {
-    BlobError::Unavailable("a chunk was lost on its way".to_owned())
+    BlobError::Unavailable("a chunk of the blob was lost in transit".to_owned())
 }
 
 async fn delete(store: &dyn BlobStore, objects: &[Object]) -> Result<(), BlobError> {

@@ -75,7 +75,7 @@ impl Read for Container {
             Some((namespace, app)) => Self::scoped(namespace, app, &at.name),
             None => Self::shared(&at.name),
         };
-        container.map_err(|_| Unreadable("names of a container of 1 to 128 bytes"))
+        container.map_err(|_| Unreadable("container names of 1 to 128 bytes"))
     }
 }
 
@@ -93,7 +93,7 @@ impl Read for Object {
     fn read(from: &mut Reader<'_>) -> Result<Self, Unreadable> {
         let ObjectAt { name, container } = ObjectAt::read(from)?;
         let object = container.object(&name);
-        object.map_err(|_| Unreadable("a name of an object of 1 to 512 bytes"))
+        object.map_err(|_| Unreadable("an object name of 1 to 512 bytes"))
     }
 }
 
@@ -225,7 +225,7 @@ impl Read for BlobError {
             "failed" => from
                 .payload(len)
                 .map(|why: String| Self::Backend(RemoteError(why).into())),
-            _ => Err(Unreadable("an error of a blob store")),
+            _ => Err(Unreadable("a blob store error")),
         }
     }
 }

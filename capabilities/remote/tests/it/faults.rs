@@ -78,7 +78,7 @@ async fn calls_to_a_provider_without_a_host_fail_at_once_with_the_reason() {
     for condition in [None, Some("its host `eu-1` has gone")] {
         condition.inspect(|condition| remote.set_unavailable(*condition));
         let error = store.get(&bucket(), "k").await.unwrap_err();
-        let expected = condition.unwrap_or("no host is known to have it yet");
+        let expected = condition.unwrap_or("no host is known to run the provider yet");
         assert!(
             matches!(&error, KeyValueError::Unavailable(why) if why.contains(expected)),
             "{error}"

@@ -16,7 +16,7 @@ pub struct TablePlan {
 }
 
 /// The advice for a schema that can't be created automatically.
-const BY_HAND: &str = "create the empty table in the new database yourself, as the app needs it";
+const BY_HAND: &str = "create the empty table in the new database yourself, with the schema that the app needs";
 
 /// Plans how the tables of `from` are copied to `to`, referenced tables first. Tables that exist there are filled, the
 /// others are created.
@@ -27,7 +27,8 @@ pub fn plan(from: &Schema, to: &Schema) -> Result<Vec<TablePlan>, String> {
     for view in &from.views {
         if !to.views.iter().any(|there| there.eq_ignore_ascii_case(view)) {
             return Err(format!(
-                "the view {view} can't be created in {} automatically: create it there yourself, or drop it",
+                "the view {view} can't be created in {} automatically: create the view in the new database yourself, \
+                 or drop it from the old database",
                 to.dialect.name()
             ));
         }
@@ -66,7 +67,8 @@ fn filled(mut table: Table, there: &Table, from: Dialect, to: Dialect) -> Result
         };
         let Some(other) = there.columns.iter().find(same).filter(|other| !other.generated) else {
             return Err(format!(
-                "the table {name} of the new database lacks the column {}: add it there, or drop the table",
+                "the table {name} of the new database lacks the column {}: add the column, or drop that table with its \
+                 rows so that Weft creates it again",
                 column.name
             ));
         };
@@ -75,7 +77,8 @@ fn filled(mut table: Table, there: &Table, from: Dialect, to: Dialect) -> Result
         let agreed = agreed(column.kind, other.kind, from, to).or(as_text);
         column.kind = agreed.ok_or_else(|| {
             format!(
-                "the column {} of the table {name} is {} here and {} in the new database: change one of them",
+                "the column {} of the table {name} is {} in the old database and {} in the new database: change one of \
+                 the two types",
                 column.name, column.declared, other.declared
             )
         })?;
@@ -88,7 +91,8 @@ fn filled(mut table: Table, there: &Table, from: Dialect, to: Dialect) -> Result
     };
     if key(&table) != key(there) {
         return Err(format!(
-            "the table {name} has another primary key in the new database: make it the same there"
+            "the table {name} has another primary key in the new database: give the new table the same primary key as \
+             the old table"
         ));
     }
     // An existing table needs nothing else from here on.
@@ -225,8 +229,8 @@ fn in_order(mut left: Vec<TablePlan>) -> Result<Vec<TablePlan>, String> {
         let Some(at) = left.iter().position(is_ready) else {
             let names: Vec<_> = left.iter().map(|planned| planned.table.name.as_str()).collect();
             return Err(format!(
-                "tables refer to each other or to themselves, so that none can be filled first ({}): make them in the new \
-                 database yourself without those foreign keys, and add them when the data has moved",
+                "tables refer to each other or to themselves, so that none can be filled first ({}): create the tables \
+                 in the new database yourself without those foreign keys, and add the keys after the data has moved",
                 names.join(", ")
             ));
         };
@@ -368,7 +372,7 @@ mod tests {
         let refusal = there(|t| drop(t.columns.pop())).unwrap_err();
         assert!(refusal.contains("lacks the column note"), "{refusal}");
         let refusal = there(|t| t.columns[1] = column("note", Kind::Blob, "bytea")).unwrap_err();
-        assert!(refusal.contains("is TEXT here and bytea"), "{refusal}");
+        assert!(refusal.contains("is TEXT in the old database and bytea"), "{refusal}");
         let refusal = there(|t| t.key.clear()).unwrap_err();
         assert!(refusal.contains("another primary key"), "{refusal}");
     }

@@ -127,7 +127,7 @@ impl Group {
                 Ok(member) => return Some(member),
                 Err(failure) => {
                     let error = error_chain(&failure);
-                    tracing::warn!(consumer = %self.consumer, error, "failed to join a group on JetStream");
+                    tracing::warn!(consumer = %self.consumer, error, "failed to join a consumer group on JetStream");
                 }
             }
         }
@@ -200,7 +200,7 @@ impl Group {
         }
         let buried = received
             .delivery
-            .move_to_dead_letters("it was never acknowledged");
+            .move_to_dead_letters("the message was never acknowledged");
         if let Err(error) = buried.await {
             tracing::warn!(error = error_chain(&error), "failed to store a dead letter");
         }
