@@ -198,7 +198,7 @@ pub(crate) fn serve_admin(
     if let Some(tcp) = tcp {
         let path = data.path().join("admin.token");
         let token = data.admin_token().map_err(|source| AdminError {
-            act: "make the token",
+            act: "create the admin token file",
             path,
             source,
         })?;
@@ -226,7 +226,7 @@ impl Admin {
     /// Refuses requests that a draining host would not finish.
     fn refuse_when_draining(&self) -> Result<(), Problem> {
         if self.shutdown.drain.is_cancelled() {
-            let detail = "this host is draining: use another one, or restart it";
+            let detail = "this host is draining: use another host, or restart this host";
             return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "draining", detail));
         }
         Ok(())
@@ -359,7 +359,7 @@ fn router() -> Router<Admin> {
             Problem::new(StatusCode::NOT_FOUND, "no-route", detail)
         })
         .method_not_allowed_fallback(async || {
-            let detail = "this path does not take this method: /v1/openapi.json lists all routes";
+            let detail = "this path does not support this HTTP method: /v1/openapi.json lists all routes";
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", detail)
         })
         // Each route limits its body itself; see `body`.

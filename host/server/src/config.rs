@@ -161,7 +161,7 @@ impl Config {
         fault(
             shown.is_some(),
             format!(
-                "--allow-commands {}: name the folder of the programs that may be started",
+                "--allow-commands {}: not a folder; pass the folder that contains the programs that may be started",
                 shown.unwrap_or_default()
             ),
         );

@@ -122,7 +122,7 @@ impl Deployer {
     ) -> Result<OwnedRwLockWriteGuard<()>, DeployError> {
         let locked = timeout(LOCK_WAIT, self.locks.get(app).write_owned()).await;
         locked.map_err(|_| {
-            DeployError::refused(format!("{app} is being deployed: try again when that has ended"))
+            DeployError::refused(format!("{app} is being deployed: try again when that deploy has finished"))
         })
     }
 
@@ -196,7 +196,7 @@ impl Deployer {
         } else {
             Some(timeout(LOCK_WAIT, lock.read()).await.map_err(|_| {
                 DeployError::refused(
-                    "a migration of this app's data is being prepared: try again when it has begun",
+                    "a migration of this app's data is being prepared: try again when the migration has started",
                 )
             })?)
         };
@@ -232,8 +232,8 @@ impl Deployer {
                 change = rollout::begin(current, (manifest, &digests), change, options.paused, (by, &at));
             } else if options.paused && !change.is_empty() {
                 return Err(DeployError::refused(
-                    "this change would take effect at once, because only changed actors and links of a deployed app \
-                     are rolled out: deploy it without --paused",
+                    "this change can't be paused, because rollouts cover only changed actors and links of an app that \
+                     is already deployed: deploy without --paused to apply the change at once",
                 ));
             } else {
                 if change.is_empty() {
@@ -317,7 +317,7 @@ impl Deployer {
                 }
                 Err(reason) => faults.push(provider.name.span, || {
                     let name = &provider.name.value;
-                    FaultKind::Found(format!("the data of {name} can't be stored as wanted: {reason}"))
+                    FaultKind::Found(format!("the data of {name} can't be assigned to a host: {reason}"))
                 }),
             }
         }
@@ -526,7 +526,8 @@ impl Deployer {
                 .and_then(|text| text.parse().ok())
                 .or(digests.get(&key).copied());
             let packed = self.artifact(files.remove(&key), digest).await?.ok_or_else(|| {
-                let text = format!("the files of `{name}` are not on this host: deploy with `weft deploy`, or name the digest that `weft push FOLDER` prints");
+                let text = format!("the files of `{name}` are not on this host: deploy with `weft deploy`, or set \
+                    `files` to the digest that `weft push FOLDER` prints");
                 DeployError::Faults(manifest.fault(first.span, FaultKind::Found(text)).into())
             })?;
             self.components.files(packed.digest).await?;
@@ -642,7 +643,8 @@ fn refuse_after_switch(checked: &Desired, current: &CurrentApp) -> Result<(), De
             (&migration.from.backend, &migration.from.config) != (&now.backend, &now.config)
         }) {
             return Err(DeployError::refused(format!(
-                "the data of {} was migrated to {} during this deploy: deploy a manifest that names the new backend",
+                "the data of {} was migrated to {} during this deploy: deploy a manifest that specifies the new \
+                 backend",
                 now.name, now.backend
             )));
         }
@@ -675,8 +677,8 @@ fn backups_beside_their_data(
         let is_local = is_single_host(&manifest.providers.get(to.name())?.backend.value);
         (is_local && home(name) == home(to)).then(|| {
             format!(
-                "the backups of {name} are on the same host as its data, so they do not survive the loss of that host: give \
-                 {to} another host, or a backend such as `s3`"
+                "the backups of {name} are on the same host as its data, so they do not survive the loss of that host: \
+                 move {to} to another host, or use a backend such as `s3`"
             )
         })
     });

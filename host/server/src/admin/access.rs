@@ -84,7 +84,7 @@ impl<S: Sync> FromRequestParts<S> for Sender {
             Problem::new(
                 StatusCode::UNAUTHORIZED,
                 "token",
-                "the sender of this request is unknown",
+                "the request is not authenticated",
             )
         })
     }
@@ -124,14 +124,14 @@ impl Guard {
             return Err(Problem::new(
                 StatusCode::FORBIDDEN,
                 "host",
-                "the Host header must be an address or localhost",
+                "the Host header must be an IP address or localhost",
             ));
         }
         if headers.contains_key(ORIGIN) {
             return Err(Problem::new(
                 StatusCode::FORBIDDEN,
                 "origin",
-                "requests from web pages are refused",
+                "the admin API rejects requests from web pages (requests with an Origin header)",
             ));
         }
         let given = headers

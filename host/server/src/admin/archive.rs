@@ -80,7 +80,7 @@ pub fn entries_of(store: &str, index: u64, records: &[StoredRecord]) -> Result<V
     }
     let mut entries: Vec<Entry> = Vec::with_capacity(records.len());
     for (at, record) in records.iter().enumerate() {
-        let wrong = |what: &str| Err(format!("record {}: {what}", at + 1));
+        let wrong = |what: &str| Err(format!("archive record {}: {what}", at + 1));
         let value = if record.base64 {
             STANDARD.decode(&record.value).ok()
         } else {
@@ -90,13 +90,13 @@ pub fn entries_of(store: &str, index: u64, records: &[StoredRecord]) -> Result<V
             return wrong("its value is not in base64");
         };
         if !(1..=KEY_LEN_MAX).contains(&record.key.len()) {
-            return wrong(&format!("a key has 1 to {KEY_LEN_MAX} bytes"));
+            return wrong(&format!("its key must be 1 to {KEY_LEN_MAX} bytes long"));
         }
         if value.len() > VALUE_LEN_MAX {
-            return wrong(&format!("a value has at most {VALUE_LEN_MAX} bytes"));
+            return wrong(&format!("its value exceeds the limit of {VALUE_LEN_MAX} bytes"));
         }
         if record.modified > index {
-            return wrong("it was written after the records were read");
+            return wrong("its modification index is higher than the archive's index");
         }
         if entries.last().is_some_and(|last| last.key >= record.key) {
             return wrong("its key is a duplicate or out of order");
@@ -176,7 +176,7 @@ pub(super) async fn component(
 /// Fetches a component from another host and stores it locally.
 async fn fetch(admin: &Admin, digest: Digest) -> Result<(), Problem> {
     let missing = |reason: &str| {
-        let detail = format!("no host that answers has the component {digest}{reason}: `weft push` it again");
+        let detail = format!("no reachable host has the component {digest}{reason}: upload it again with `weft push`");
         Problem::new(StatusCode::NOT_FOUND, "unknown-name", detail)
     };
     let Some(mesh) = &admin.status.mesh else {
@@ -209,7 +209,7 @@ pub(super) async fn import(
         Ok::<_, Problem>((import, entries, missing_keys))
     });
     let (import, entries, missing_keys) = parsed.await.map_err(|error| {
-        let detail = format!("failed to read the records: {error}");
+        let detail = format!("failed to read the archive's records: {error}");
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "control-store", detail)
     })??;
     let (mesh, store) = store_of(&admin).await?;
@@ -277,8 +277,8 @@ fn missing_keys(vault: &Vault, entries: &[Entry]) -> Vec<MissingKey> {
 async fn store_of(admin: &Admin) -> Result<(&Mesh, &Store), Problem> {
     let refused = |code, detail: String| Err(Problem::new(StatusCode::CONFLICT, code, detail));
     let Some(mesh) = admin.status.mesh.as_deref() else {
-        let detail = "this host is not in a lattice: start one with `weft host --controller`, and import the archive \
-            there";
+        let detail = "this host is not in a lattice: start a controller with `weft host --controller`, and import the \
+            archive on that controller";
         return refused("no-lattice", detail.to_owned());
     };
     // Right after its start, a host does not know yet which others have records.
@@ -290,7 +290,7 @@ async fn store_of(admin: &Admin) -> Result<(&Mesh, &Store), Problem> {
         let mut names: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
         names.sort_unstable();
         let detail = format!(
-            "the control store has several controllers ({}), and its records can only be replaced while it has one: remove the \
+            "the control store has several controllers ({}), but an import requires a single controller: remove the \
              others with `weft controller remove`, and restart them after the import",
             names.join(", ")
         );
@@ -321,7 +321,8 @@ async fn plan(mesh: &Mesh, store: &Store, import: &Import) -> Result<(u64, TakeO
     let (present, _) = read_all(store, &[""]).await.map_err(unreadable)?;
     if !import.replace && !present.is_empty() {
         return refused(format!(
-            "the control store has {} records, and nothing was changed: `weft controller import --replace` replaces them",
+            "the control store already has {} records, so nothing was changed: `weft controller import --replace` \
+             replaces them with the archive's records",
             present.len()
         ));
     }
@@ -336,8 +337,9 @@ async fn plan(mesh: &Mesh, store: &Store, import: &Import) -> Result<(u64, TakeO
     {
         let name = &host.name;
         return refused(format!(
-            "{name} has records that the archive lacks (commit {} of {}), and nothing was changed: `weft controller restore \
-             --from {name}` copies them to the controller, and `weft controller import --replace` drops them",
+            "{name} has records that the archive lacks (commit {} of {}), so nothing was changed: either copy them to \
+             the controller with `weft controller restore --from {name}`, or discard them with `weft controller import \
+             --replace`",
             details.applied,
             details.store_text()
         ));
@@ -405,14 +407,14 @@ mod tests {
             modified,
         };
         let refused = |records: &[StoredRecord]| entries_of("s", 7, records).unwrap_err();
-        assert!(refused(&[record("a", "1", 8)]).starts_with("record 1: it was written after"));
+        assert!(refused(&[record("a", "1", 8)]).starts_with("archive record 1: its modification"));
         for second in ["a", "A"] {
             let told = refused(&[record("a", "1", 1), record(second, "1", 1)]);
-            assert!(told.starts_with("record 2: its key"), "{told}");
+            assert!(told.starts_with("archive record 2: its key"), "{told}");
         }
-        assert!(refused(&[record("", "1", 1)]).contains("a key has"));
-        assert!(refused(&[record(&"k".repeat(KEY_LEN_MAX + 1), "1", 1)]).contains("a key has"));
-        assert!(refused(&[record("a", &"1".repeat(VALUE_LEN_MAX + 1), 1)]).contains("a value has"));
+        assert!(refused(&[record("", "1", 1)]).contains("key must be"));
+        assert!(refused(&[record(&"k".repeat(KEY_LEN_MAX + 1), "1", 1)]).contains("key must be"));
+        assert!(refused(&[record("a", &"1".repeat(VALUE_LEN_MAX + 1), 1)]).contains("value exceeds"));
         let damaged = StoredRecord {
             base64: true,
             ..record("a", "?", 1)

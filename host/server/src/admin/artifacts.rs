@@ -146,7 +146,7 @@ async fn on_disk(
     match tokio::task::spawn_blocking(move || work(&components)).await {
         Ok(done) => done.map_err(|error| Problem::from(&error)),
         Err(error) => {
-            let detail = format!("failed to look at the folder of components: {error}");
+            let detail = format!("failed to scan the folder of components: {error}");
             Err(Problem::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "artifact",

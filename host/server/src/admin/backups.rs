@@ -172,14 +172,15 @@ pub(super) async fn restore(
         match &wanted {
             None if !mesh.homes().is_available(&home) => {
                 return Err(unavailable(format!(
-                    "{home}, which has the data of {name}, can't be reached: start it again, or, if it is lost permanently, name \
-                     another host with --to"
+                    "{home}, which has the data of {name}, can't be reached: start that host again, or, if it is lost \
+                     permanently, choose another host with --to"
                 )));
             }
             Some(other) if *other != home && mesh.homes().is_available(&home) && !request.force => {
                 let detail = format!(
-                    "{home}, which has the data of {name}, is running: leave out --to to restore it there, or add --force to leave \
-                     the current data behind on {home}"
+                    "{home}, which has the data of {name}, is running: leave out --to to restore the backup on {home}, \
+                     or add --force to restore it on the other host. With --force, the current data stays on {home} \
+                     but is no longer used"
                 );
                 return Err(Problem::new(StatusCode::CONFLICT, "conflict", detail));
             }
@@ -199,7 +200,8 @@ pub(super) async fn restore(
 }
 
 fn unknown_transfer() -> Problem {
-    let detail = "the host does not know this transfer, because it was restarted or the transfer was idle for too long: start again";
+    let detail = "the host does not know this backup or restore, because the host was restarted or the transfer was \
+        idle for too long: run the command again";
     Problem::new(StatusCode::NOT_FOUND, "unknown-name", detail)
 }
 

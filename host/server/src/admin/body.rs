@@ -37,7 +37,7 @@ pub(super) async fn read(mut body: Body, len_max: u64) -> Result<Vec<u8>, Proble
             Problem::new(
                 StatusCode::BAD_REQUEST,
                 "request",
-                format!("the body broke off: {error}"),
+                format!("the request body was interrupted: {error}"),
             )
         })?;
         if let Ok(data) = frame.into_data() {

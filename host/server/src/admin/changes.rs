@@ -138,7 +138,8 @@ async fn push(
     };
     let found = Digest::of(&bytes);
     if found != digest {
-        let detail = format!("the body is {found}, not {digest}: was it cut short or changed on its way?");
+        let detail = format!("the request body has the digest {found}, not {digest}: the upload may have been \
+            truncated or modified in transit");
         return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "digest", detail));
     }
     let component = ComponentBytes {
@@ -247,7 +248,7 @@ async fn deploy_manifest(
         .await;
     let mut deployed = deployed.map_err(|error| Problem::of_change(&error, &text))?;
     deployed.warnings.extend(namesake.map(|other| {
-        format!("{app} is a second app: {other} stays deployed, with its triggers and its data")
+        format!("{app} is a new app and does not replace {other}, which stays deployed with its triggers and its data")
     }));
     Ok(deployed)
 }
@@ -355,12 +356,12 @@ fn target(
         (provider, callee, _, None) => (provider, callee),
         _ => {
             return Err(wrong(
-                "a link goes to exactly one of `provider`, `actor`, `allow` and `name`",
+                "a link must set exactly one of `provider`, `actor`, `allow` and `name`",
             ));
         }
     };
     if provider.is_none() && (bucket.is_some() || shared) {
-        return Err(wrong("`bucket` and `shared` are for links to a provider"));
+        return Err(wrong("`bucket` and `shared` apply only to links to a provider"));
     }
     match (provider, callee, allow) {
         (Some(name), None, None) => {
@@ -368,7 +369,7 @@ fn target(
                 (1..=BUCKET_LEN_MAX).contains(&bucket.len()) && !bucket.contains(char::is_control)
             };
             if !bucket.as_ref().is_none_or(bucket_is_text) {
-                return Err(wrong("a bucket's name is a line of 1 to 255 bytes"));
+                return Err(wrong("a bucket name must be 1 to 255 bytes long, without control characters"));
             }
             let name = provider_named(desired, scope, actor, interface, &name)?;
             Ok(LinkTarget::Provider { name, bucket, shared })
@@ -387,7 +388,7 @@ fn target(
             Ok(LinkTarget::Http { allow })
         }
         _ => Err(wrong(
-            "a link goes to exactly one of `provider`, `actor`, `allow` and `name`",
+            "a link must set exactly one of `provider`, `actor`, `allow` and `name`",
         )),
     }
 }

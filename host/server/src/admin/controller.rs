@@ -40,7 +40,8 @@ pub(super) async fn reset(
 fn mesh_of(admin: &Admin) -> Result<&Mesh, Problem> {
     admin.refuse_when_draining()?;
     let alone = || {
-        let detail = "this host is not in a lattice: there are no other hosts whose records could differ";
+        let detail = "this host is not in a lattice, so there are no other copies of the control store to restore from \
+            or reset";
         Problem::new(StatusCode::CONFLICT, "no-lattice", detail)
     };
     admin.status.mesh.as_deref().ok_or_else(alone)
@@ -49,7 +50,7 @@ fn mesh_of(admin: &Admin) -> Result<&Mesh, Problem> {
 fn takeover_response(sender: &Sender, taken: Result<TakenOver, TakeOverError>) -> Answer {
     match taken {
         Ok(taken) => {
-            tracing::info!(by = sender.as_str(), ?taken, "replaced records in the lattice");
+            tracing::info!(by = sender.as_str(), ?taken, "replaced the control store's records in the lattice");
             Ok(Json(taken))
         }
         Err(error) => {

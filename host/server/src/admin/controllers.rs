@@ -133,7 +133,7 @@ fn find<'s>(status: &'s Status, name: &str) -> Result<&'s Member, Problem> {
     let other = found.find(|member| member.is_active == Some(false));
     other.or(first).ok_or_else(|| {
         let names: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
-        let detail = format!("no controller is called `{name}`; there are {}", names.join(", "));
+        let detail = format!("no controller is called `{name}`; the controllers are {}", names.join(", "));
         Problem::new(StatusCode::NOT_FOUND, "unknown-name", detail)
     })
 }
@@ -163,7 +163,7 @@ fn refuse_without_majority(status: &Status, removed: &Member, added: usize) -> R
         0 => format!("{} is the only voter: add another controller first", removed.name),
         _ => format!(
             "without {} only {active} of {left} voters could be reached, so there would be no majority: start the \
-             others first",
+             unreachable controllers first",
             removed.name
         ),
     };
@@ -179,7 +179,7 @@ async fn change(admin: &Admin, sender: &Sender, removed: &[NodeId], added: &[Nod
         return Err(Problem::new(StatusCode::CONFLICT, "controllers", detail));
     }
     if !store.replace(removed, added).await {
-        let detail = "the controllers are being changed already: try again in a moment";
+        let detail = "another change to the set of controllers is in progress: try again in a moment";
         return Err(Problem::new(StatusCode::CONFLICT, "controllers", detail));
     }
     let mut status = store.status();
@@ -193,7 +193,7 @@ async fn change(admin: &Admin, sender: &Sender, removed: &[NodeId], added: &[Nod
     .is_err();
     if is_late {
         let detail =
-            "no majority has confirmed the change of the controllers yet: `weft get controllers` shows it";
+            "no majority has confirmed the membership change yet: check its progress with `weft get controllers`";
         return Err(Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "no-controller",

@@ -103,7 +103,7 @@ fn check(facts: &HostFacts, reference: &str) -> Vec<Found> {
     if let Some(percent @ ..DISK_MIN_PERCENT) =
         disk.and_then(|(available, size)| available.checked_div(size / 100))
     {
-        let remedy = "enlarge it, or make room with `weft artifacts gc` or `weft provider move`";
+        let remedy = "enlarge the disk, or make room with `weft artifacts gc` or `weft provider move`";
         found.push((
             "disk",
             format!("{percent} % of the disk with the data folder is available"),
@@ -132,7 +132,7 @@ fn check(facts: &HostFacts, reference: &str) -> Vec<Found> {
         found.push((
             "certificate",
             problem,
-            "replace its files: hosts read them again without a restart",
+            "replace the certificate and key files; hosts reload them without a restart",
         ));
     }
     found
@@ -155,18 +155,18 @@ fn check_nats(nats: &NatsFacts) -> Vec<Found> {
     let checks = [
         (
             is_old,
-            format!("the server has version {version}"),
-            "update it to 2.11 or later, which watches on JetStream need",
+            format!("the NATS server has version {version}"),
+            "upgrade NATS to 2.11 or later, which key watches on JetStream require",
         ),
         (
             *max_payload < NATS_PAYLOAD_MIN,
-            format!("the server takes messages of only {max_payload} bytes"),
+            format!("the NATS server limits messages to {max_payload} bytes"),
             "set its `max_payload` to 1MB or more",
         ),
         (
             heard < *servers,
             format!("{heard} of {servers} servers accept connections"),
-            "start the others, or correct --nats",
+            "start the other NATS servers, or correct --nats",
         ),
         (
             *slow_consumers > 0,
@@ -175,8 +175,8 @@ fn check_nats(nats: &NatsFacts) -> Vec<Found> {
         ),
         (
             *errors > 0,
-            format!("the server has reported {errors} errors"),
-            "see `weft logs`, and check the limits and permissions of the host's user",
+            format!("the NATS server has reported {errors} errors"),
+            "see `weft logs`, and check the limits and permissions of the host's NATS user",
         ),
     ];
     checks

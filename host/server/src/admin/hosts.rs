@@ -62,7 +62,7 @@ pub(super) async fn capacity(
         return Err(Problem::new(
             StatusCode::BAD_REQUEST,
             "request",
-            "the target is from 1 to 100 percent",
+            "the target utilization must be from 1 to 100 percent",
         ));
     }
     let regions =

@@ -81,7 +81,7 @@ pub(super) async fn call(
         return forward(remote, &sender, &request).await;
     }
     let at = state.find(&name).ok_or_else(|| {
-        let detail = format!("{name} does not run here: GET /v1/conditions may say why");
+        let detail = format!("{name} is not running on this host: GET /v1/conditions may say why");
         Problem::new(StatusCode::NOT_FOUND, "unknown-name", detail)
     })?;
     let actor = &state.actor(at).actor;
@@ -186,7 +186,7 @@ fn find<'a>(
         near
     };
     let function = &function[..function.floor_char_boundary(FUNCTION_LEN_MAX)];
-    Err(unknown(format!("{interface} has no `{function}`{remedy}")))
+    Err(unknown(format!("{interface} has no function `{function}`{remedy}")))
 }
 
 /// Returns the function's type. This loads the component, because its stored description lacks the type.

@@ -68,7 +68,7 @@ impl Remote {
         others.dedup();
         let mut all = vec![own];
         if let Some(beyond @ 1..) = others.len().checked_sub(HOSTS_MAX) {
-            let text = format!("{beyond} more hosts are not included: request one by its name");
+            let text = format!("{beyond} more hosts are not included: select a host by name to see its output");
             all.push(stream::iter([line(&warning(&text), Some(mesh.name.as_str()))]).boxed());
         }
         all.extend(
@@ -103,16 +103,16 @@ impl Remote {
                 stream::iter([line(&warning(&text), Some(host.as_str()))]).boxed()
             };
             let (Some(reach), Ok(request)) = (group.reach(), request.body(Body::empty())) else {
-                return failed("it can't be reached".to_owned());
+                return failed("the host can't be reached".to_owned());
             };
             let asked = lattice::forward_to_host(&reach, HOST_TARGET, sender.as_str(), request);
             match tokio::time::timeout(HOST_RESPONSE_TIMEOUT, asked).await {
                 Err(_) => failed(format!(
-                    "it does not answer in {} s",
+                    "the host did not respond within {} s",
                     HOST_RESPONSE_TIMEOUT.as_secs()
                 )),
                 Ok(answer) if answer.status() != StatusCode::OK => {
-                    failed(format!("it answers {}", answer.status()))
+                    failed(format!("the host responded with status {}", answer.status()))
                 }
                 Ok(answer) => split_lines(answer.into_body(), what, host, follows),
             }
@@ -153,7 +153,7 @@ fn split_lines(body: Body, what: &'static str, host: HostName, follows: bool) ->
                     let too_long = reading.read.len() > LINE_LEN_MAX && !reading.read.contains(&b'\n');
                     too_long.then_some("has a line that is too long")
                 }
-                Some(Err(_)) => Some("broke off"),
+                Some(Err(_)) => Some("was interrupted"),
                 None if follows => Some("has ended: the host is draining"),
                 None => return None,
             };
@@ -229,7 +229,7 @@ mod tests {
             .collect()
             .await;
         let last: Value = serde_json::from_slice(&lines[1]).unwrap();
-        assert_eq!(last["message"], "the log of h2 broke off");
+        assert_eq!(last["message"], "the log of h2 was interrupted");
         let endless = stream::repeat(Ok::<_, Infallible>(Bytes::from(vec![b'x'; 64 << 10])));
         let lines: Vec<_> = split_lines(Body::from_stream(endless), "log", host(), true)
             .collect()

@@ -64,7 +64,7 @@ fn sources(
         Ok(Source {
             broker: broker.ok_or_else(|| {
                 format!(
-                    "{} is not open on {}: see `weft get conditions`",
+                    "the provider {} is not open on {}: see `weft get conditions`",
                     record.provider, admin.status.host_id
                 )
             })?,
@@ -153,7 +153,8 @@ pub(super) async fn retry(
         .flatten()
         .filter(|source| source.broker.dead_letters().is_some());
     if BTreeSet::from_iter(durable.map(|source| &source.record.provider)).len() > 1 {
-        let detail = format!("each provider of {actor} has its own ids: name one with --provider");
+        let detail = format!("{actor} subscribes through several providers, and each has its own message ids: choose a \
+            provider with --provider");
         return Err(Problem::new(StatusCode::BAD_REQUEST, "request", detail));
     }
     let retry_all = async {
@@ -183,7 +184,7 @@ pub(super) async fn retry(
     }
     ended.map_err(|error| {
         let detail = format!(
-            "{error}; {} were retried, and the others are still dead messages",
+            "{error}; {} messages were retried, and the others are still dead messages",
             retried.len()
         );
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)

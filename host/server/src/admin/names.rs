@@ -42,7 +42,7 @@ where
                 String::new()
             };
             let detail = format!(
-                "`{text}` may be {}{more}: write more of the {kind}'s name",
+                "`{text}` is ambiguous, because it matches {}{more}: use the {kind}'s full name",
                 names.join(" or ")
             );
             return Err(Problem::new(StatusCode::CONFLICT, "ambiguous-name", detail)
@@ -98,7 +98,8 @@ mod tests {
         let error = complete_actor("catalog").unwrap_err();
         assert_eq!(
             error,
-            "`catalog` may be default/shop/catalog or default/blog/catalog: write more of the actor's name"
+            "`catalog` is ambiguous, because it matches default/shop/catalog or default/blog/catalog: \
+             use the actor's full name"
         );
     }
 

@@ -96,7 +96,7 @@ fn record(request: PutQuota, by: &str) -> Result<QuotaRecord, Problem> {
     } = request;
     if !is_label(&namespace) {
         return Err(wrong(
-            "a namespace is 1 to 63 lower-case letters, digits or inner hyphens",
+            "a namespace must be 1 to 63 lower-case letters, digits or inner hyphens",
         ));
     }
     let all = [messages_per_s, object_bytes_per_s, connections];
@@ -107,7 +107,7 @@ fn record(request: PutQuota, by: &str) -> Result<QuotaRecord, Problem> {
     }
     if all.contains(&Some(0)) {
         return Err(wrong(
-            "a quota must be at least 1: to allow nothing, delete the link",
+            "a quota must be at least 1: to block all use of a capability, delete the actor's link to it",
         ));
     }
     Ok(QuotaRecord {

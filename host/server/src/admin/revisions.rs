@@ -117,7 +117,8 @@ fn keep_shared_providers(desired: &Desired, earlier: &Manifest) -> Result<(), De
     let mut removed = own.filter(|name| !earlier.providers.contains_key(name.name()));
     match removed.find_map(|name| Some((name, desired.foreign_user(name)?))) {
         Some((name, user)) => Err(DeployError::refused(format!(
-            "that revision has no provider {name}, which {user} uses: change that app first, or deploy a manifest with the provider"
+            "rolling back would remove the provider {name}, which {user} uses: change that app first, or deploy a \
+             manifest that keeps the provider"
         ))),
         None => Ok(()),
     }

@@ -72,7 +72,7 @@ pub(super) async fn run(
         Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "draining",
-            "this host stopped during the run",
+            "this host stopped while the schedule was running",
         )
     };
     Ok(Json(match tokio::time::timeout(RESULT_WAIT, run).await {

@@ -49,8 +49,8 @@ pub(super) async fn check(request: Request, next: Next) -> Response {
         && !is_open(request.method(), request.uri().path())
     {
         let detail = format!(
-            "this request concerns the whole lattice, but the sender is restricted to the namespace `{namespace}`: \
-             it requires the permissions of a host, or a token with the role `admin`"
+            "this request concerns the whole lattice, but these credentials are restricted to the namespace \
+             `{namespace}`: the request requires the permissions of a host, or a token with the role `admin`"
         );
         return denied(detail).into_response();
     }
@@ -80,7 +80,7 @@ pub(super) fn restrict(request: &mut Request, role: &Role, rights: Rights) -> Re
         Role::Reader if path == "/v1/stores" && rights.reads_stores => return Ok(()),
         Role::Reader => {
             return Err(denied(
-                "the token has the role `reader`: this needs a deployer or an admin".to_owned(),
+                "the token has the role `reader`: this request requires the role `deployer` or `admin`".to_owned(),
             ));
         }
         Role::NamespaceDeployer(namespace) => (namespace.as_str(), None),
@@ -130,7 +130,7 @@ impl Scope {
     pub(super) fn of(headers: &HeaderMap) -> Result<Self, Problem> {
         let named = |header| match headers.get(header).map(HeaderValue::to_str).transpose() {
             Ok(name) => Ok(name.map(Arc::from)),
-            Err(_) => Err(denied(format!("the header {header} has no valid name"))),
+            Err(_) => Err(denied(format!("the value of the header {header} is not a valid name"))),
         };
         Ok(Self {
             namespace: named(NAMESPACE)?,
@@ -171,7 +171,7 @@ impl Scope {
     pub(super) fn allows(&self, namespace: &str) -> Result<(), Problem> {
         match self.namespace.as_deref() {
             Some(own) if own != namespace => Err(denied(format!(
-                "the sender is restricted to the namespace `{own}`, but the request concerns `{namespace}`"
+                "these credentials are restricted to the namespace `{own}`, but the request concerns `{namespace}`"
             ))),
             _ => Ok(()),
         }
@@ -185,7 +185,7 @@ impl Scope {
         self.allows(name.split('/').next().unwrap_or_default())?;
         match self.app.as_deref() {
             Some(own) if !name.split('/').take(2).eq(own.split('/')) => Err(denied(format!(
-                "the sender may only change the app `{own}`, but the request concerns `{name}`"
+                "these credentials may change only the app `{own}`, not `{name}`"
             ))),
             _ => Ok(()),
         }

@@ -102,7 +102,7 @@ pub(super) async fn operate(
         .get(&provider)
         .and_then(|guard| guard.gate.as_ref());
     let backend = gate
-        .ok_or_else(|| refused(format!("{provider} is not open: see `weft get conditions`")))?
+        .ok_or_else(|| refused(format!("the provider {provider} is not open: see `weft get conditions`")))?
         .backend();
     if admin.status.mesh.is_some() || admin.status.admin_tcp.is_some() {
         let access = DataAccess {
@@ -164,7 +164,7 @@ fn only<N: ToString>(kind: &str, mut names: Vec<N>) -> Result<Option<N>, String>
         .collect();
     listed.sort();
     Err(format!(
-        "there are {} {kind}s, such as {}: name one with --{kind}",
+        "there are {} {kind}s, such as {}: choose a {kind} with --{kind}",
         names.len(),
         listed.join(", ")
     ))
@@ -248,7 +248,8 @@ impl<'a> Place<'a> {
                 }
                 writer.commit(&container.object(&name)?).await?;
             }
-            _ => return Err("it is open with another capability: see `weft get conditions`".into()),
+            _ => return Err("the provider does not currently offer the capability that this operation needs: see `weft \
+                get conditions`".into()),
         }
         Ok(result)
     }
@@ -260,7 +261,7 @@ impl<'a> Place<'a> {
                 let all = store
                     .buckets(self.scope)
                     .await
-                    .map_err(|error| format!("{error}: name one with --bucket"))?;
+                    .map_err(|error| format!("{error}: choose a bucket with --bucket"))?;
                 only(
                     "bucket",
                     all.iter().map(|bucket| bucket.name().to_owned()).collect(),
@@ -281,7 +282,7 @@ impl<'a> Place<'a> {
                 let all = store
                     .containers(self.scope)
                     .await
-                    .map_err(|error| format!("{error}: name one with --container"))?;
+                    .map_err(|error| format!("{error}: choose a container with --container"))?;
                 only(
                     "container",
                     all.iter().map(|container| container.name().to_owned()).collect(),

@@ -45,7 +45,8 @@ impl IdPattern {
             .filter(|_| is_id)
             .ok_or_else(|| {
                 let detail =
-                    format!("an id has {DIGITS_MIN} to 32 hexadecimal digits: `weft get traces` lists some");
+                    format!("an id must be {DIGITS_MIN} to 32 hexadecimal digits: `weft get traces` lists recent \
+                        traces");
                 Problem::new(StatusCode::BAD_REQUEST, "request", detail)
             })?;
         let missing = 128 - 4 * digits.len();

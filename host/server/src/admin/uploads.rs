@@ -80,7 +80,7 @@ impl Uploads {
     ) -> Result<Option<Vec<u8>>, Problem> {
         if bytes.len() as u64 != piece.len {
             let detail = format!(
-                "the body has {} bytes, and Content-Range says {}",
+                "the request body has {} bytes, but Content-Range specifies {}",
                 bytes.len(),
                 piece.len
             );
@@ -91,11 +91,11 @@ impl Uploads {
             all.remove(&digest);
             let reserved: u64 = all.values().map(|upload| upload.total).sum();
             if piece.total > BYTES_MAX {
-                let detail = format!("a component has at most {BYTES_MAX} bytes");
+                let detail = format!("a component is limited to {BYTES_MAX} bytes");
                 return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail));
             }
             if reserved + piece.total > BYTES_MAX {
-                let detail = "other components are being pushed in pieces: try again later";
+                let detail = "the host's upload buffer is in use by other component uploads: try again later";
                 return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail));
             }
             let begun = Upload {
@@ -110,7 +110,8 @@ impl Uploads {
             .filter(|upload| upload.bytes.len() as u64 == piece.at && upload.total == piece.total);
         let Some(upload) = come else {
             let detail = format!(
-                "this piece begins at {}, which is not where the last one ended: send all pieces again from the first one",
+                "this upload chunk starts at byte {}, which is not where the previous chunk ended: restart the upload \
+                 from byte 0",
                 piece.at
             );
             return Err(Problem::new(StatusCode::CONFLICT, "conflict", detail));

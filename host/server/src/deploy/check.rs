@@ -151,7 +151,7 @@ fn unlinked(actor: &str, import: &str, target: &str) -> String {
 
 pub(super) fn unselectable_link(actor: &str, link: &LinkKey) -> String {
     format!(
-        "actor `{actor}` does not import {}, so it can't choose the link {link} by its name: leave out `#{}`",
+        "actor `{actor}` does not import {}, so it can't select the named link {link}: leave out `#{}`",
         weft_runtime::component::description::LINK_CHOICE,
         link.name()
     )

@@ -137,8 +137,8 @@ impl Deployer {
         let found = revisions.get(&wanted);
         if found.is_none() && revision.is_none() {
             return refused(format!(
-                "revision {wanted} of {app} is not retained: choose another one with `--to`, which \
-                 `weft history {app}` lists"
+                "revision {wanted} of {app} is not retained: pass `--to` with a revision that `weft history {app}` \
+                 lists"
             ));
         }
         let parts = found.ok_or_else(|| missing(&format!("revision {wanted}")))?;

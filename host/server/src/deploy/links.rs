@@ -95,10 +95,10 @@ impl Deployer {
                 .map(|import| import.interface.as_str())
                 .collect();
             return Err(refused(format!(
-                "{actor} imports no {} that an actor could provide; it imports {}",
+                "{actor} imports no {} that an actor could provide; imports that can be linked to an actor: {}",
                 link.interface,
                 if imports.is_empty() {
-                    "none at all".to_owned()
+                    "none".to_owned()
                 } else {
                     imports.join(", ")
                 }

@@ -134,7 +134,7 @@ pub enum DeployError {
     Seal(#[from] weft_secrets::SealError),
     /// The app was changed after its deploy was planned.
     #[error(
-        "{app} was changed since this was planned, by {}: run `weft plan` again",
+        "{app} was changed after this deploy was planned, by {}: run `weft plan` again",
         weft_api::describe_sender(by)
     )]
     Outdated {

@@ -113,7 +113,8 @@ impl Deployer {
             let name = &actor.name.value;
             if actor.placement.is_some() && desired.manual_placements.contains_key(name) {
                 change.warnings.push(format!(
-                    "{name} is placed by hand, which overrules its `placement` until `weft actor unplace`"
+                    "{name} was placed manually, which overrides the manifest's `placement` until you run `weft actor \
+                     unplace`"
                 ));
             }
             let before = desired
@@ -150,7 +151,7 @@ impl Deployer {
                 && !hosts.values().any(|host| host.labels.contains_key(label))
             {
                 change.warnings.push(format!(
-                    "{name} is spread over `{label}`, and no host has this label"
+                    "{name} is configured to spread over the label `{label}`, but no host has this label"
                 ));
             }
             let runs = desired.actors.contains_key(name)
@@ -158,13 +159,13 @@ impl Deployer {
             if runs && choice.hosts.is_empty() {
                 if is_uncertain {
                     return Err(ReadError::Unavailable(format!(
-                        "its leader cannot reach any host that matches the placement \
-                            of {name}"
+                        "the leading controller cannot reach any host that matches the placement of {name}"
                     ))
                     .into());
                 }
                 let text = format!(
-                    "{name} would run nowhere, because {}: start such a host first, or change its placement",
+                    "{name} would run nowhere, because {}: start a matching host first, or change the actor's \
+                     placement",
                     choice.unmet.unwrap_or_default()
                 );
                 return Err(DeployError::Faults(
@@ -278,7 +279,7 @@ impl Deployer {
         let desired = self.knowing(host).await?;
         if !desired.gone.contains_key(host) {
             return Err(DeployError::refused(format!(
-                "{host} is not listed as gone: drain and stop it first"
+                "{host} is not listed as gone in `weft get hosts`: drain and stop the host first"
             )));
         }
         let mut change = Change {
@@ -299,7 +300,7 @@ impl Deployer {
             Some(mesh) if mesh.homes().is_available(host) => Ok(desired),
             Some(mesh) => Err(DeployError::refused(mesh.homes().unknown_host_message(host))),
             None => Err(DeployError::refused(
-                "this host is not in a lattice: it runs every actor",
+                "this host is not in a lattice, so it runs every actor and there are no other hosts to manage",
             )),
         }
     }

@@ -71,7 +71,7 @@ impl Deployer {
                 .values()
                 .any(|provider| provider.backup.is_some())
             {
-                mesh.check_level_from(KNOWS_BACKUPS, "`backup` of providers")
+                mesh.check_level_from(KNOWS_BACKUPS, "the provider setting `backup`")
                     .map_err(DeployError::refused)?;
             }
             match mesh.check_level("rollouts, probes, placements or schedules") {
@@ -123,12 +123,12 @@ impl Deployer {
         let desired = self.desired().await?;
         let Some(active) = desired.rollouts.get(app).filter(|record| record.is_active()) else {
             return Err(DeployError::refused(format!(
-                "{app} has no rollout in progress: `weft get rollouts` shows how its last one ended"
+                "{app} has no rollout in progress: `weft get rollouts` shows how the last rollout ended"
             )));
         };
         if let Some(other) = revision.filter(|revision| *revision != active.revision) {
             return Err(DeployError::refused(format!(
-                "{app} rolls out revision {}, not {other}",
+                "{app} is rolling out revision {}, not {other}",
                 active.revision
             )));
         }
@@ -163,7 +163,8 @@ impl Deployer {
     ) -> Result<Deployed, DeployError> {
         let desired = self.desired().await?;
         let changed =
-            || DeployError::refused(format!("the rollout of {app} has changed meanwhile: try again"));
+            || DeployError::refused(format!("the rollout of {app} changed while this request was being processed: try \
+                again"));
         let check = |current: &CurrentApp| {
             let is_seen = |active: &RolloutRecord| match transition {
                 Transition::Undo(_) => (active.revision, &active.at) == (seen.revision, &seen.at),
@@ -248,12 +249,12 @@ fn compatibility_feature(
             manifest.routes().any(is_new),
         ),
         (
-            "other schemes than HTTP or ranges of ports in `allow`",
+            "port ranges or non-HTTP schemes in `allow`",
             targets.any(has_new_pattern),
         ),
         // An older host would ignore these options and use the wrong data.
         (
-            "`domain`, `apiPrefix` or `layout` of providers",
+            "the provider options `domain`, `apiPrefix` or `layout`",
             options.any(|option| ["domain", "apiPrefix", "layout"].contains(&option.as_str())),
         ),
     ];

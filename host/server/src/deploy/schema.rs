@@ -30,7 +30,7 @@ pub(crate) const TIME_MAX: Duration = Duration::from_secs(150);
 const SQLITE: &str = "sqlite";
 /// Why schema migrations do not run in a database that is being copied: the copy would miss their changes.
 const IS_BEING_COPIED: &str =
-    "its data is being copied: wait for the copy to finish (see `weft get providers`)";
+    "the provider's data is being copied: wait for the copy to finish (see `weft get providers`)";
 
 /// The resources that are needed to open a database.
 #[derive(Clone)]
@@ -66,7 +66,7 @@ impl Deployer {
             let files = options
                 .migrations
                 .get(short)
-                .ok_or_else(|| refused("the request lacks their files: use `weft deploy`"))?;
+                .ok_or_else(|| refused("the request does not include the migration files: use `weft deploy`"))?;
             if options.copied.contains(name) {
                 // The files are checked against both databases when the data migration starts.
                 continue;
@@ -144,10 +144,10 @@ impl Deployer {
             let home = mesh
                 .homes()
                 .home_of(new_home.or(deployed.and_then(|record| record.host.as_ref())));
-            let home = home.ok_or("the host with its data is not known yet: try again")?;
+            let home = home.ok_or("the host that stores the database is not known yet: try again")?;
             if home != mesh.name {
                 let answer = mesh.peers().post(&home, "/v1/schema", request).await;
-                return answer.map_err(|why| format!("on {home}, which has its data: {why}"));
+                return answer.map_err(|why| format!("on {home}, which stores the database: {why}"));
             }
         }
         self.migrate_here(request).await
@@ -180,7 +180,7 @@ impl Deployer {
             .guards
             .get(&name)
             .and_then(|guard| guard.gate.clone());
-        let backend = gate.ok_or("it is not open: see `weft get conditions`")?.backend();
+        let backend = gate.ok_or("the provider is not open: see `weft get conditions`")?.backend();
         Ok(migrate(&backend, request).await)
     }
 
@@ -300,8 +300,8 @@ async fn run_files(
         .filter(|name| name.contains(".undo.") && migrations.iter().all(|file| file.name != *name));
     done.warnings.extend(undone.min().map(|name| {
         format!(
-            "an earlier version of Weft ran {name}, which undoes a migration: check the schema and repair it in a new file; \
-             deleting the row of that name from weft_migrations with `weft sql` ends this warning"
+            "an earlier version of Weft ran {name}, which undoes a migration: check the schema and repair it in a new \
+             migration file; to clear this warning, delete the row for {name} from weft_migrations with `weft sql`"
         )
     }));
     for migration in plan.pending {
@@ -325,8 +325,9 @@ fn warnings(held: &[&Migration], misread: &[&Migration]) -> Vec<String> {
     }
     if !misread.is_empty() {
         warnings.push(format!(
-            "an earlier version of Weft read {} differently, and may have run the undo part too: check the schema and \
-             repair it in a new file; `weft deploy --skipped-migrations record` ends this warning",
+            "an earlier version of Weft read {} differently, and may have run the undo (down) section too: check the \
+             schema and repair it in a new migration file; `weft deploy --skipped-migrations record` clears this \
+             warning",
             names(misread)
         ));
     }

@@ -24,11 +24,11 @@ impl Deployer {
         let refused = |text: String| Err(DeployError::refused(text));
         if !is_label(name) || name.len() > NAME_LEN_MAX {
             return refused(format!(
-                "a token's name is 1 to {NAME_LEN_MAX} lower-case letters, digits or inner hyphens"
+                "a token's name must be 1 to {NAME_LEN_MAX} lower-case letters, digits or inner hyphens"
             ));
         }
         if let Some(mesh) = &self.mesh {
-            mesh.check_level("roles of tokens")
+            mesh.check_level("tokens with roles")
                 .map_err(DeployError::refused)?;
         }
         let desired = self.desired().await?;
@@ -38,7 +38,7 @@ impl Deployer {
             ));
         }
         if desired.tokens.len() >= TOKENS_MAX {
-            return refused(format!("there are {TOKENS_MAX} tokens: revoke one first"));
+            return refused(format!("the limit of {TOKENS_MAX} tokens is reached: revoke a token first"));
         }
         let mut change = Change::default();
         change.expects.push((key::token(name), None));
@@ -61,7 +61,7 @@ impl Deployer {
         let desired = self.desired().await?;
         if !desired.tokens.contains_key(name) {
             return Err(DeployError::refused(
-                "no token has this name: `weft token list` lists them",
+                "no token has this name: `weft token list` lists all tokens",
             ));
         }
         let mut change = Change::default();

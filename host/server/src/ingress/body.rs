@@ -285,9 +285,9 @@ impl Writer {
     fn log_incomplete(&self, error: &Error) {
         let why = match (error, self.announced) {
             (Error::HttpResponseBodySize(Some(written)), Some(announced)) => {
-                format!("it announced a content-length of {announced} and wrote {written} bytes")
+                format!("the actor announced a content-length of {announced} and wrote {written} bytes")
             }
-            (Error::HttpProtocolError, _) => "it dropped the body without finishing it".to_owned(),
+            (Error::HttpProtocolError, _) => "the actor dropped the body without finishing it".to_owned(),
             _ => return,
         };
         if !self.call.is_failed() && self.call.actor.may_log_failure() {

@@ -123,7 +123,7 @@ impl Handler {
             return Err(refuse(
                 StatusCode::NOT_IMPLEMENTED,
                 "connect",
-                "CONNECT and tunnels are not served",
+                "CONNECT and tunnels are not supported",
             ));
         }
         if request
@@ -141,13 +141,13 @@ impl Handler {
             return Err(refuse(
                 StatusCode::BAD_REQUEST,
                 "host",
-                "the request does not name one valid host",
+                "the request must specify exactly one valid host name",
             ));
         }
         let route = state.routes.find(request).ok_or(refuse(
             StatusCode::NOT_FOUND,
             "no-route",
-            "no actor is routed here",
+            "no route matches this request",
         ))?;
         let split = state.split(&state.info(route.target).name);
         // Boxed, because only requests during a rollout need a choice.

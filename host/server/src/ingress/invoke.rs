@@ -151,7 +151,7 @@ impl ResponseCell {
         };
         let refusal = match &response {
             Ok(response) if response.status().is_informational() => Some(format!(
-                "it responded with the status {}, which is not a final one",
+                "the handler responded with the informational status {} instead of a final status",
                 response.status()
             )),
             Ok(response) => {
@@ -172,7 +172,7 @@ impl ResponseCell {
     /// Why a guest that ended without a failure gave no response.
     fn refusal(&self) -> CallError {
         let said = self.0.lock().refusal.take();
-        let said = said.unwrap_or_else(|| "it ended without a response".to_owned());
+        let said = said.unwrap_or_else(|| "the handler ended without a response".to_owned());
         CallError {
             source: Some(wasmtime::format_err!("{said}")),
             ..CallError::started(ErrorKind::RefusedByGuest)

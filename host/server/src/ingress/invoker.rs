@@ -74,7 +74,7 @@ pub(crate) fn missing_export(call: &ActorCall, component: &Description) -> Optio
         ActorCall::Function { interface, function } => match component.export(interface, function) {
             Some((_, found)) if found.signature.starts_with("func()") && found.types.is_some() => None,
             Some((_, found)) => Some(format!(
-                "`{call}` as {}, and it must have no parameters",
+                "`{call}` as {}, but the function must have no parameters",
                 found.signature
             )),
             None => Some(format!("no `{call}`")),
@@ -93,7 +93,7 @@ impl Invoker {
         let result = match callee.or_else(|| state.callee(actor)) {
             None => Err(Failure::not_started(
                 FailureKind::NotFound,
-                format!("{actor} does not run"),
+                format!("{actor} is not running"),
             )),
             Some(Callee::Local(at)) => self.call_here(state.clone(), at, what, Purpose::Schedule).await,
             Some(Callee::Remote(at)) => {
@@ -170,7 +170,7 @@ impl Invoker {
                 if interface.split('@').next() == Some(command::INTERFACE) =>
             {
                 match self.command(&call).await {
-                    Ok(0) => Ok("it returned".to_owned()),
+                    Ok(0) => Ok("the call returned".to_owned()),
                     Ok(code) => Err(refused(&format!("exit code {code}"))),
                     Err(error) => Err(failed(&error)),
                 }
@@ -225,7 +225,7 @@ impl Invoker {
             .component
             .description
             .export(interface, function);
-        let (position, export) = found.ok_or_else(|| refused(&format!("it exports no `{function}`")))?;
+        let (position, export) = found.ok_or_else(|| refused(&format!("the actor exports no `{function}`")))?;
         let step = ByValue {
             params: Vec::new(),
             has_result: export.signature != "func()",
@@ -236,10 +236,10 @@ impl Invoker {
             .await
         {
             Ok(Some(error @ Val::Result(Err(_)))) => Err(refused(&format!(
-                "it returned {}",
+                "the call returned {}",
                 wasm_wave::to_string(&error).unwrap_or_default()
             ))),
-            Ok(_) => Ok("it returned".to_owned()),
+            Ok(_) => Ok("the call returned".to_owned()),
             Err(error) => Err(failed(&error)),
         }
     }

@@ -139,7 +139,7 @@ impl<S> TimedIo<S> {
         ready!(timer.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            "the client does not read what it is sent",
+            "timed out waiting for the client to read the response",
         )))
     }
 }
@@ -170,13 +170,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedIo<S> {
             self.compare_with_preface(&buf.filled()[before..]);
         }
         if self.poll_head(received, polled.is_pending(), cx).is_ready() {
-            return timed_out("a request's head took too long");
+            return timed_out("timed out waiting for the request headers");
         }
         if polled.is_pending()
             && let Some(timer) = &mut self.preface_timer
         {
             ready!(timer.as_mut().poll(cx));
-            return timed_out("the client sends nothing");
+            return timed_out("timed out waiting for data from the client");
         }
         consume_budget(received, cx);
         polled

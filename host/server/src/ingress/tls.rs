@@ -285,7 +285,7 @@ fn read(files: &CertificateFiles) -> Result<Certificate, TlsError> {
     let key = PrivateKeyDer::from_pem_file(&files.key).map_err(unreadable("a private key", &files.key))?;
     let own = chain
         .first()
-        .ok_or_else(|| unusable("it holds no certificate".to_owned()))?;
+        .ok_or_else(|| unusable("the file contains no certificate".to_owned()))?;
     let (names, expires) = names_and_expiry(own).map_err(unusable)?;
     let key =
         CertifiedKey::from_der(chain, key, &ring::default_provider()).map_err(|source| TlsError::Key {

@@ -26,7 +26,7 @@ pub(crate) fn listener(trigger: &Trigger, actor: &Actor, provider: &Provider) ->
         return Err(missing);
     }
     match trigger {
-        Trigger::Route(_) | Trigger::Schedule(_) => Err("it has no provider".to_owned()),
+        Trigger::Route(_) | Trigger::Schedule(_) => Err("routes and schedules have no provider".to_owned()),
         Trigger::Subscription(record) => subscription::source(record, provider).map(Listener::new),
         Trigger::Watch(record) => watch::source(record, provider).map(Listener::new),
     }

@@ -53,7 +53,8 @@ pub(super) fn adapt(
 ) -> Result<(Vec<Entry>, Vec<String>), String> {
     if let Some((name, _)) = now.migrations.iter().find(|(_, migration)| migration.is_active()) {
         return Err(format!(
-            "the data of {name} is being migrated, and nothing was changed: wait for the end, or stop the migration with `weft provider cancel {name}`"
+            "the data of {name} is being migrated, so nothing was changed: wait for the migration to finish, or cancel \
+             it with `weft provider cancel {name}`"
         ));
     }
     let (mut notes, mut providers) = (Vec::new(), Vec::new());
@@ -62,7 +63,7 @@ pub(super) fn adapt(
         match key::parse(&entry.key) {
             // Resuming the migration would overwrite a store that may have been in use since the export.
             Some(Key::Migration(name)) => {
-                notes.push(format!("the archive's migration of {name} is not continued"));
+                notes.push(format!("the data migration of {name} that is recorded in the archive is not resumed"));
                 continue;
             }
             Some(Key::Provider(_)) => providers.extend(decode::<ProviderRecord>(&entry.key, &entry.value)),
@@ -104,7 +105,8 @@ pub(super) fn adapt(
             };
             if !here.has_same_data(&BackendConfig::of(&record)) {
                 notes.push(format!(
-                    "{name} has the archive's settings for {} again; what was written with its later settings for {} stays in that store, and deploying the later manifest without --copy returns to it",
+                    "{name} reverts to the archive's settings for {}; data written since it was switched to {} stays \
+                     in the newer store. To use that data again, deploy the newer manifest without --copy",
                     record.backend, deployed.backend
                 ));
             }
@@ -127,7 +129,8 @@ pub(super) fn adapt(
             };
             put(key::provider(&name), encode(&moved));
         } else if !files.contains_key(&home) {
-            notes.push(format!("{home} did not say whether it has the data of {name}: it is not running, or has an older version"));
+            notes.push(format!("{home} did not report whether it has the data of {name}: the host is not running, or \
+                runs an older version"));
         }
     }
     Ok((adapted.into_values().collect(), notes))
@@ -153,11 +156,10 @@ pub(in crate::admin) fn check_homes_agree(
             .find(|(host, files)| *host != home && files.iter().any(is_it))
         {
             return Err(format!(
-                "{host} serves the data of {name}, but the controller's records say that it is on {home}, and nothing was \
-                 changed: `weft controller restore --from {host}` copies that host's records to the controller. \
-                 To keep the controller's records and the data on {host}, first run \
-                 `weft provider move {name} --to {host} --no-copy --force`. \
-                 If the data on {home} is the right one, stop {host} during the reset"
+                "{host} serves the data of {name}, but the controller's records say that it is on {home}, and nothing \
+                 was changed: `weft controller restore --from {host}` copies that host's records to the controller. To \
+                 keep the controller's records and the data on {host}, first run `weft provider move {name} --to \
+                 {host} --no-copy --force`. To use the data on {home} instead, stop {host} during the reset"
             ));
         }
     }
@@ -193,7 +195,8 @@ fn home_of(
     match candidates[..] {
         [only] => Ok(only.clone()),
         _ => Err(format!(
-            "several hosts have data of {} ({}), and nothing was changed: stop those whose data is not the newest, and import again",
+            "several hosts have data of {} ({}), so nothing was changed: stop each of these hosts except the host with \
+             the newest data, and import again",
             record.name,
             Vec::from_iter(candidates.iter().map(|host| host.as_str())).join(", ")
         )),

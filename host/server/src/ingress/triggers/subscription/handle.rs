@@ -39,7 +39,7 @@ pub(super) async fn handle(
             info.metrics.messages(1, outcome);
             handled
         }
-        None => Err("its actor no longer runs on this host".to_owned()),
+        None => Err("the subscription's actor no longer runs on this host".to_owned()),
     };
     let settled = match handled {
         Ok(()) => delivery.ack().await,
@@ -54,7 +54,7 @@ pub(super) async fn handle(
             actor,
             subject = record.subject,
             error,
-            "failed to acknowledge or return a message"
+            "failed to ack or nak a message"
         );
     }
 }

@@ -92,7 +92,7 @@ pub(super) async fn handle(
             actor = source.record.actor.as_str(),
             bucket = source.record.bucket,
             error = weft_capabilities::error_chain(&error),
-            "failed to acknowledge or return a change of a key"
+            "failed to ack or nak a key change"
         );
     }
 }
