@@ -17,9 +17,8 @@ const KEYS_MAX: usize = 32;
 /// The maximum number of bytes of a file.
 const FILE_LEN_MAX: u64 = 16 << 10;
 const HEAD: &str =
-    "# Root keys of a Weft lattice: the last key encrypts new secrets, and every key decrypts.
-# Anyone who has this file can read every secret of the lattice. Without this file, no secret can be read.
-# Keep a backup of this file separately from the lattice's data.
+    "# Root keys of a Weft lattice: the last key encrypts, and all keys decrypt. Anyone who has this file can read
+# every secret of the lattice. Without this file, no secret can be read. Back it up separately from the data.
 ";
 
 /// Root keys, the newest last. An empty keyring opens nothing.
