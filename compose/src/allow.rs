@@ -72,7 +72,8 @@ enum Host {
 /// A string is not a valid destination pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{text}` is not a valid destination: {expected}, for example https://api.example.com, https://*.example.com:8443 or http://10.0.0.0/8:8080"
+    "`{text}` is not a valid destination: {expected}; valid examples are https://api.example.com, \
+     https://*.example.com:8443 and http://10.0.0.0/8:8080"
 )]
 pub struct AllowError {
     /// The rejected input, truncated if it is long.
@@ -240,10 +241,12 @@ impl FromStr for AllowPattern {
         let port_at = rest.rfind(':').filter(|at| !rest[*at..].contains(']'));
         let (host, ports) = match port_at {
             Some(at) => match ports_of(&rest[at + 1..]) {
-                None => return Err(error("expected a port from 1 to 65535, FIRST-LAST or *")),
+                None => return Err(error("expected a port from 1 to 65535, a port range such as 8000-8099, or * for \
+                    any port")),
                 ports => (&rest[..at], ports),
             },
-            None if matches!(scheme, Scheme::Tcp | Scheme::Udp) => return Err(error("expected a port")),
+            None if matches!(scheme, Scheme::Tcp | Scheme::Udp) => return Err(error("tcp and udp destinations require \
+                a port")),
             None => (rest, None),
         };
         Ok(Self {
@@ -265,8 +268,8 @@ fn ports_of(text: &str) -> Option<(u16, u16)> {
 
 fn host_of(text: &str) -> Result<Host, &'static str> {
     const RANGE: &str =
-        "expected a range such as 10.0.0.0/8 whose address has no bits after the prefix, and no path";
-    const PATH: &str = "expected nothing after the host but a port";
+        "expected a CIDR range whose host bits are zero, without a URL path";
+    const PATH: &str = "only a port may follow the host, not a path";
     if text == "*" {
         return Ok(Host::Any);
     }
@@ -296,7 +299,7 @@ fn host_of(text: &str) -> Result<Host, &'static str> {
                 .next()
                 .is_some_and(|l| l.starts_with(|c: char| c.is_ascii_digit()));
             if !is_host_name(name) || number {
-                Err("expected a host name (an international one in its xn-- form), *.NAME or an address")
+                Err("expected a host name (in Punycode if it is not ASCII), *.DOMAIN or an IP address")
             } else if name.len() < text.len() {
                 Ok(Host::Subdomains(format!(".{}", name.to_ascii_lowercase())))
             } else {

@@ -114,7 +114,7 @@ impl BackupPolicy {
 }
 
 pub(crate) static KEYS: Object = Object {
-    place: "the backups of a provider",
+    place: "a provider's `backup`",
     keys: &[
         required(
             "every",
@@ -245,7 +245,7 @@ mod tests {
             (
                 "sqlite",
                 "blob-store, backend: fs, backup: { every: '@daily', to: safe }",
-                "backed up itself",
+                "a `backup` of its own",
             ),
         ] {
             let fault = parse(backend, target).unwrap_err();

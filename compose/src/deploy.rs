@@ -631,28 +631,28 @@ fn unmigrated_data_warnings(manifest: &Manifest, current: &CurrentApp) -> Vec<St
         };
         let stores = was.capability == wanted.capability && was.capability != Capability::Messaging;
         let remedy = match was.backend.as_str() {
-            OUTSIDE => "copy it with the provider's own tools",
+            OUTSIDE => "copy the data with the provider's own tools",
             "memory" => "the data of the `memory` backend is lost when the backend changes",
-            _ => "if the new store needs that data, deploy the previous manifest, and then this one with \
-                 `weft deploy --copy`",
+            _ => "if the new store needs that data, deploy the previous manifest again, and then deploy the new \
+                manifest with `weft deploy --copy`",
         };
         if stores && !BackendConfig::of(was).has_same_data(&to) {
             if was.backend == to.backend {
                 return Some(format!(
-                    "the settings of {name} changed, and its data was not copied: if they still refer to the \
+                    "the settings of {name} changed, and its data was not copied: if the settings still refer to the \
                      same store, as after a password change, no action is needed; otherwise, {remedy}"
                 ));
             }
             return Some(format!(
-                "{name} changed from {} to {}, and its data was not copied: {remedy}",
+                "the backend of {name} changed from {} to {}, and its data was not copied: {remedy}",
                 was.backend, to.backend
             ));
         }
         let (host, home) = (wanted.home.host.as_ref()?, was.host.as_ref()?);
         (host != home).then(|| {
             format!(
-                "the data of {name} stays on {home}, though the manifest names {host}: `weft provider move {name} --to {host}` \
-                 moves it"
+                "the data of {name} stays on {home}, although the manifest specifies the host {host}: to move the \
+                 data, run `weft provider move {name} --to {host}`"
             )
         })
     });

@@ -36,7 +36,7 @@ pub(crate) fn known_version<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D
     match u32::deserialize(from)? {
         VERSION => Ok(VERSION),
         v => Err(D::Error::custom(format!(
-            "version {v} is not supported by this host, only {VERSION}: upgrade it"
+            "the stored entry has format version {v}, but this host supports only version {VERSION}: upgrade this host"
         ))),
     }
 }

@@ -111,17 +111,17 @@ pub enum FaultKind {
         "a second document starts here: a manifest is one YAML document, so move this document to a separate file"
     )]
     SeveralDocuments,
-    #[error("this is nested deeper than {max} levels")]
+    #[error("the YAML is nested deeper than {max} levels")]
     TooDeep { max: usize },
-    #[error("the manifest has more than {max} values up to here, with aliases expanded: split the app")]
+    #[error("the manifest has more than {max} values when its YAML aliases are expanded: split the app")]
     TooManyNodes { max: usize },
-    #[error("this alias is inside the value that it refers to: write the value out")]
+    #[error("this YAML alias is inside the value that it refers to: replace the alias with a literal value")]
     RecursiveAlias,
-    #[error("the tag `{0}` is not supported: remove it")]
+    #[error("the YAML tag `{0}` is not supported: remove it")]
     Tag(String),
     #[error("a key must be a string, not a list or a map")]
     KeyNotText,
-    #[error("`{key}` is defined twice, first in line {first}: remove one")]
+    #[error("`{key}` is defined twice, first in line {first}: remove one of the definitions")]
     DuplicateKey { key: String, first: u32 },
 
     // Keys and values.
@@ -149,7 +149,8 @@ pub enum FaultKind {
     #[error("`{what}` contains a line break or another control character: write it on one line")]
     ControlCharacter { what: String },
     #[error(
-        "`{text}` is not a component: expected the path of a .wasm file, relative to the manifest, sha256: and 64 lower-case hexadecimal digits, or oci://REGISTRY/REPOSITORY:TAG"
+        "`{text}` is not a component reference: use `PATH.wasm` (relative to the manifest), `sha256:DIGEST` (64 \
+         lower-case hexadecimal digits) or `oci://REGISTRY/REPOSITORY:TAG`"
     )]
     Component { text: String },
     #[error("`{what}` is `{text}`: expected a whole number")]
@@ -180,7 +181,8 @@ pub enum FaultKind {
     #[error("{0}")]
     Interface(#[from] InterfaceError),
     #[error(
-        "the platform has no interface `{interface}`: actors can't define interfaces in the namespaces `wasi` and `weft`{near}"
+        "Weft provides no interface `{interface}`, and actors can't define interfaces in the namespaces `wasi` and \
+         `weft`{near}"
     )]
     UnknownInterface { interface: String, near: Suggestion },
     #[error("`{interface}` is available to every actor without a link: remove the link")]
@@ -188,20 +190,22 @@ pub enum FaultKind {
     #[error("a link must have exactly one of `provider`, `actor` and `allow`: {found}")]
     LinkTarget { found: &'static str },
     #[error(
-        "`{interface}` and `{other}` have different targets, but links with the same name must use the same provider of {capability}: use the same provider, `bucket` and `shared` for both, or name one of the links, as in `INTERFACE#NAME`"
+        "`{interface}` and `{other}` have different targets, but links with the same name must use the same provider \
+         of {capability}: use the same provider, `bucket` and `shared` for both, or give one of the links a name, as \
+         in `INTERFACE#NAME`"
     )]
     LinksDiffer {
         interface: String,
         other: String,
         capability: String,
     },
-    #[error("`{interface}` can't be linked to {found}: it needs {needs}")]
+    #[error("`{interface}` can't be linked to {found}: this interface needs {needs}")]
     TargetKind {
         interface: String,
         found: &'static str,
         needs: String,
     },
-    #[error("`{interface}` needs {needs}, but the provider `{provider}` serves {serves}")]
+    #[error("`{interface}` needs the capability {needs}, but the provider `{provider}` serves {serves}")]
     TargetCapability {
         interface: String,
         needs: String,
@@ -209,7 +213,8 @@ pub enum FaultKind {
         serves: String,
     },
     #[error(
-        "{actor} can't be linked to {target}: its app does not allow links from this app; add `{app}` to the `allowFrom` of {target}"
+        "{actor} can't be linked to {target}, which belongs to another app and does not allow links from `{app}`: add \
+         `{app}` to the `allowFrom` of {target}"
     )]
     NotAllowed {
         actor: String,
@@ -244,7 +249,7 @@ pub enum FaultKind {
         expected: String,
         near: Suggestion,
     },
-    #[error("{capability} has no backend `{backend}`: expected {expected}{near}")]
+    #[error("the capability {capability} has no backend `{backend}`: expected {expected}{near}")]
     UnknownBackend {
         capability: String,
         backend: String,
@@ -270,12 +275,13 @@ pub enum FaultKind {
         near: Suggestion,
     },
     #[error(
-        "`{text}` can't be the name or value of a header: a name consists of letters, digits and hyphens, and a value \
-         consists of visible ASCII characters"
+        "`{text}` can't be the name or value of a header: a name consists of 1 to 63 letters, digits, `-` and `_`, and \
+         a value consists of printable ASCII characters without leading or trailing spaces"
     )]
     Header { text: String },
     #[error(
-        "the route in line {first} matches {claim} too: remove one, or give them a different host, path, method or headers"
+        "this route and the route in line {first} both match `{claim}`: remove one of the routes, or give them a \
+         different host, path, method or headers"
     )]
     RouteTwice { first: u32, claim: String },
     #[error(
@@ -285,45 +291,51 @@ pub enum FaultKind {
 
     // Subscriptions.
     #[error(
-        "`{text}` is not a valid subject: expected tokens separated by dots, such as orders.created, where `*` matches one token and `>` at the end one or more"
+        "`{text}` is not a valid subject: expected tokens separated by dots, such as orders.created, where `*` matches \
+         one token and a final `>` matches the rest; subjects that start with `_INBOX` or `$` are reserved"
     )]
     Subject { text: String },
-    #[error("`{text}` is not a group: expected letters, digits, `-` and `_`")]
+    #[error("`{text}` is not a valid queue group: expected 1 to 63 letters, digits, `-` and `_`")]
     Group { text: String },
     #[error(
-        "`{subject}` of `{provider}`: a subscription needs a messaging provider, but this one serves {serves}"
+        "the subscription to `{subject}` needs a messaging provider, but the provider `{provider}` serves {serves}"
     )]
     SubscriptionProvider {
         subject: String,
         provider: String,
         serves: String,
     },
-    #[error("the subscription in line {first} has the same actor, provider and subject: remove one")]
+    #[error("the subscription in line {first} has the same actor, provider and subject: remove one of the two \
+        subscriptions")]
     SubscriptionTwice { first: u32 },
 
     // Watches.
     #[error(
-        "`{text}` is not a bucket to watch: expected 1 to {} printable ASCII characters without spaces and `/`",
+        "`{text}` is not a valid bucket name for a watch: expected 1 to {} printable ASCII characters without spaces \
+         and `/`",
         crate::limits::WATCH_BUCKET_LEN_MAX
     )]
     WatchBucket { text: String },
     #[error(
-        "`{text}` is not a valid prefix of keys: expected printable ASCII characters without spaces, at most {} together with the name of the bucket",
+        "`{text}` is not a valid key prefix: expected printable ASCII characters without spaces; the prefix and the \
+         bucket name together are limited to {} characters",
         crate::limits::WATCHED_LEN_MAX
     )]
     WatchKeys { text: String },
-    #[error("`{bucket}` of `{provider}`: a watch needs a key-value provider, but this one serves {serves}")]
+    #[error("the watch on the bucket `{bucket}` needs a key-value provider, but the provider `{provider}` serves \
+        {serves}")]
     WatchProvider {
         bucket: String,
         provider: String,
         serves: String,
     },
-    #[error("the watch in line {first} has the same actor, provider, bucket and keys: remove one")]
+    #[error("the watch in line {first} has the same actor, provider, bucket and keys: remove one of the two watches")]
     WatchTwice { first: u32 },
 
     // Found at a deploy.
     #[error(
-        "{claim} is taken by the app {app}: choose another host, path, method or header, free it with `weft delete app {app}`, or use another data folder with --data"
+        "the route `{claim}` is taken by the app {app}: choose another host, path, method or header, or remove the \
+         route from that app's manifest and deploy that app again"
     )]
     RouteTaken { claim: String, app: String },
     #[error("the component of actor `{actor}` was not found")]
@@ -333,7 +345,7 @@ pub enum FaultKind {
     Found(String),
     #[error("{0}")]
     SecretSource(String),
-    #[error("there is no secret {0}: `weft secret list` lists them")]
+    #[error("there is no secret {0}: `weft secret list` shows the existing secrets")]
     UnknownSecret(String),
     #[error(
         "the next version of the secret {name} is {expected}, not {version}: the secret was changed concurrently, so \
@@ -348,7 +360,7 @@ pub enum FaultKind {
     NotDeployed(String),
     #[error("{actor} has no link for `{interface}`")]
     UnknownLink { actor: String, interface: String },
-    #[error("{actor} is not placed on {host}: `weft get actors` shows its hosts")]
+    #[error("{actor} is not placed on {host}: `weft get actors` shows the actor's hosts")]
     NotPlaced { actor: String, host: String },
 }
 

@@ -41,7 +41,7 @@ impl InterfaceError {
 
 const WHOLE: &str = "expected namespace:package or namespace:package/interface, for example wasi:keyvalue or shop:pricing/pricing";
 const WITH_VERSION: &str =
-    "expected a version of three numbers after the `@`, for example wasi:keyvalue@0.2.0-draft";
+    "expected a version as MAJOR.MINOR.PATCH after the `@`, for example wasi:keyvalue@0.2.0-draft";
 
 impl InterfacePattern {
     /// Whether the pattern matches an import, for example `wasi:keyvalue/store@0.2.0-draft`.

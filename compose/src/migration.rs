@@ -228,7 +228,7 @@ pub fn next(record: &MigrationRecord, seen: &Observed) -> Action {
         _ if seen.applied && seen.drained => Action::Switch(record.at(Step::Switched)),
         _ if seen.paused_too_long => Action::Put(record.again()),
         _ if seen.applied => Action::Drain,
-        _ => Action::Wait("running writes are finishing".to_owned()),
+        _ => Action::Wait("waiting for writes in progress to finish".to_owned()),
     }
 }
 
@@ -236,13 +236,14 @@ fn missing(hosts: &[HostName], has_one_host: bool) -> String {
     let names: Vec<_> = hosts.iter().map(HostName::as_str).collect();
     if has_one_host {
         return format!(
-            "{}, which has the data, can't be reached: start it, or stop the migration with `weft provider cancel`",
+            "the host {}, which has the data, can't be reached: start that host, or stop the migration with `weft \
+             provider cancel`",
             names.join(", ")
         );
     }
     format!(
-        "{} uses the old backend and can't be reached: writes that it acknowledges there would be lost; start it, \
-         shut it down gracefully, or use --force and accept the loss of those writes",
+        "the host {} uses the old backend and can't be reached, so writes that it still makes to the old backend would \
+         be lost: start that host, shut it down gracefully, or use --force and accept the loss of those writes",
         names.join(", ")
     )
 }

@@ -56,8 +56,8 @@ impl FromStr for Mount {
                 refused("expected a path without `.` and `..` after the colon")
             }
             None if is_outside => refused(
-                "the source is outside of the manifest's folder: specify the path at which the actor sees it, as in \
-                 `SOURCE:/PATH`",
+                "the file or folder is outside the manifest's folder: add the path under which the actor sees it, as \
+                 in `SOURCE:/PATH`",
             ),
             _ => Ok(Self::Source {
                 source: source.to_owned(),

@@ -274,7 +274,8 @@ pub enum NameError {
     Parts(String),
     /// It is not the name of a host.
     #[error(
-        "`{0}` is not the name of a host: expected lower-case letters, digits and inner hyphens, at most {HOST_LEN_MAX} characters"
+        "`{0}` is not the name of a host: expected at most {HOST_LEN_MAX} lower-case letters, digits or hyphens, with \
+         no hyphen at the start or end"
     )]
     Host(String),
     /// There are not exactly two parts.
@@ -282,7 +283,8 @@ pub enum NameError {
     App(String),
     /// A part is not a DNS label.
     #[error(
-        "`{part}` can't be part of a name: expected 1 to {PART_LEN_MAX} lower-case letters, digits or inner hyphens"
+        "`{part}` can't be part of a name: expected 1 to {PART_LEN_MAX} lower-case letters, digits or hyphens, with no \
+         hyphen at the start or end"
     )]
     Part {
         /// The rejected part, truncated if it is long.

@@ -66,8 +66,8 @@ impl FromStr for Percent {
         });
         hundredths.map(Self).filter(|share| *share <= Self::ALL).ok_or_else(|| {
             format!(
-                "`{}` is not a percentage: expected 0% to 100% with the sign and at most two decimals, such as `10%` \
-                 or `0.5%`",
+                "`{}` is not a percentage: expected 0% to 100% with a percent sign and at most two decimals, such as \
+                 `10%` or `0.5%`",
                 excerpt(text)
             )
         })

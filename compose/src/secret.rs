@@ -71,25 +71,28 @@ fn is_below(path: &str) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
     /// It does not begin with a known kind.
-    #[error("`{0}` is not a source of a secret: expected secret:NAME, env:{ENV_PREFIX}NAME or file:NAME")]
+    #[error("`{0}` is not a valid secret reference: expected secret:NAME, env:{ENV_PREFIX}NAME or file:NAME")]
     Kind(String),
     /// It is not the name of a secret.
     #[error(
-        "`{0}` is not the name of a secret of this app: expected 1 to {PART_LEN_MAX} lower-case letters, digits or inner hyphens"
+        "`{0}` is not a valid secret name: expected 1 to {PART_LEN_MAX} lower-case letters, digits or hyphens, with no \
+         hyphen at the start or end"
     )]
     Name(String),
     /// It is not a variable that manifests may refer to.
-    #[error("`{0}` can't be read by manifests: use a variable that begins with {ENV_PREFIX}")]
+    #[error("the environment variable `{0}` can't be read by manifests: use a variable whose name begins with \
+        {ENV_PREFIX}")]
     Env(String),
     /// It is not a path within the folder of secrets.
-    #[error("`{0}` is not a file in a host's folder of secrets: use a relative path without `..`")]
+    #[error("`{0}` is not a path inside the host's secrets folder: use a relative path without `..`")]
     File(String),
     /// The closing brace is missing.
-    #[error("`${{` has no `}}`: write ${{secret:NAME}}, or $${{ to escape these two characters")]
+    #[error("`${{` has no closing `}}`: write `${{secret:NAME}}` to refer to a secret, or `$${{` for a literal `${{`")]
     Open,
     /// The reference is embedded in a string that is not a URL.
     #[error(
-        "${{{0}}} is within other text: a reference must be the whole value, or a part of a URL (SCHEME://...), where it is escaped"
+        "${{{0}}} is embedded in other text: a secret reference must be either the whole value or part of a URL \
+         (SCHEME://...), in which the secret is percent-encoded"
     )]
     BackendConfig(SecretSource),
 }

@@ -35,7 +35,7 @@ pub fn parse(
     let settings = root.map(|root| {
         let Value::Map(entries) = &root.value else {
             let found =
-                || FaultKind::Found("expected a map, from the names of flags to their values".to_owned());
+                || FaultKind::Found("expected a YAML map of flag names to values".to_owned());
             faults.push(root.span, found);
             return Vec::new();
         };
@@ -142,7 +142,7 @@ mod tests {
                 "host.yaml:4:5: nats: expected a string, or a list or map of strings",
             ]
         );
-        assert!(read("- nats\n").unwrap_err().contains("expected a map"));
+        assert!(read("- nats\n").unwrap_err().contains("expected a YAML map"));
     }
 
     proptest! {

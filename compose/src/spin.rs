@@ -126,7 +126,8 @@ impl Converter {
                 self.go_to(trigger.span().start);
                 match kind.as_str() {
                     "http" => self.route(base, trigger.into_inner())?,
-                    _ => self.task(format!("the `{kind}` trigger is left out: see `schedules` and `subscriptions`, which call other exports")),
+                    _ => self.task(format!("the `{kind}` trigger is left out: use `schedules` or `subscriptions` \
+                        instead, which call different exported functions than Spin's triggers")),
                 }
             }
         }
@@ -144,7 +145,8 @@ impl Converter {
     fn route(&mut self, base: &str, trigger: Trigger) -> Option<()> {
         let Some(route) = trigger.route.as_ref().and_then(toml::Value::as_str) else {
             self.task(
-                "a private route is left out: actors call each other by links, or by a route's address",
+                "a private route is left out: in Weft, actors call each other through links, or through the URL of a \
+                 route",
             );
             return Some(());
         };
@@ -162,7 +164,8 @@ impl Converter {
         // An unknown key may be a middleware that protects the route, so the route is not served without it.
         if let Some(key) = trigger.others.keys().find(|key| *key != "id") {
             self.task(format!(
-                "the route {route} is left out, because `{key}` has no counterpart: implement it in a component"
+                "the route {route} is left out, because `{key}` has no equivalent in Weft: implement that feature in a \
+                 component"
             ));
             return Some(());
         }
@@ -188,7 +191,7 @@ impl Converter {
 
     fn actor(&mut self, name: &str, component: Component) -> Option<()> {
         if !self.manifest["actors"][name].is_null() {
-            return self.fault(format!("two components would have the name {name}: rename one"));
+            return self.fault(format!("two components would have the name {name}: rename one of the components"));
         }
         let files = component.files.into_iter().map(|files| match files {
             Files::Pattern(pattern) => pattern,
@@ -259,7 +262,8 @@ impl Converter {
             match key.as_str() {
                 "description" | "tool" | "targets" | "dependencies_inherit_configuration" => {}
                 "dependencies" => self.task(format!("the dependencies of {name} are left out: add each as an actor and link to it, or compose them with `wac`")),
-                "ai_models" => self.task(format!("{name} gets errors from fermyon:spin/llm, unless that is linked to an actor")),
+                "ai_models" => self.task(format!("calls from {name} to fermyon:spin/llm will fail unless you link that \
+                    interface to an actor that exports it")),
                 _ => self.task(format!("`{key}` of {name} is left out")),
             }
         }
@@ -283,7 +287,8 @@ impl Converter {
 
     /// Adds a provider to the manifest, and returns a link to it.
     fn provider(&mut self, name: &str, capability: &str, backend: &str) -> Value {
-        self.note(format!("the provider {name} starts empty, on {backend}: the data in .spin and a runtime configuration are not read"));
+        self.note(format!("the provider {name} starts empty and uses the backend {backend}: Weft imports neither the \
+            data in .spin nor Spin's runtime configuration"));
         self.manifest["providers"][name] = json!({ "capability": capability, "backend": backend });
         json!({ "provider": name })
     }
@@ -345,7 +350,8 @@ impl Converter {
         let hosts = match host {
             "localhost" => vec![host, "127.0.0.1", "[::1]"],
             _ if matches!(host, "self" | "self.alt") || host.ends_with(".spin.internal") => {
-                self.task(format!("{entry} is left out: requests to the app itself need its address, in the code and in `allow`"));
+                self.task(format!("{entry} is left out: to send requests to the app itself, use the app's real address \
+                    in the code, and list that address in `allow`"));
                 return Vec::new();
             }
             _ => vec![host],
@@ -361,11 +367,12 @@ impl Converter {
         let patterns: Vec<AllowPattern> = texts.filter_map(|text| text.parse().ok()).collect();
         if patterns.is_empty() {
             self.task(format!(
-                "{} is left out: `allow` takes neither variables without defaults, nor MySQL or MQTT",
+                "{} is left out: `allow` does not support MySQL, MQTT, or variables that have no default",
                 excerpt(entry)
             ));
         } else if patterns.iter().all(|pattern| pattern.net().is_none()) {
-            self.note("a host with a private address is reached only if `allow` lists that address or its range, too");
+            self.note("if an allowed host name resolves to a private IP address, `allow` must also list that address \
+                or its range");
         }
         patterns
     }

@@ -22,7 +22,8 @@ pub enum SizeError {
     Unknown,
     /// Its unit is `m`.
     #[error(
-        "`{0}m` is {0} thousandths of a byte to Kubernetes and {0} megabytes to Docker: write {0}M or {0}Mi"
+        "`{0}m` is ambiguous, because it means {0} thousandths of a byte in Kubernetes and {0} megabytes in Docker: \
+         write {0}M or {0}Mi"
     )]
     Milli(String),
 }

@@ -94,7 +94,7 @@ impl<'a> Converter<'a> {
         if components.items().next().is_none() {
             self.fault(
                 components,
-                "expected a manifest of wadm, with a list under `spec.components`",
+                "expected a wadm manifest, with a list under `spec.components`",
             );
             return None;
         }
@@ -105,7 +105,7 @@ impl<'a> Converter<'a> {
                 "version" | "description" => self.manifest[key] = value.trim().into(),
                 "experimental.wasmcloud.dev/shared" => self.task(
                     root.get("metadata"),
-                    "the app is shared: name its users in `allowFrom` of its actors and providers",
+                    "the app is shared: list the apps that use it in the `allowFrom` of its actors and providers",
                 ),
                 _ => {}
             }
@@ -137,7 +137,7 @@ impl<'a> Converter<'a> {
                 self.fault(
                     component,
                     format!(
-                        "two components would have the name {}: rename one",
+                        "two components would have the name {}: rename one of the components",
                         name_of(component)
                     ),
                 );
@@ -181,7 +181,8 @@ impl<'a> Converter<'a> {
     fn config(&mut self, list: Item<'a>) -> BTreeMap<&'a str, &'a str> {
         for named in list.items().filter(|named| !named.get("properties").exists()) {
             let name = named.get("name").text().unwrap_or_default();
-            self.task(named, format!("the values of {name} are not in this file: copy them from `wash config get {name}` to `config`"));
+            self.task(named, format!("the values of the named config {name} are not in this file: copy them from the \
+                output of `wash config get {name}` into `config`"));
         }
         list.items()
             .flat_map(|named| named.get("properties").texts())
@@ -255,7 +256,8 @@ impl<'a> Converter<'a> {
             json!({ "hostLabels": common })
         };
         if let Some(label) = differing.keys().next() {
-            self.task(scaler.get("spread"), format!("{actor} is spread evenly over hosts with any value of `{label}`, without weights: to exclude some, use `hostLabels`"));
+            self.task(scaler.get("spread"), format!("{actor} is spread evenly over hosts with any value of `{label}`, \
+                without weights: to exclude some hosts, use `hostLabels`"));
             placement["spread"] = json!(label);
         }
         if kind == "spreadscaler" && !differing.is_empty() {

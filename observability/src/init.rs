@@ -69,7 +69,7 @@ pub enum InitError {
         variable: String,
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    #[error("exporting telemetry needs a tokio runtime, and it was started outside of one")]
+    #[error("exporting telemetry needs a Tokio runtime, but telemetry was initialized outside a runtime")]
     NoRuntime,
     #[error("a log subscriber is already installed in this process")]
     AlreadyInstalled,
@@ -159,7 +159,7 @@ impl Telemetry {
                         && !variable.ends_with("_ENDPOINT")
                         && !ignored.contains_key(variable) =>
                 {
-                    ignored.insert(variable.clone(), format!("{error}: it is ignored"));
+                    ignored.insert(variable.clone(), format!("{error}: the variable is ignored"));
                 }
                 started => break (metrics, started?),
             }
@@ -215,7 +215,8 @@ impl Telemetry {
             .await
             .is_err()
         {
-            tracing::warn!(waited = ?SHUTDOWN_MAX, "gave up on sending the last spans, log lines and metrics");
+            tracing::warn!(waited = ?SHUTDOWN_MAX, "timed out while exporting the last spans, log lines and metrics at \
+                shutdown");
         }
     }
 }

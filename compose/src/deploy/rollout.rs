@@ -110,8 +110,8 @@ pub fn begin(
                 change.puts.push((key, value));
             }
             Some(Key::Provider(name)) => change.warnings.push(format!(
-                "{name} changes at the end of the rollout, because both revisions share it: use `--immediate` to \
-                 change it now"
+                "the provider {name} changes at the end of the rollout, because the old and the new revision share it: \
+                 to apply the change now, deploy with `--immediate`"
             )),
             _ => {}
         }

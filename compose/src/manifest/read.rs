@@ -399,9 +399,9 @@ impl Reader {
                 self.unknown_key(entry, LINK.place, LINK.names());
             }
             let found = if kinds.is_empty() {
-                "this one has none of them"
+                "this link has none of them"
             } else {
-                "this one has several of them"
+                "this link has several of them"
             };
             self.faults
                 .push(entry.key_span, || FaultKind::LinkTarget { found });
@@ -511,7 +511,8 @@ impl Reader {
 
     fn no_process(&mut self, entry: &Entry) {
         self.faults.push(entry.key_span, || FaultKind::Command {
-            reason: "only providers with the backend `outside` have a process: remove this key",
+            reason: "only providers with the backend `outside` run as a separate process and accept `command` and \
+                `env`: remove this key",
         });
     }
 
@@ -546,13 +547,15 @@ impl Reader {
         let [command, env, host, labels] = given;
         if backend != OUTSIDE && command.is_none() && env.is_none() {
             self.faults.push(first.key_span, || FaultKind::Command {
-                reason: "every host connects to this backend directly: remove `host` and `hostLabels`",
+                reason: "this provider can't be assigned to a host, because every host connects to its backend \
+                    directly: remove `host` and `hostLabels`",
             });
             return None;
         }
         let (Some(command), true) = (command, host.is_some() || labels.is_some()) else {
             self.faults.push(first.key_span, || FaultKind::Command {
-                reason: "`command` requires `host` or `hostLabels`, and `env`, `host` and `hostLabels` require `command`: add the missing key, or remove these",
+                reason: "`command` requires `host` or `hostLabels`, and `env`, `host` and `hostLabels` require \
+                    `command`: add the missing key, or remove all of these keys",
             });
             return None;
         };
@@ -575,8 +578,8 @@ impl Reader {
             |name: &String| !name.is_empty() && !name.starts_with('.') && !name.contains(['/', '\0']);
         if !args.first().is_some_and(is_file) || args.len() > keys::ARGUMENTS_MAX {
             self.faults.push(command.node.span, || FaultKind::Command {
-                reason: "expected a list of at most 64 strings: the name of a file in the host's folder of programs, \
-                    without a slash, and its arguments",
+                reason: "`command` must be a list of at most 64 strings: first the name of a program in the host's \
+                    `--allow-commands` folder (without a slash), then the program's arguments",
             });
             return None;
         }

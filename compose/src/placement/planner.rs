@@ -234,11 +234,11 @@ impl<'a> Pool<'a> {
             format!("{name} {}", labels.chain(state).collect::<Vec<_>>().join(" and "))
         });
         let others = match named.collect::<Vec<_>>().join("; ") {
-            none if none.is_empty() => "there are no others".to_owned(),
-            named => format!("closest first: {named}"),
+            none if none.is_empty() => "there are no other hosts".to_owned(),
+            named => format!("other hosts, best match first: {named}"),
         };
         format!(
-            "{} of {} wanted hosts fit ({others})",
+            "{} of {} requested hosts are eligible ({others})",
             chosen.len(),
             self.rules.hosts.unwrap_or(1)
         )

@@ -90,7 +90,8 @@ impl<'a> Converter<'a> {
             _ => self.task(
                 at,
                 format!(
-                    "{} does not call {package} here: use `schedules`, or call {} over NATS",
+                    "in Weft, the provider {} can't call an actor through {package}: use `schedules`, or call {} over \
+                     NATS",
                     name_of(other),
                     link.actor
                 ),
@@ -114,7 +115,8 @@ impl<'a> Converter<'a> {
             self.task(
                 at,
                 format!(
-                    "{actor} has several targets for {key}, of which the last is used: give the links names"
+                    "{actor} has several targets for {key}, and only the last target is used: give each link a name, \
+                     as in `INTERFACE#NAME`"
                 ),
             );
         }
@@ -131,7 +133,8 @@ impl<'a> Converter<'a> {
 
     fn link_actors(&mut self, actor: &str, package: &str, at: Item<'_>, callee: Item<'_>) {
         if package.parse().is_ok_and(|package| need(&package) != Need::Actor) {
-            return self.task(at, format!("{} can't serve {package} to {actor}: compose the two with `wac`, or use an interface of your own", name_of(callee)));
+            return self.task(at, format!("{} can't serve {package} to {actor}: compose the two components with `wac`, \
+                or define your own interface", name_of(callee)));
         }
         let target = self.shared(callee).unwrap_or_else(|| name_of(callee));
         for interface in at.get("interfaces").items().filter_map(Item::text) {
@@ -158,7 +161,8 @@ impl<'a> Converter<'a> {
         let at = link.at;
         match package.parse().map(|package| need(&package)) {
             Ok(Need::Http) => {
-                self.note(at, format!("{} may reach every public address on ports 80 and 443: list its servers in `allow`, private ones by address", link.actor));
+                self.note(at, format!("{} may reach every public address on ports 80 and 443: list the servers that it \
+                    needs in `allow` (private servers by IP address)", link.actor));
                 self.put_link(
                     &link.actor,
                     "wasi:http/outgoing-handler",
@@ -177,11 +181,12 @@ impl<'a> Converter<'a> {
                 }
                 self.put_link(&link.actor, package, at, target);
             }
-            Ok(Need::Nothing) => drop(self.note(at, format!("{package} needs no link: each host serves it"))),
+            Ok(Need::Nothing) => drop(self.note(at, format!("{package} needs no link, because every host provides \
+                it"))),
             _ => self.task(
                 at,
                 format!(
-                    "no provider serves {package}: write an actor that exports it, and link {} to that",
+                    "no provider serves {package}: write an actor that exports it, and link {} to that actor",
                     link.actor
                 ),
             ),
@@ -197,7 +202,7 @@ impl<'a> Converter<'a> {
         if let Some(address) = settings.take("address").or(settings.take("default_address")) {
             self.note(
                 *at,
-                format!("apps share the address of their host: start it with `--http {address}`"),
+                format!("all apps on a host share the host's HTTP address: start the host with `--http {address}`"),
             );
         }
         let mut route = json!({ "path": "/", "actor": actor });
@@ -252,7 +257,7 @@ impl<'a> Converter<'a> {
             self.task(
                 link.at,
                 format!(
-                    "the link names no subject: add `subscriptions` for {}",
+                    "the link specifies no subject: add `subscriptions` for {}",
                     link.actor
                 ),
             );
@@ -261,7 +266,8 @@ impl<'a> Converter<'a> {
             let (subject, group) = subject.split_once('|').unwrap_or_else(|| {
                 self.note(
                     link.at,
-                    "a message is handled once by an actor, not once on each host",
+                    "the subscription uses a queue group, so the actor handles each message once, not once on each \
+                     host",
                 );
                 (&subject, &link.actor)
             });
@@ -277,7 +283,7 @@ impl<'a> Converter<'a> {
         );
         self.note(
             link.at,
-            "a watch reports both sets and deletes, of all keys that begin with its `keys`",
+            "a watch reports both writes and deletes, for every key that begins with the prefix in `keys`",
         );
         let keys: BTreeSet<_> = watched
             .iter()

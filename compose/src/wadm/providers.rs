@@ -13,18 +13,19 @@ use crate::secret::encode_for_url;
 /// For a setting that was omitted, returns whether the user must act, and advice on the closest equivalent.
 pub(super) fn nearest(key: &str) -> (bool, &'static str) {
     match key {
-        "client_jwt" | "client_seed" => (true, "put both into a credentials file, and name it in `creds`"),
-        "consumers" => (true, "use the backend `jetstream`, which makes its own consumers"),
+        "client_jwt" | "client_seed" => (true, "put the JWT and the seed into a NATS credentials file, and set `creds` \
+            to its path"),
+        "consumers" => (true, "use the backend `jetstream`, which creates its own consumers"),
         "tls_ca" | "ssl_certs_file" => (true, "use `caFile`, or the system's certificates"),
         "tls_cert_file" | "tls_priv_key_file" => (true, "start the host with `--https` and `--tls`"),
         "readonly_mode" => (true, "give the route `methods: [GET, HEAD]`"),
         "timeout_ms" => (false, "use `limits.timeout`"),
-        "root" => (false, "objects are in the host's data folder"),
+        "root" => (false, "Weft stores the objects in the host's data folder"),
         _ if key == "cache_control" || key.starts_with("cors") => {
             (true, "let the actor or a proxy set the headers")
         }
         _ if key.starts_with("alias") => (false, "a link's `bucket` chooses the container"),
-        _ => (false, "it has no counterpart"),
+        _ => (false, "Weft has no equivalent setting"),
     }
 }
 
@@ -46,8 +47,8 @@ impl<'a> Converter<'a> {
             self.note(
                 link.provider,
                 format!(
-                    "{first} begins empty, because each app has a separate space in a store: \
-                copy the data that wasmCloud stored"
+                    "the provider {first} begins empty, because Weft keeps each app's data separate within a store: \
+                     copy any data that you need from wasmCloud's store"
                 ),
             );
         }
@@ -94,7 +95,8 @@ impl<'a> Converter<'a> {
             self.task(
                 *at,
                 format!(
-                    "all containers of {name} are in one bucket: create `{}`, or name another in `bucket`",
+                    "all containers of {name} are stored in one bucket: create the bucket `{}`, or set `bucket` to an \
+                     existing bucket",
                     self.app
                 ),
             );
@@ -138,7 +140,8 @@ impl<'a> Converter<'a> {
                 ("postgres", json!({ "url": url, "connections": connections }))
             }
             Messaging => {
-                self.task(*provider, format!("{image} has no counterpart, so {name} uses NATS: set its `url`, and for stored messages the backend `jetstream`"));
+                self.task(*provider, format!("{image} has no equivalent in Weft, so the provider {name} uses NATS: set \
+                    its `url`, and use the backend `jetstream` if messages must be stored"));
                 ("nats", nats(settings))
             }
             _ => {
@@ -150,7 +153,8 @@ impl<'a> Converter<'a> {
                 self.task(
                     *provider,
                     format!(
-                        "{image} has no counterpart: {nearest}, or write {name} with the crate weft-provider"
+                        "{image} has no equivalent in Weft: {nearest}, or implement the provider {name} with the crate \
+                         weft-provider"
                     ),
                 );
                 (OUTSIDE, json!({}))

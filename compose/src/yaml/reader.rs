@@ -44,7 +44,8 @@ impl Reader {
             && labels.iter().all(|(key, value)| is_one(key) && is_one(value));
         if !are_labels && self.faults.count() == found {
             self.faults.push(given.node.span, || FaultKind::Command {
-                reason: "expected 1 to 32 labels of hosts as `KEY: VALUE`, which `weft host --label KEY=VALUE` sets",
+                reason: "expected 1 to 32 host labels as `KEY: VALUE`; a host gets its labels from `weft host --label \
+                    KEY=VALUE`",
             });
         }
         labels

@@ -345,7 +345,7 @@ fn link_to_a_missing_or_unsuitable_target_is_refused() {
     );
     assert_eq!(
         told("wasi:keyvalue", LinkTarget::Actor { name: catalog() }),
-        "`wasi:keyvalue` can't be linked to an actor: it needs a provider of key-value"
+        "`wasi:keyvalue` can't be linked to an actor: this interface needs a provider of key-value"
     );
     assert_eq!(
         told(
@@ -403,8 +403,8 @@ fn two_apps_can_not_claim_the_same_route() {
     )
     .unwrap_err();
     insta::assert_snapshot!(faults, @r"
-    app.yaml:43:14: GET shop.example/ with x-tenant: blue is taken by the app default/shop: choose another host, path, method or header, free it with `weft delete app default/shop`, or use another data folder with --data
-    app.yaml:44:12: any method *.shop.example/ is taken by the app default/shop: choose another host, path, method or header, free it with `weft delete app default/shop`, or use another data folder with --data
+    app.yaml:43:14: the route `GET shop.example/ with x-tenant: blue` is taken by the app default/shop: choose another host, path, method or header, or remove the route from that app's manifest and deploy that app again
+    app.yaml:44:12: the route `any method *.shop.example/` is taken by the app default/shop: choose another host, path, method or header, or remove the route from that app's manifest and deploy that app again
     ");
 }
 

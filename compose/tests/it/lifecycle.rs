@@ -43,7 +43,7 @@ fn other_spellings_and_the_canonical_text_give_the_same_manifest() {
 #[test]
 fn mistakes_are_reported_with_their_line_and_what_was_expected() {
     for (from, to, line, expected) in [
-        ("10%", "10", 3, "with the sign"),
+        ("10%", "10", 3, "with a percent sign"),
         ("10%", "0.1%", 3, "increasing percentages"),
         ("header:x-user", "ip", 3, "`address`"),
         ("GET /health", "health", 7, "`GET /health`"),

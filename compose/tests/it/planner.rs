@@ -194,8 +194,8 @@ fn an_unmet_placement_names_the_closest_hosts_with_wanted_and_actual_values() {
     world.plan(false);
     assert_eq!(
         world.actors.pop_first().unwrap().1.unmet.unwrap(),
-        "1 of 2 wanted hosts fit (closest first: h1 has disk=hdd instead of disk=ssd; h0 lacks the label disk=ssd and has \
-         region=us instead of region=eu)"
+        "1 of 2 requested hosts are eligible (other hosts, best match first: h1 has disk=hdd instead of disk=ssd; \
+         h0 lacks the label disk=ssd and has region=us instead of region=eu)"
     );
 }
 

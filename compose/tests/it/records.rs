@@ -48,7 +48,9 @@ fn golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, recor
     );
     let source = std::error::Error::source(&refused).unwrap().to_string();
     assert!(
-        source.starts_with("version 2 is not supported by this host, only 1: upgrade it"),
+        source.starts_with(
+            "the stored entry has format version 2, but this host supports only version 1: upgrade this host"
+        ),
         "{source}"
     );
 }

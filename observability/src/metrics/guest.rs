@@ -169,7 +169,8 @@ impl GuestMetrics {
     pub fn record(&self, key: &SeriesKey, added: Measurement) -> Result<(), &'static str> {
         if !added.is_valid() {
             return Err(
-                "values must be finite, counters must not decrease, and a histogram is limited to 32 ascending bounds",
+                "metric values must be finite, counters must not decrease, and a histogram is limited to 32 ascending \
+                 bucket bounds",
             );
         }
         let mut all = self.0.lock();
@@ -184,7 +185,8 @@ impl GuestMetrics {
         {
             all.insert(key.clone(), added);
         } else {
-            return Err("an actor has at most 200 series, and a host 4,000: use fewer values of attributes");
+            return Err("metrics are limited to 200 series per actor and 4,000 per host: use fewer distinct attribute \
+                values");
         }
         Ok(())
     }

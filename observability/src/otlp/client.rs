@@ -160,7 +160,7 @@ impl Client {
             .await
             .unwrap_or_else(|_| {
                 Err(SendError {
-                    reason: format!("the receiver did not answer in {:?}", self.timeout),
+                    reason: format!("the OTLP receiver did not respond within {:?}", self.timeout),
                     is_temporary: true,
                 })
             });
@@ -168,11 +168,11 @@ impl Client {
         match (&sent, std::mem::replace(&mut self.is_failing, sent.is_err())) {
             (Err(error), false) => tracing::warn!(
                 error = truncated(&error.reason, REASON_LEN_MAX),
-                "failed to export {signal}: check the receiver, or set OTEL_{}_EXPORTER=none if it does not accept \
-                 {signal}",
+                "failed to export {signal}: check the OTLP receiver, or set OTEL_{}_EXPORTER=none if it does not \
+                 accept {signal}",
                 signal.to_ascii_uppercase()
             ),
-            (Ok(_), true) => tracing::info!("{signal} are exported again"),
+            (Ok(_), true) => tracing::info!("exporting {signal} works again"),
             _ => {}
         }
         sent.map(|rejected| u64::try_from(rejected).unwrap_or_default())
@@ -310,5 +310,5 @@ fn headers(variable: Variable) -> Result<HeaderMap, InitError> {
         value: "(not shown)".to_owned(),
         ..variable
     };
-    headers.ok_or_else(|| hidden.expected("key=value pairs with commas between, percent-encoded"))
+    headers.ok_or_else(|| hidden.expected("comma-separated key=value pairs, percent-encoded"))
 }

@@ -27,11 +27,11 @@ impl Reader {
                 "memory" => "its data is lost when its host stops",
                 _ if is_plain => "it has `layout: plain`, with which actors could read the backups",
                 // Each backup of the target would contain all earlier backups.
-                _ if target.backup.is_some() => "it is backed up itself",
+                _ if target.backup.is_some() => "it has a `backup` of its own",
                 _ => continue,
             };
             let text = format!(
-                "`{}` cannot receive backups, because {reason}: name another provider",
+                "`{}` cannot receive backups, because {reason}: choose another provider",
                 backup.value.to.name()
             );
             self.faults.push(backup.span, || FaultKind::Found(text));

@@ -15,7 +15,8 @@ impl Reader {
         for entry in self.entries(entry.filter(|_| self.faults.count() == found)) {
             let value = self.template(&entry.key, &entry.node).unwrap_or_default();
             if entry.key.is_empty() || entry.key.contains(['=', '\0']) || value.contains('\0') {
-                let text = "expected a name without `=`, and no NUL in the name or the value".to_owned();
+                let text = "a variable's name must not be empty or contain `=`, and neither its name nor its value may \
+                    contain a NUL character".to_owned();
                 self.checked::<()>("env", &entry.node, Err(text));
             }
         }
