@@ -292,7 +292,7 @@ impl Backups {
                 let unpack = spawn_blocking(move || unpack(&unpacking, &restored, &path, force, pipe));
                 let ((), staging) = tokio::try_join!(download, async { unpack.await? })?;
                 let kept = this.install(&job, &record.backend, staging, None, was_home).await?;
-                tracing::warn!(provider = %job.provider, kept = ?kept, "replaced the provider's data by a backup");
+                tracing::warn!(provider = %job.provider, kept = ?kept, "replaced the provider's data with a backup");
                 job.set_kept(kept);
                 Ok(())
             }
@@ -378,15 +378,15 @@ fn check_fit(header: &Header, record: &ProviderRecord, force: bool) -> io::Resul
     let (name, backend) = (&record.name, &record.backend);
     if header.backend != *backend {
         return Err(refused(format!(
-            "the backup is of a {} store, and {name} uses {backend}",
+            "the backup is of a {} store, but {name} uses {backend}",
             header.backend
         )));
     }
     match &header.provider {
         Some(of) if of.app_name() != name.app_name() && record.capability != Capability::Sql => {
             Err(refused(format!(
-                "the backup is of {of}, and its keys and objects carry the name of that app, so the actors of {} would find none \
-             of them",
+                "the backup is of {of}, and its keys and objects are stored under the name of that app, so the actors \
+                 of {} would find none of them",
                 name.app_name()
             )))
         }

@@ -157,7 +157,7 @@ impl ProcessStatus {
         details.is_crash_loop |= is_loop;
         if details.is_crash_loop {
             details.set_error(format!(
-                "its process keeps exiting: {exit}; `weft logs` shows its output"
+                "the provider's process keeps exiting: {exit}; `weft logs` shows its output"
             ));
         }
     }
@@ -311,8 +311,8 @@ impl ProviderProcesses {
     /// Returns the path of `program` and the folder of allowed programs that contains it.
     fn program(&self, program: &str) -> Result<(PathBuf, &Path), String> {
         let folder = self.folder.as_deref().ok_or_else(|| {
-            "this host starts no processes: start it with --allow-commands DIR, where DIR has the programs that \
-             manifests may name"
+            "this host is not allowed to start provider processes: start the host with --allow-commands DIR, where \
+             DIR contains the programs that manifests may run"
                 .to_owned()
         })?;
         let path = folder.join(program);
@@ -386,7 +386,7 @@ impl ProcessTask {
                 Ok((child, secrets)) => {
                     let (exit, is_renewed) = self.wait_for_end(child, &secrets).await;
                     if self.stop.is_cancelled() {
-                        tracing::info!(provider = %self.name, exit, "ended the process of a provider");
+                        tracing::info!(provider = %self.name, exit, "stopped the process of a provider");
                         return;
                     }
                     if is_renewed {
@@ -419,7 +419,7 @@ impl ProcessTask {
             .command
             .args
             .split_first()
-            .ok_or_else(|| "its command is empty".to_owned())?;
+            .ok_or_else(|| "the provider's `command` is empty".to_owned())?;
         let (program, folder) = commands.program(program)?;
         let secrets = self.open_secrets().await?;
         let environment = secrets::environment(&self.command, &secrets)?;
@@ -520,7 +520,7 @@ impl ProcessTask {
         }
         let exit = match status {
             Ok(status) => describe_exit(status),
-            Err(error) => format!("it can't be waited for: {error}"),
+            Err(error) => format!("failed to get the exit status: {error}"),
         };
         (exit, is_renewed)
     }

@@ -45,8 +45,8 @@ pub struct DataDir {
 #[derive(Debug, thiserror::Error)]
 pub enum DataError {
     /// The folder or a file in it can't be made, read or written.
-    #[error("failed to use the data folder {}: can't {act} {file}; check its owner and permissions, or name another \
-        with --data", path.display())]
+    #[error("failed to use the data folder {}: can't {act} {file}; check its owner and permissions, or choose another \
+        folder with --data", path.display())]
     Io {
         /// The data folder.
         path: PathBuf,
@@ -59,7 +59,8 @@ pub enum DataError {
         source: io::Error,
     },
     /// Another host uses it.
-    #[error("the data folder {} is in use by another weft process{}; stop that one, or name another with --data", path.display(), holder(*.pid))]
+    #[error("the data folder {} is in use by another weft process{}; stop that process, or choose another folder \
+        with --data", path.display(), holder(*.pid))]
     Locked {
         /// The data folder.
         path: PathBuf,
@@ -67,7 +68,7 @@ pub enum DataError {
         pid: Option<u32>,
     },
     /// It belongs to a host with another name.
-    #[error("the data folder {} belongs to the host `{host_id}`, not `{name}`; leave --name out, or name another \
+    #[error("the data folder {} belongs to the host `{host_id}`, not `{name}`; leave --name out, or choose another \
         folder with --data", path.display())]
     Name {
         /// The data folder.
@@ -78,7 +79,8 @@ pub enum DataError {
         name: String,
     },
     /// It was written by a newer Weft, or is not a data folder at all.
-    #[error("the data folder {} has layout `{found}`, and this weft knows layout {VERSION}; use the weft that wrote it, or name another with --data", path.display())]
+    #[error("the data folder {} has layout `{found}`, but this version of weft supports only layout {VERSION}; use \
+        the version that wrote the folder, or choose another folder with --data", path.display())]
     Version {
         /// The data folder.
         path: PathBuf,
@@ -147,7 +149,7 @@ impl DataDir {
         let host_key = host_key.try_into().map_err(|_| {
             let cause = io::Error::new(
                 io::ErrorKind::InvalidData,
-                "expected 32 bytes; delete it to have a new one made",
+                "expected 32 bytes; delete the file so that the host generates a new key",
             );
             failed("use", "host.key")(cause)
         })?;
@@ -218,7 +220,8 @@ impl DataDir {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 format!(
-                    "expected at least {ADMIN_TOKEN_LEN_MIN} characters; delete it to have a new one made"
+                    "expected at least {ADMIN_TOKEN_LEN_MIN} characters; delete the file so that the host generates a \
+                     new token"
                 ),
             ));
         }

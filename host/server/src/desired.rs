@@ -368,7 +368,7 @@ pub(crate) async fn read_all(
         return Ok((entries, read_at.unwrap_or_default()));
     }
     Err(ReadError::Unavailable(format!(
-        "it changed {READ_TRIES_MAX} times while it was read"
+        "its records changed during each of {READ_TRIES_MAX} attempts to read them"
     )))
 }
 

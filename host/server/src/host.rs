@@ -166,7 +166,7 @@ impl Host {
             return;
         };
         let duties = self.services.leader.clone().run(self.shutdown.drain.clone());
-        self.shutdown.spawn_essential("the duties of the leader", duties);
+        self.shutdown.spawn_essential("the task that performs the leader's duties", duties);
         let mut status = control.status();
         let is_serving = self.status.is_serving.clone();
         let mut joined = Box::pin(async move {
@@ -206,8 +206,8 @@ impl Host {
                 deploy::route_under_name(&mut manifest);
                 let name = manifest.app.value.app();
                 tracing::warn!(
-                    "{name} is served at /{name}, because {holder} has its route: delete that app with `weft delete \
-                     app {holder}`, or use another data folder with --data"
+                    "{name} is served at /{name}, because the app {holder} already uses the same route: delete that \
+                     app with `weft delete app {holder}`, or use another data folder with --data"
                 );
             }
             let app = &manifest.app.value;
@@ -233,7 +233,8 @@ impl Host {
             && progress.desired.apps.is_empty()
             && purpose == Purpose::Service
         {
-            tracing::warn!("nothing is deployed: name a manifest or a component, or `weft deploy` one");
+            tracing::warn!("nothing is deployed: pass a manifest or a component on the command line, or run `weft \
+                deploy`");
         }
         Ok(())
     }

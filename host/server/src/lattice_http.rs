@@ -153,7 +153,7 @@ pub(crate) fn request_of(bytes: &Bytes, stream: Option<Offer>) -> Result<Incomin
         }
         (None, None) => {
             return Err(malformed(
-                "the body is neither in the message nor on a stream".to_owned(),
+                "the HTTP message from the other host contains neither a body nor a stream for the body".to_owned(),
             ));
         }
     };
@@ -231,7 +231,7 @@ where
 fn cut_short(error: &Error) -> Failure {
     Failure::not_started(
         FailureKind::RefusedByGuest,
-        format!("the request's body broke off: {error}"),
+        format!("the request body was interrupted: {error}"),
     )
 }
 
@@ -254,7 +254,7 @@ where
             (None, false) => match body.rest.frame().await {
                 None => break,
                 Some(Ok(frame)) => frame,
-                Some(Err(error)) => return writer.reset(&format!("the body broke off: {error}")),
+                Some(Err(error)) => return writer.reset(&format!("the HTTP body was interrupted: {error}")),
             },
         };
         let (kind, data) = match frame.into_data() {
@@ -349,7 +349,8 @@ impl<F: Future<Output = ()> + Unpin> Incoming<F> {
                         let _ = writer.finish().await;
                     }
                 }
-                Ok(None) => return self.broken("it ended within a piece".into()),
+                Ok(None) => return self.broken("the body stream from the other host ended in the middle of \
+                    a frame".into()),
                 Err(error) => return self.broken(error.to_string()),
             }
         }
@@ -363,7 +364,8 @@ impl<F: Future<Output = ()> + Unpin> Incoming<F> {
         let [kind, len @ ..] = *head;
         let len = u32::from_be_bytes(len) as usize;
         if len > PIECE_LEN_MAX {
-            return Err(format!("a piece of {len} bytes is longer than {PIECE_LEN_MAX}"));
+            return Err(format!("the body stream from the other host contains a frame of {len} bytes, but frames are \
+                limited to {PIECE_LEN_MAX} bytes"));
         }
         if self.buffer.len() < PIECE_HEAD_LEN + len {
             return Ok(None);
@@ -376,13 +378,14 @@ impl<F: Future<Output = ()> + Unpin> Incoming<F> {
                 let trailers = decode_trailers(&piece).map_err(|error| error.to_string())?;
                 Ok(Some(Frame::trailers(header_map(trailers))))
             }
-            kind => Err(format!("a piece is of the unknown kind {kind}")),
+            kind => Err(format!("the body stream from the other host contains a frame of unknown type {kind}; check \
+                that the hosts run compatible versions")),
         }
     }
 
     fn broken(&mut self, why: String) -> Option<Result<Frame<Bytes>, Error>> {
         self.over = true;
-        tracing::debug!(why, "a body from another host broke off");
+        tracing::debug!(why, "an HTTP body from another host was interrupted");
         Some(Err(Error::HttpResponseIncomplete))
     }
 }

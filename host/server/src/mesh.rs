@@ -288,7 +288,7 @@ impl Mesh {
     pub(crate) fn check_level_from(&self, level: u32, feature: &str) -> Result<(), String> {
         match self.controllers().older_host(level) {
             Some(old) => Err(format!(
-                "{old} runs a version that does not support {feature}: update it first"
+                "{old} runs a version that does not support {feature}: update that host first"
             )),
             None => Ok(()),
         }
@@ -359,13 +359,14 @@ impl Mesh {
         match controllers.next() {
             _ if self.is_new() => None,
             Some(empty) => Some(format!(
-                "the control store of {} is empty: this host serves its copy of the records, and nothing can be \
-                 changed; run `weft controller restore` to restore the store from the newest copy on a host",
+                "the control store of {} is empty: this host keeps serving from its copy of the control store, and \
+                 nothing can be changed; run `weft controller restore` to restore the store from the newest copy \
+                 on a host",
                 empty.host.name
             )),
             None => Some(
-                "no controller can be reached: this host serves its copy of the records, and nothing can be changed; \
-                 start the controller again"
+                "no controller can be reached: this host keeps serving from its copy of the control store, and \
+                 nothing can be changed; start the controller again"
                     .to_owned(),
             ),
         }
@@ -418,7 +419,7 @@ impl Mesh {
                     .join
                     .lock()
                     .clone()
-                    .unwrap_or_else(|| "not connected yet".to_owned()),
+                    .unwrap_or_else(|| "this host has not connected to NATS yet".to_owned()),
             ),
         }
     }

@@ -63,12 +63,13 @@ const BACKOFF_MAX: Duration = Duration::from_secs(15);
 /// How many pauses may time out before the migration fails. The limit is low, because each pause delays statements.
 const TIMED_OUT_PAUSES_MAX: u32 = 3;
 /// The reason that is reported when comparing the tables has timed out [`TIMED_OUT_PAUSES_MAX`] times.
-const TOO_LARGE: &str = "all rows must be compared while statements are paused, and there are too many rows to finish \
-    within the pause: stop writes, copy the rows with the databases' own tools, then deploy without --copy";
+const TOO_LARGE: &str = "the migration must compare all rows while SQL statements are paused, and there are too many \
+    rows to finish within the pause: stop writes, copy the rows with the databases' own tools, then deploy \
+    without --copy";
 /// The reason that is reported when copying a file to another host has timed out [`TIMED_OUT_PAUSES_MAX`] times.
-const FILE_TOO_LARGE: &str = "the file must be compared while statements are paused, and it is too large to finish \
-    within the pause: stop writes, run `weft provider backup`, and then `weft provider restore` with --to HOST and \
-    --force";
+const FILE_TOO_LARGE: &str = "the migration must compare the database file while SQL statements are paused, and the \
+    file is too large to finish within the pause: stop writes, run `weft provider backup`, and then `weft provider \
+    restore` with --to HOST and --force";
 
 /// The state of the migrations that this host drives, for the admin API and metrics.
 #[derive(Debug, Default)]
@@ -153,15 +154,15 @@ enum DriveError {
     Record(#[from] weft_compose::encoding::RecordError),
     #[error(transparent)]
     Commit(#[from] CommitError),
-    #[error("failed to copy")]
+    #[error("failed to copy keys")]
     Copy(#[from] weft_capabilities::KeyValueError),
-    #[error("failed to copy")]
+    #[error("failed to copy tables")]
     Tables(#[from] TablesError),
     #[error(transparent)]
     Objects(#[from] objects::CopyError),
-    #[error("failed to copy the file")]
+    #[error("failed to copy the database file")]
     File(#[source] std::io::Error),
-    #[error("failed to find out whether the new settings name another store: {0}")]
+    #[error("failed to find out whether the provider's new settings point to a different store: {0}")]
     Marker(String),
     #[error("{0}")]
     NotYet(&'static str),
@@ -409,7 +410,7 @@ impl Migrator {
                     .control
                     .get(&app_key)
                     .await?
-                    .ok_or(DriveError::NotYet("its app is gone"))?;
+                    .ok_or(DriveError::NotYet("the provider's app has been deleted"))?;
                 decode::<AppRecord>(&app_key, &app.value)?;
                 write = write
                     .expect(&app_key, Expected::Modified(app.modified))
@@ -490,8 +491,10 @@ impl Migrator {
                         "the migration of {name} in the same deploy failed: {why}"
                     )));
                 }
-                Step::Checking => awaited = Some(format!("{name} is being checked")),
-                Step::Copying if pauses && !was_copied() => awaited = Some(format!("{name} is being copied")),
+                Step::Checking => awaited = Some(format!("{name}, which migrates in the same deploy, is being \
+                    checked")),
+                Step::Copying if pauses && !was_copied() => awaited = Some(format!("{name}, which migrates in the \
+                    same deploy, is being copied")),
                 _ => {}
             }
         }

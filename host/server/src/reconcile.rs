@@ -468,8 +468,8 @@ impl Reconciler {
                 Ok(Ok(Provider::from_backend(record, messaging)))
             }
             Some(mesh) if pinned && mesh.homes().is_home(record).is_none() => {
-                let reason = "waiting for this controller to join the others, to learn which host stores the \
-                    provider's data";
+                let reason = "waiting for this controller to join the other controllers, to learn which host stores \
+                    the provider's data";
                 Ok(Err(ProviderError::refused(record, reason.to_owned())))
             }
             Some(mesh)
@@ -515,18 +515,19 @@ impl Reconciler {
         let (path, name) = (path.display(), &record.name);
         Some(match (&self.mesh, &record.host) {
             (Some(mesh), _) => format!(
-                "its data is missing on {host} ({path}), and the host does not create an empty store automatically: \
-                 restore a backup with `weft provider restore {name} --from FILE`, or, if no other host has the file, \
-                 start with an empty store by running `weft provider move {name} --to {host} --no-copy`",
+                "the provider's data is missing on {host} ({path}), and the host does not create an empty store \
+                 automatically: restore a backup with `weft provider restore {name} --from FILE`, or, if no other \
+                 host has the file, start with an empty store by running `weft provider move {name} --to {host} \
+                 --no-copy`",
                 host = mesh.name
             ),
             (None, Some(host)) => {
-                format!("its data is on the host {host}, and this host is not in a lattice")
+                format!("the provider's data is on the host {host}, but this host is not in a lattice")
             }
             (None, None) => {
                 format!(
-                    "its data is missing ({path}): restore a backup with `weft provider restore {name} --from FILE`; to \
-                     begin with an empty store, delete the app and deploy it again"
+                    "the provider's data is missing ({path}): restore a backup with `weft provider restore {name} \
+                     --from FILE`; to begin with an empty store, delete the app and deploy it again"
                 )
             }
         })

@@ -29,13 +29,13 @@ pub(crate) enum SecretError {
     #[error("{0} is not set in this host's environment")]
     Env(String),
     /// No folder was configured.
-    #[error("this host has no folder of secrets: specify one with --secret-files")]
+    #[error("this host has no folder for secret files: specify one with --secret-files")]
     NoFolder,
     /// The file is outside of the folder.
-    #[error("{0} is outside of the folder of secrets")]
+    #[error("{0} is outside the --secret-files folder")]
     Outside(String),
     /// The file can't be read, or is too long.
-    #[error("failed to read {path} in the folder of secrets")]
+    #[error("failed to read {path} in the --secret-files folder")]
     File {
         /// The requested path.
         path: String,
@@ -80,7 +80,8 @@ impl Vault {
         };
         if Keyring::is_open_to_others(&key_file) {
             let file = key_file.display();
-            tracing::warn!(%file, "the file of root keys can be read by others than its owner: chmod 600");
+            tracing::warn!(%file, "the root key file is accessible to users other than its owner: run `chmod \
+                600` on it");
         }
         Ok(Self {
             key_file,
@@ -141,7 +142,7 @@ impl Vault {
             Err(error) => {
                 tracing::error!(
                     error = weft_capabilities::error_chain(&error),
-                    "failed to read the root keys again"
+                    "failed to reload the root key file"
                 );
             }
         }
@@ -181,7 +182,7 @@ fn read_below(folder: &Path, path: &str) -> Result<Secret, SecretError> {
     if !file.metadata().map_err(failed)?.is_file() {
         return Err(failed(io::Error::new(
             io::ErrorKind::InvalidInput,
-            "it is not a regular file",
+            "the path is not a regular file",
         )));
     }
     Secret::read(File::open(file).map_err(failed)?).map_err(failed)
@@ -204,7 +205,7 @@ mod tests {
         let away = read_below(&inside, "away").unwrap_err();
         assert!(matches!(away, SecretError::Outside(_)), "{away}");
         let none = read_below(&inside, "none").unwrap_err();
-        assert_eq!(none.to_string(), "failed to read none in the folder of secrets");
+        assert_eq!(none.to_string(), "failed to read none in the --secret-files folder");
     }
 
     #[test]

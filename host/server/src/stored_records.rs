@@ -54,7 +54,7 @@ impl fmt::Display for Taken {
             age_text(self.age)
         )?;
         match self.other {
-            Some(index) => write!(f, ", and not {other_name} at commit {index}"),
+            Some(index) => write!(f, ", instead of {other_name} at commit {index}"),
             None => Ok(()),
         }
     }
@@ -73,8 +73,9 @@ pub enum RecordsError {
     Replace(#[from] io::Error),
     /// The folder has no records to recover.
     #[error(
-        "the data folder {} contains no such records: run this command on a host that was part of the lattice, or start a new \
-         host with --controller and use `weft controller restore` or `weft controller import`", .0.display()
+        "the data folder {} contains no such records of a control store: run this command on a host that was part of \
+         the lattice, or start a new host with --controller and use `weft controller restore` or `weft controller \
+         import`", .0.display()
     )]
     Missing(PathBuf),
     /// Neither file is known to be newer.
@@ -172,7 +173,8 @@ fn read_copy(data: &DataDir) -> (Replica, Option<Found>) {
         Ok(bytes) => Replica::from_bytes(&bytes.into()).map_err(|error| error.to_string()),
     };
     let copy = read.unwrap_or_else(|error| {
-        tracing::warn!(path = %path.display(), error, "the replica of the control store can't be read: starting a new one");
+        tracing::warn!(path = %path.display(), error, "the replica of the control store can't be read: starting with \
+            an empty replica");
         Replica::default()
     });
     let found = Found {
@@ -189,7 +191,7 @@ pub(crate) async fn for_plain_host(data: &DataDir) -> Replica {
         let error = error_chain(error);
         tracing::warn!(
             error,
-            "the control store from this host's time as the controller can't be read"
+            "failed to read the control store that this host kept from when it was a controller"
         );
     };
     let (copy, found) = read_copy(data);

@@ -140,7 +140,7 @@ impl Started<'_> {
         };
         let path = format!("{path}?host={host}&id={}&offset={offset}", self.id);
         let answer = timeout(wait, mesh.peers().request(host, method, &path, Bytes::new())).await;
-        let answer = answer.unwrap_or_else(|_| Err("the host does not answer".to_owned()));
+        let answer = answer.unwrap_or_else(|_| Err("the host did not respond in time".to_owned()));
         answer.map_err(|why| refused(format!("on {host}: {why}")))
     }
 

@@ -67,7 +67,8 @@ pub(super) fn check_room(path: &Path, len: u64) -> io::Result<()> {
     );
     if available < needed {
         return Err(refused(format!(
-            "a temporary copy of the store needs {} MiB on the disk of {}, and {} MiB are available: make room there",
+            "a temporary copy of the store needs {} MiB on the disk of {}, and {} MiB are available: free some space \
+             on that disk",
             needed.div_ceil(1 << 20),
             path.display(),
             available >> 20

@@ -268,7 +268,7 @@ impl Job {
             return Ok(());
         };
         let room = timeout(WRITE_WAIT, parts.reserve()).await;
-        let room = room.map_err(|_| refused("the disk of the host does not keep up"))?;
+        let room = room.map_err(|_| refused("the host's disk was too slow to write the uploaded data in time"))?;
         if let (Ok(room), Some((_, taken))) = (room, self.upload.lock().as_mut()) {
             let end = offset.saturating_add(part.len() as u64);
             if offset == *taken {
@@ -284,7 +284,7 @@ impl Job {
 
 fn out_of_order(offset: u64) -> io::Error {
     refused(format!(
-        "the part at offset {offset} is not the next one: start the transfer again"
+        "the chunk at offset {offset} is out of order: start the transfer again"
     ))
 }
 

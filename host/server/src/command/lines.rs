@@ -34,7 +34,8 @@ pub(super) async fn log_output(
         let is_over = !matches!(read, Ok(len) if len > 0);
         if is_over || second.elapsed() >= Duration::from_secs(1) {
             if dropped > 0 {
-                tracing::warn!(%provider, stream, dropped, "its process wrote more than {LINES_PER_S_MAX} lines a second");
+                tracing::warn!(%provider, stream, dropped, "the provider's process wrote more than {LINES_PER_S_MAX} \
+                    lines a second: dropped the excess lines");
             }
             (second, logged, dropped) = (Instant::now(), 0, 0);
         }

@@ -67,7 +67,7 @@ pub(super) fn open(
         };
         let value = value.and_then(|value| match value.reveal_text() {
             Some(text) if !text.contains('\0') => Ok(value),
-            _ => Err("it is not text, so it can't be used in an environment variable".to_owned()),
+            _ => Err("the secret is not text, so it can't be used in an environment variable".to_owned()),
         });
         let value = value.map_err(|reason| format!("failed to get {source}: {reason}"))?;
         used.insert(source, value);

@@ -43,7 +43,7 @@ pub(crate) enum CopyError {
         source: BlobError,
     },
     /// The new store will never accept it.
-    #[error("the new backend does not take {what}: {why}")]
+    #[error("the new backend rejected {what}: {why}")]
     Refused {
         /// The object or container.
         what: String,
@@ -616,7 +616,7 @@ mod tests {
             .unwrap_err();
         assert_eq!(
             refused.to_string(),
-            "the new backend does not take the object \"b/c\" in the container \"default/shop/a\": the object is too \
+            "the new backend rejected the object \"b/c\" in the container \"default/shop/a\": the object is too \
              large: 1001, at most 1000"
         );
         assert!(matches!(refused, CopyError::Refused { .. }));

@@ -30,13 +30,13 @@ pub enum HostError {
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// The platform's interfaces can't be linked.
-    #[error("failed to link the platform's interfaces")]
+    #[error("failed to link the host's built-in WebAssembly interfaces")]
     Link(#[source] wasmtime::Error),
     /// An app from the command line can't be deployed.
     #[error(transparent)]
     Deploy(#[from] DeployError),
     /// An app from the command line can't be served. One sentence per condition.
-    #[error("what is deployed can't be served:\n{}", .0.iter().map(|line| format!("  - {line}")).collect::<Vec<_>>().join("\n"))]
+    #[error("the deployed app can't be served:\n{}", .0.iter().map(|line| format!("  - {line}")).collect::<Vec<_>>().join("\n"))]
     NotServed(Vec<String>),
     /// The folder of components can't be created.
     #[error("failed to create the folder for components in the data folder; check its owner and permissions")]
@@ -67,11 +67,11 @@ pub enum HostError {
     Admin(#[from] AdminError),
     /// The threads that serve connections can't be started.
     #[error(
-        "failed to start the threads that serve connections; is this user's number of processes limited?"
+        "failed to start the threads that serve connections; check this user's process limit (`ulimit -u`)"
     )]
     Threads(#[source] io::Error),
     /// The file of this program can't be found, from which the compile process is started.
-    #[error("failed to find this program's own file")]
+    #[error("failed to find the path of the running `weft` executable")]
     Executable(#[source] io::Error),
 }
 
@@ -79,15 +79,16 @@ fn listen_remedy(error: &io::Error, flag: &str) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
             format!(
-                "another process holds this port; stop it, name another with {flag}, or take any free one with port 0"
+                "another process holds this port; stop that process, or choose another port with {flag} (port 0 \
+                 selects a free port)"
             )
         }
         io::ErrorKind::PermissionDenied => {
-            format!("this user may not use this port; name one above 1023 with {flag}")
+            format!("this user may not use this port; choose a port above 1023 with {flag}")
         }
         io::ErrorKind::AddrNotAvailable => {
-            format!("this machine has no such address; name a local address with {flag}")
+            format!("this machine has no such address; choose a local address with {flag}")
         }
-        _ => format!("{error}; name another with {flag}"),
+        _ => format!("{error}; choose another address with {flag}"),
     }
 }

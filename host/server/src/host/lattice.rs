@@ -37,8 +37,9 @@ impl Joining<'_> {
         self.join(&context).await?;
         let (mesh, end) = (self.mesh.clone(), shutdown.end.clone());
         let exchange = async move { mesh.controllers().run(end).await };
-        shutdown.spawn_essential("the exchange with other controllers", exchange);
-        shutdown.spawn_essential("the mesh", self.mesh.clone().run(context, shutdown.end.clone()));
+        shutdown.spawn_essential("the task that communicates with other controllers", exchange);
+        shutdown.spawn_essential("the task that manages the lattice \
+            connection", self.mesh.clone().run(context, shutdown.end.clone()));
         match self.records {
             Records::Copy(copy) => self.follow(copy.clone()).await,
             Records::Store(store) => self.catch_up(store).await,
@@ -102,7 +103,7 @@ impl Joining<'_> {
             caught_up,
         };
         let follow = mesh::follow(self.mesh.clone(), following, shutdown.end.clone());
-        shutdown.spawn_essential("the copy of the records", follow);
+        shutdown.spawn_essential("the task that replicates the control store", follow);
         let is_serving = self.status.is_serving.clone();
         let caught_up = serve_once_caught_up(catching_up, self.progress.clone(), is_serving, has_copy);
         let (report, serves) = oneshot::channel();

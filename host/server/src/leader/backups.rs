@@ -100,7 +100,8 @@ impl Leader {
                     if running.len() < RUNNING_MAX && names.insert(name.clone()) {
                         let provider = desired.providers.get(&name).cloned();
                         running.push(async move {
-                            logged("record a backup", self.back_up(&name, provider.as_deref()).await);
+                            logged("record the result of a \
+                                scheduled backup", self.back_up(&name, provider.as_deref()).await);
                             // This host's view of the records has the result by then.
                             sleep(POLL_INTERVAL).await;
                             name
@@ -211,7 +212,7 @@ impl Leader {
             self.backups.run_on(home.as_ref(), name, PeerJob::Backup, drop),
         )
         .await;
-        let done = done.map_err(|_| "it did not end within an hour".to_owned());
+        let done = done.map_err(|_| "the backup did not finish within an hour".to_owned());
         let bytes = done.and_then(|done| done.map(|done| done.bytes).map_err(|error| error_chain(&error)));
         match &bytes {
             Ok(bytes) => tracing::info!(provider = name.as_str(), bytes, "made a scheduled backup"),

@@ -115,7 +115,7 @@ impl HostTracker {
             } else if seconds_now().saturating_sub(record.since) > LISTED_FOR.as_secs() {
                 add(
                     host,
-                    "forgotten, because it has been gone for a day",
+                    "removed from the list of hosts after being offline for a day",
                     deleting(vec![key::gone(host), key::cordon(host)]),
                 );
             }

@@ -33,12 +33,13 @@ impl Leader {
             if !self.leads() || inputs == planned_for && tracker.changes(&applied).is_empty() {
                 continue;
             }
-            let Some(desired) = logged("read what is to be placed", self.deployer.desired().await) else {
+            let Some(desired) = logged("read the desired state for \
+                placing actors", self.deployer.desired().await) else {
                 continue;
             };
             for (host, change) in tracker.changes(&desired) {
                 if logged(
-                    "record a host",
+                    "record a change in a host's availability",
                     self.write_unchanged(None, change, desired.index).await,
                 ) == Some(true)
                 {
@@ -103,7 +104,7 @@ fn changes(desired: &Desired, hosts: &BTreeMap<HostName, Host>, only_add: bool) 
             None => Some(format!("{name} is gone")),
             Some(_) if choice.hosts.contains(name) => None,
             Some(host) if host.state == HostState::Drained => Some(format!("{name} is drained")),
-            Some(_) => Some(format!("others fit better than {name}")),
+            Some(_) => Some(format!("other hosts fit better than {name}")),
         });
         let reasons: Vec<_> = reasons.collect();
         let change = with_room(&mut changes, choice.actor.app_name());

@@ -26,7 +26,7 @@ use crate::progress::Progress;
 const WAIT_MAX: Duration = Duration::from_mins(10);
 /// The shortest pause before hosts are asked again. Most have probed a small revision by then.
 const POLL_MIN: Duration = Duration::from_millis(50);
-const LOADING: &str = "it is fetching and compiling components";
+const LOADING: &str = "the host is fetching and compiling components";
 
 impl Leader {
     pub(super) async fn drive_rollouts(&self) {
@@ -83,7 +83,7 @@ impl Leader {
         {
             // Trying again would not help.
             Err(error @ (DeployError::Faults(_) | DeployError::Commit(CommitError::TooLarge { .. }))) => {
-                let why = weft_compose::text::one_line(&format!("it can't be promoted: {error}"), 1_000);
+                let why = weft_compose::text::one_line(&format!("the new revision can't be promoted: {error}"), 1_000);
                 self.deployer
                     .advance_rollout(rollout, &Transition::Undo(Phase::Failed), &why, BY_LATTICE)
                     .await
@@ -110,16 +110,16 @@ impl Leader {
         let hosts = |app: &AppName, revision: u64| {
             let mut own = match progress.canaries.get(app) {
                 Some(status) => status.report(&self.host),
-                None => waiting(&self.host, "its version can't read the manifest: update it"),
+                None => waiting(&self.host, "the host's version of Weft can't read the manifest: update the host"),
             };
             if others.is_none() {
-                own.waiting = Some("it does not see the other hosts".to_owned());
+                own.waiting = Some("the host does not see the other hosts".to_owned());
             } else if let Some(actor) = self.without_host(&progress.desired, app) {
                 own.waiting = Some(format!("no available host can run {}", actor.name()));
             }
             let others = others.iter().flatten().map(|(host, answer)| {
                 let Some(answer) = answer else {
-                    return waiting(host.as_str(), "it does not answer");
+                    return waiting(host.as_str(), "the host does not answer");
                 };
                 let same = answer
                     .rollouts
@@ -219,7 +219,7 @@ fn decide(record: &RolloutRecord, hosts: &[RolloutHost], elapsed: Duration) -> O
     }
     // Calls that hang are counted only at their deadline.
     let running = hosts.iter().map(|host| host.running).fold(0, u64::saturating_add);
-    let hanging = || (running > counts.calls).then(|| "most of its calls have not ended".to_owned());
+    let hanging = || (running > counts.calls).then(|| "most calls to the new revision have not finished".to_owned());
     match waiting.or_else(hanging) {
         Some(reason) if elapsed >= duration + WAIT_MAX => {
             return fail(format!("after {} minutes, {reason}", WAIT_MAX.as_secs() / 60));
@@ -228,7 +228,7 @@ fn decide(record: &RolloutRecord, hosts: &[RolloutHost], elapsed: Duration) -> O
         None => {}
     }
     let passed = match record.phase {
-        Phase::Probing => "its probes have passed".to_owned(),
+        Phase::Probing => "the new revision's probes have passed".to_owned(),
         _ => format!("{} of {} calls failed", counts.errors, counts.calls),
     };
     Some(match record.advanced() {

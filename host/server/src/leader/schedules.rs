@@ -66,7 +66,7 @@ impl Leader {
                 for batch in due.chunks_mut(AT_ONCE) {
                     let ticked = join_all(batch.iter().map(|entry| self.tick(&entry.0))).await;
                     for (entry, next) in batch.iter_mut().zip(ticked) {
-                        entry.1 = logged("claim a tick", next).unwrap_or(now);
+                        entry.1 = logged("claim a scheduled run", next).unwrap_or(now);
                     }
                 }
             }
@@ -152,7 +152,7 @@ impl Leader {
         let (outcome, detail) = if tick.runs {
             (Outcome::Started, String::new())
         } else {
-            (Outcome::Missed, "there was no leader at that time".to_owned())
+            (Outcome::Missed, "no controller was the leader at the scheduled time".to_owned())
         };
         let run = RunRecord {
             v: VERSION,

@@ -92,7 +92,7 @@ impl Peers<'_> {
     ) -> Result<Bytes, String> {
         let reach = reach_soon(&self.mesh.host(name))
             .await
-            .ok_or("it can't be reached")?;
+            .ok_or("the host can't be reached")?;
         let request = Request::builder()
             .method(method)
             .uri(path)

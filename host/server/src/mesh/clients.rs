@@ -66,7 +66,7 @@ impl HostService {
             Some(None) => self.actor(invocation).await,
             None => {
                 let detail = format!(
-                    "no actor `{}` is deployed, as far as the responding host knows",
+                    "no actor `{}` is deployed, according to the host that responded",
                     invocation.target
                 );
                 Err(Failure::not_started(FailureKind::NotFound, detail))
@@ -103,7 +103,7 @@ impl HostService {
         let reads = matches!(*request.method(), Method::GET | Method::HEAD);
         if reads != (invocation.origin == CallOrigin::ApiRead) {
             let detail = format!(
-                "{} {} is not a {}: it goes to the subject api.{}.{namespace}",
+                "{} {} is not a {}: send the request to the subject api.{}.{namespace}",
                 request.method(),
                 cut(request.uri().path()),
                 if reads { "write" } else { "read" },
@@ -132,9 +132,9 @@ impl HostService {
         })?;
         if !rest.is_over() && !takes_parts {
             let detail = format!(
-                "the response exceeds the message limit of {len_max} bytes, or is a stream: use a `weft` of this \
-                 version, which requests it in parts, request a single item by name, or use the NATS credentials of a \
-                 host"
+                "the response exceeds the message limit of {len_max} bytes, or is a stream: use a `weft` CLI of the \
+                 host's version (which fetches responses in chunks), or request a single item by name, or use the \
+                 NATS credentials of a host"
             );
             return Err(failed(FailureKind::Unavailable, detail));
         }
@@ -145,7 +145,8 @@ impl HostService {
                 .continuations
                 .store(namespace, rest)
                 .ok_or_else(|| {
-                    let detail = "too many unfinished responses are stored: try again";
+                    let detail = "the host is holding too many large responses that clients have not finished \
+                        reading: try again";
                     failed(FailureKind::Overloaded, detail.to_owned())
                 })?;
             head.headers

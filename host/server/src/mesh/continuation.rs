@@ -189,7 +189,7 @@ impl HostService {
             return Err(Failure::not_started(FailureKind::Denied, detail));
         }
         let Some((host, name)) = named(&invocation.body) else {
-            return Err(gone("a host that is not named"));
+            return Err(gone("the host (which the request does not identify)"));
         };
         if host == self.mesh.name.as_str() {
             return self.local_part(namespace, name).await;
@@ -264,8 +264,8 @@ fn named(body: &[u8]) -> Option<(&str, &str)> {
 fn gone(host: &str) -> Failure {
     let host: String = host.chars().filter(|c| !c.is_control()).take(64).collect();
     let detail = format!(
-        "{host} does not have the rest of this answer: it expires {} s after a part was requested, or when \
-         its host stops; ask again from the beginning",
+        "{host} does not have the rest of this response: a response expires {} s after its last chunk was requested, \
+         or when the host stops; repeat the original request",
         IDLE_MAX.as_secs()
     );
     Failure::not_started(FailureKind::NotFound, detail)

@@ -62,16 +62,16 @@ pub enum TakeOverError {
     #[error("this host does not have the control store")]
     NoController,
     /// All hosts have the same records.
-    #[error("all hosts have the records of this control store already: there is nothing to take over")]
+    #[error("all hosts already have the same records as this controller: there is nothing to take over")]
     Nothing,
     /// The store is in use, so the other host's records may be left over from an old store.
     #[error(
-        "{0} follows this control store, which has records: run `weft controller reset` to give these records to all \
-         hosts, or use --from to name a host whose records should replace them"
+        "this control store is not empty, and {0} follows it: run `weft controller reset` to overwrite the records on \
+         all hosts with the controller's, or pass --from HOST to overwrite the controller's records with that host's"
     )]
     InUse(String),
     /// It is not clear which records are meant.
-    #[error("hosts have records of several control stores ({0}): name the host to copy from with --from")]
+    #[error("hosts have records of several control stores ({0}): pass --from HOST to choose the host to copy from")]
     Several(String),
     /// The named host is unavailable, or its records do not differ from the controller's.
     #[error(
@@ -133,7 +133,7 @@ impl Records<'_> {
             *refused = store.map(str::to_owned);
             drop(refused);
             if let Some(fault) = self.records_fault() {
-                tracing::error!(fault, "refused the controller's records");
+                tracing::error!(fault, "refused the controller's records because they conflict with this host's copy");
             }
         }
     }
@@ -240,8 +240,8 @@ impl Records<'_> {
                 (!named.is_empty()).then(|| {
                     format!(
                         "some hosts do not accept the records of this control store ({}): {}; `weft controller reset` \
-                         gives these records to all hosts, and `weft controller restore --from HOST` replaces them \
-                         with the records of that host",
+                         overwrites the records on all hosts with the controller's, and `weft controller restore \
+                         --from HOST` overwrites the controller's records with that host's",
                         store.origin().store,
                         named.join(", ")
                     )
@@ -344,9 +344,9 @@ impl Records<'_> {
                 .host
                 .name
                 .parse()
-                .map_err(|_| "it has no name".to_owned())?,
+                .map_err(|_| "the host has no valid name".to_owned())?,
         );
-        let reach = group.reach().ok_or("it can't be reached")?;
+        let reach = group.reach().ok_or("the host can't be reached")?;
         let call = |body: Bytes, wait: Duration| {
             let call = records_call(self.mesh, COPY, body, wait);
             let reach = reach.clone();

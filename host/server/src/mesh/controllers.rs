@@ -164,7 +164,7 @@ impl<'a> Controllers<'a> {
     pub(super) fn controllers_fault(self) -> Option<String> {
         let (store, status) = (self.store()?, self.status()?);
         if let Some(fault) = &status.fault {
-            return Some(format!("this controller has stopped participating: {fault}"));
+            return Some(format!("this controller has stopped participating in Raft: {fault}"));
         }
         let own = &store.origin().store;
         let others = self.other_controllers();
@@ -192,15 +192,17 @@ impl<'a> Controllers<'a> {
             // If other hosts have records, an empty controller waits for an operator, which `records_fault` reports.
             return self
                 .joins()
-                .then(|| "this controller has not joined the others yet".to_owned());
+                .then(|| "this controller has not joined the other controllers yet".to_owned());
         }
         if let Some(other) = others
             .iter()
             .find(|member| member.details.is_member && member.details.store.as_ref() != Some(own))
         {
             return Some(format!(
-                "{} has another control store ({}) than this host ({own}), and both have records: a controller \
-                 that has just stopped is forgotten within a minute; if both are running, start the wrong one without --controller, then `weft controller reset` gives it the records of the other",
+                "{} has another control store ({}) than this host ({own}), and neither store is empty: if one of the \
+                 two controllers has just stopped, this clears within a minute; if both are running, restart the \
+                 controller with the unwanted store without --controller, then run `weft controller reset` to \
+                 overwrite its records with the other controller's",
                 other.host.name,
                 other.details.store_text()
             ));
@@ -220,8 +222,8 @@ impl<'a> Controllers<'a> {
     pub(super) fn full_disk(self) -> Option<String> {
         let cause = self.store()?.disk_failure()?;
         Some(format!(
-            "the control store of this host could not be written in the last minute ({cause}): look at the space on the disk of \
-             its data folder"
+            "the control store of this host could not be written in the last minute ({cause}): check the free disk \
+             space in the host's data folder"
         ))
     }
 
@@ -333,7 +335,7 @@ impl<'a> Controllers<'a> {
                             ..TakeOver::default()
                         };
                         if let Err(error) = store.take_over(wanted).await {
-                            tracing::warn!(%error, "failed to continue the control store: retrying");
+                            tracing::warn!(%error, "failed to take over the control store: retrying");
                         }
                     }
                     NextStep::Wait => {}
@@ -501,7 +503,7 @@ impl<'a> Controllers<'a> {
                     // It is sent again once the connection is back.
                     Ok(()) | Err(TransportError::Disconnected | TransportError::Full) => {}
                     Err(error) => {
-                        tracing::warn!(error = text(&error), "failed to send to another controller")
+                        tracing::warn!(error = text(&error), "failed to send a Raft message to another controller")
                     }
                 }
             }

@@ -52,7 +52,8 @@ pub(super) async fn maintain_second_copies(
                     Ok(None) => single += 1,
                     Err(reason) => {
                         single += 1;
-                        tracing::warn!(artifact = %digest, reason, "a component has no second copy in the lattice: retrying");
+                        tracing::warn!(artifact = %digest, reason, "failed to replicate a component to a second host: \
+                            retrying");
                     }
                 }
             }

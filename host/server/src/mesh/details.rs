@@ -82,7 +82,7 @@ impl Details {
     pub(crate) fn store_text(&self) -> &str {
         self.store
             .as_deref()
-            .unwrap_or("a control store that it does not name")
+            .unwrap_or("an unidentified control store")
     }
 
     /// Decodes details. If they are malformed, only the host's address is known.

@@ -109,7 +109,7 @@ impl Homes<'_> {
                         .then(|| (others.get(&name).copied().unwrap_or_default(), name))
                 });
                 let (_, name) = suitable.min().ok_or(
-                    "no host has all of these labels: `weft get hosts --output json` shows what each has",
+                    "no host has all of these labels: `weft get hosts --output json` shows the labels of each host",
                 )?;
                 name
             }
@@ -143,7 +143,7 @@ impl Homes<'_> {
     pub(crate) fn check_home_is_known(self, host: &HostName) -> Result<(), String> {
         match self.mesh.controllers().older_host(KNOWS_HOMES) {
             Some(old) if self.home_of(None).as_ref() != Some(host) => Err(format!(
-                "{old} runs a version that supports embedded stores only on the controller: update it first"
+                "{old} runs a version that supports embedded stores only on the controller: update that host first"
             )),
             _ => Ok(()),
         }
@@ -223,7 +223,7 @@ impl Homes<'_> {
                         tracing::debug!(
                             provider = name,
                             error,
-                            "failed to record that a provider has files"
+                            "failed to record in the control store that a provider's data files exist"
                         );
                     }
                 }

@@ -110,7 +110,7 @@ impl Identity<'_> {
     }
 
     pub(super) fn set_duplicate(self, duplicate: DuplicateHost) {
-        tracing::error!(error = %duplicate, "this host stops");
+        tracing::error!(error = %duplicate, "this host is stopping because another process has its identity");
         self.mesh.identity.duplicate.send_replace(Some(duplicate));
     }
 

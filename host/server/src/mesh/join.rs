@@ -320,7 +320,7 @@ impl Mesh {
                         tracing::warn!(
                             namespace,
                             error = error_chain(&error),
-                            "failed to listen for calls"
+                            "failed to subscribe to calls from the lattice"
                         );
                         return;
                     }
@@ -474,7 +474,7 @@ impl Participant {
                 if let Err(error) = self.joined.membership.set_details(now.to_bytes()) {
                     tracing::warn!(
                         error = error_chain(&error),
-                        "failed to publish this host's details"
+                        "failed to publish this host's status to the lattice"
                     );
                 }
                 details = now;

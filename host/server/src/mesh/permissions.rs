@@ -36,7 +36,7 @@ pub(super) fn check(origin: CallOrigin, caller: &str, interface: &str) -> Result
         // Watching keys is an operation of a provider, which checks the actor's app itself.
         CallOrigin::Host if is_of_host && interface != WATCH && caller.parse::<ActorName>().is_ok() => (
             FailureKind::Denied,
-            "an actor may not call the interfaces of hosts".to_owned(),
+            "an actor may not call the internal interfaces of hosts".to_owned(),
         ),
         _ => return Ok(()),
     };

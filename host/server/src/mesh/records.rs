@@ -76,7 +76,7 @@ pub async fn follow(mesh: Arc<Mesh>, following: FollowedReplica, stop: Cancellat
                 if last_error != error {
                     tracing::warn!(
                         error,
-                        "failed to sync the replica of the control store: this host keeps serving what it has"
+                        "failed to sync the replica of the control store: this host keeps serving from its last copy"
                     );
                     error.clone_into(&mut last_error);
                 }

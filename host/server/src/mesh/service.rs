@@ -205,7 +205,7 @@ impl HostService {
 
     /// This host's address, for callers that used a subject of several hosts.
     pub(super) fn address(&self) -> Result<Bytes, Failure> {
-        let unknown = || Failure::not_started(FailureKind::Unavailable, "this host is still joining");
+        let unknown = || Failure::not_started(FailureKind::Unavailable, "this host is still joining the lattice");
         let address = self.address.get().ok_or_else(unknown)?;
         Ok(Bytes::copy_from_slice(address.as_bytes()))
     }
@@ -318,7 +318,7 @@ impl HostService {
             }
             (None, None) => {
                 return Err(broken(
-                    "the response's body needs a stream, and the call came without one".to_owned(),
+                    "the response body must be streamed, but the calling host did not offer a stream".to_owned(),
                 ));
             }
         };
@@ -351,7 +351,7 @@ impl HostService {
             .export(&invocation.interface, &invocation.function);
         let (position, _) = export.ok_or_else(|| {
             let detail = format!(
-                "{} has no `{}` of {}",
+                "{} does not export the function `{}` of {}",
                 invocation.target, invocation.function, invocation.interface
             );
             Failure::not_started(FailureKind::NotFound, detail)

@@ -33,12 +33,13 @@ pub(crate) enum BeginError {
     #[error("{0} is {1}, which stores no data that could be copied: deploy without --copy")]
     Capability(ProviderName, Capability),
     /// An external provider can't list its data.
-    #[error("{0} is served by an external process, which can't list its data: copy the data there")]
+    #[error("{0} is served by an external process, which can't list its data: copy the data with the store's \
+        own tools")]
     External(ProviderName),
     /// Each migration would delete the other provider's data as stale.
     #[error(
-        "{0} and {1} would use the same database, where the migration of one deletes the data of the other; give each a database \
-         of its own"
+        "{0} and {1} would use the same database, so migrating one provider would delete the other's data; give each \
+         provider a database of its own"
     )]
     SharedDatabase(ProviderName, String),
     /// The stores showed that the copy, or the deploy after it, would fail.
@@ -46,7 +47,8 @@ pub(crate) enum BeginError {
     Refused(ProviderName, String),
     /// The end of a rollout writes the providers of its manifest, which would undo a migration.
     #[error(
-        "revision {1} of {0} is being rolled out: wait for its end, or undo it with `weft rollout abort {0}`"
+        "revision {1} of {0} is being rolled out: wait for the rollout to finish, or roll back with `weft rollout \
+         abort {0}`"
     )]
     Rollout(AppName, u64),
     /// The manifest could not be deployed.
@@ -54,11 +56,12 @@ pub(crate) enum BeginError {
     Deploy(#[from] DeployError),
     /// It is being migrated to another backend.
     #[error(
-        "the data of {0} is being migrated to {1} already: wait for its end, or cancel it with `weft provider cancel`"
+        "the data of {0} is being migrated to {1} already: wait for the migration to finish, or cancel it with `weft \
+         provider cancel`"
     )]
     Running(ProviderName, String),
     /// The provider's data is on a server that every host connects to.
-    #[error("{0} is on {1}, which every host connects to directly, so it cannot be moved to a host")]
+    #[error("{0} is on {1}, which every host connects to directly, so the provider cannot be moved to a host")]
     Shared(ProviderName, String),
     /// No provider has this name.
     #[error("the provider {0} is not deployed")]
@@ -70,17 +73,18 @@ pub(crate) enum BeginError {
     #[error("this host is not in a lattice, so there are no other hosts to move data to")]
     NoLattice,
     /// No host can have the data.
-    #[error("the data of {0} can't be stored as wanted: {1}")]
+    #[error("the data of {0} can't be placed on the requested host: {1}")]
     NoHome(ProviderName, String),
     /// The current home is running, so the data could be copied.
     #[error(
-        "{1}, the host of {0}, is running: leave out --no-copy to copy the data, or add --force to leave it behind"
+        "{1}, the host of {0}, is running: leave out --no-copy to copy the data, or add --force to move the provider \
+         without its data, which then stays unused on {1}"
     )]
     HomeAvailable(ProviderName, HostName),
     /// The current home is unreachable, so the data cannot be copied.
     #[error(
-        "{1}, which has the data of {0}, can't be reached: start it again; if it is permanently lost, restore a backup \
-         on {2}, or use --no-copy to continue there without the data"
+        "{1}, which has the data of {0}, can't be reached: start it again; if it is permanently lost, restore a \
+         backup on {2}, or use --no-copy to move the provider to {2} without the data"
     )]
     HomeUnreachable(ProviderName, HostName, HostName),
     /// There is nothing to cancel.
@@ -232,7 +236,7 @@ impl Migrator {
                 if !prepared.ran.is_empty() {
                     let files = prepared.ran.join(", ");
                     notes.push(format!(
-                        "{files} ran in the new database of {name}, before any row was copied"
+                        "the schema migrations {files} ran in the new database of {name}, before any row was copied"
                     ));
                 }
                 (options.replace, keeps_history) =

@@ -108,7 +108,7 @@ impl Migrator {
                     Err(error @ DriveError::NotYet(_)) => error.to_string(),
                     Err(error) => match error.refusal() {
                         Some(reason) => return Err(reason),
-                        None => format!("it can't be checked: {}", error_chain(&error)),
+                        None => format!("the old or the new store can't be checked: {}", error_chain(&error)),
                     },
                 },
             };
@@ -134,7 +134,8 @@ impl Migrator {
             .await
             .map_err(DriveError::Marker)?
         {
-            let why = "the new settings name the store that it already uses, so there is nothing to copy: deploy without --copy";
+            let why = "the new settings point to the store that the provider already uses, so there is nothing to \
+                copy: deploy without --copy";
             return Err(DriveError::Refused(why.to_owned()));
         }
         Ok(())
@@ -258,7 +259,7 @@ impl Migrator {
     pub(super) async fn drain(&self, record: &MigrationRecord, copies_file: bool) -> Result<(), DriveError> {
         let name = &record.provider;
         let Stores::Tables(from, to) = self.stores(name)? else {
-            return Err(DriveError::NotYet("a backend is not open"));
+            return Err(DriveError::NotYet("the old or the new backend is not open"));
         };
         let to = if copies_file {
             to

@@ -31,7 +31,7 @@ impl Migrator {
             None => Some(self.backups.files().await),
         };
         let mut files = files
-            .ok_or(DriveError::NotYet("the host with the data does not answer"))?
+            .ok_or(DriveError::NotYet("the host that stores the provider's data did not respond"))?
             .files
             .into_iter();
         Ok(files.any(|file| {

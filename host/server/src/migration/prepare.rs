@@ -77,7 +77,7 @@ impl Migrator {
             record,
             stored,
             to,
-            opened: Err("only the hosts can open it".to_owned()),
+            opened: Err("the backend can be opened only by the hosts that use it".to_owned()),
         };
         let has_no_data = wanted.record.capability == Capability::Messaging;
         let needs_no_check =
@@ -201,7 +201,7 @@ impl Migrator {
             opened.map_err(|why| refused(format!("the new backend could not be opened: {why}")))?;
         let (Some(Backend::Sql(from)), Some(Backend::Sql(to))) = (self.store(name), wanted.store()) else {
             return Err(refused(
-                "its database is not open: see `weft get conditions`".to_owned(),
+                "the provider's database is not open: see `weft get conditions`".to_owned(),
             ));
         };
         let prepared = async {
@@ -246,8 +246,9 @@ async fn check_nothing_stays_behind(from: &dyn SqlTables, to: &dyn SqlTables) ->
         names.push(format!("{} more", behind.len() - LISTED_MAX));
     }
     Err(format!(
-        "a copy takes only the tables of the current schema, and would leave this behind: {}. Copy the database with `pg_dump` \
-         while nobody writes and deploy without --copy, or add --leave-behind if the app does not need these in the new database",
+        "--copy copies only the tables of the current schema, and would leave this behind: {}. Stop writes, copy the \
+         database with `pg_dump` and deploy without --copy; or add --leave-behind if the app does not need these \
+         objects in the new database",
         names.join(", ")
     ))
 }

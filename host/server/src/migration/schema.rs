@@ -88,8 +88,9 @@ impl Migrator {
             .min();
         if let (Some(lacking), Some(next)) = (lacking, later.first()) {
             return Err(format!(
-                "{lacking} has run in the old database but is not among the files for the new one, so it is unclear whether {} is \
-                 new: give a file that makes the same change the name {lacking}, or add a file of that name with `SELECT 1;`",
+                "the schema migration {lacking} has run in the old database but is not among the files for the new \
+                 database, so Weft cannot tell whether {} is new: rename the file that makes the same change to \
+                 {lacking}, or add a file of that name that contains only `SELECT 1;`",
                 next.name
             ));
         }
@@ -124,7 +125,8 @@ impl Migrator {
             .await?;
         match migrated.error {
             Some(why) => Err(in_new(why)
-                + ". If only an earlier attempt at this copy has used that database, start with an empty one"),
+                + ". If the new database contains only the leftovers of an earlier attempt at this copy, retry with \
+                    an empty database"),
             None => Ok(Prepared {
                 keeps_history: true,
                 was_empty: migrated.was_empty,

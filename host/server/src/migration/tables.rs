@@ -114,7 +114,7 @@ pub(crate) async fn copy_while_paused(
             }
             copy.run().await.map_err(|error| {
                 if is_key_conflict(&error) {
-                    TablesError::Refused(format!("the new database does not take all rows: {error}"))
+                    TablesError::Refused(format!("the new database rejected some rows: {error}"))
                 } else {
                     error
                 }

@@ -20,8 +20,8 @@ pub(super) fn check_lossless(
         let mut values = rows.iter().filter_map(|row| row.get(at));
         if let Some(lost) = values.find_map(|value| lost_part(declared, value)) {
             return Err(TablesError::Refused(format!(
-                "the column {} of the table {} has a value that would lose {lost} in the type {declared}: give the column a wider \
-                 type in the new database, or change the values first",
+                "the column {} of the table {} has a value that would lose {lost} in the type {declared}: give the \
+                 column a wider type in the new database, or first change the values in the old database",
                 column.name, table.name
             )));
         }

@@ -34,7 +34,7 @@ impl ConditionSource for LiveConditions {
         if let Some(since) = progress.desired.plans.values().map(|plan| plan.at).max()
             && let Some(Err(reason)) = mesh
                 .as_ref()
-                .map(|mesh| mesh.check_level("`placement`, so it runs every actor"))
+                .map(|mesh| mesh.check_level("`placement`, and therefore runs every actor"))
         {
             conditions.push(Condition {
                 app: None,
@@ -52,8 +52,8 @@ impl ConditionSource for LiveConditions {
                 app: Some(name.app_name()),
                 subject: format!("actor {name}"),
                 reason: format!(
-                    "it is placed on {}, and does not run there yet: calls go to the hosts that already run it; if \
-                     this persists, check the log of the new host",
+                    "the actor is placed on {}, but does not run there yet: calls go to the hosts that already run \
+                     the actor; if this persists, check the log of the new host",
                     hosts.join(", ")
                 ),
                 since: pending_hosts.since,
@@ -85,9 +85,9 @@ impl ConditionSource for LiveConditions {
             app: Some(name.app_name()),
             subject: format!("provider {name}"),
             reason: format!(
-                "the host that has its data, {home}, can't be reached: start it again; only if it is lost permanently, restore a \
-                 backup on another host with `weft provider restore {name} --from FILE --to HOST`, or begin with an empty store by `weft \
-                 provider move {name} --to HOST --no-copy`"
+                "the host that has its data, {home}, can't be reached: start it again; only if that host is lost \
+                 permanently, restore a backup on another host with `weft provider restore {name} --from FILE --to \
+                 HOST`, or continue without the data by running `weft provider move {name} --to HOST --no-copy`"
             ),
             since: *since,
             attempts: None,
@@ -100,7 +100,7 @@ impl ConditionSource for LiveConditions {
                 conditions.push(Condition {
                     app: Some(name.app_name()),
                     subject: format!("provider {name}"),
-                    reason: format!("it does not answer: {reason}"),
+                    reason: format!("the provider's backend does not answer: {reason}"),
                     since,
                     attempts: Some(guard.health.failed_checks()),
                 });
@@ -133,7 +133,7 @@ impl ConditionSource for LiveConditions {
                 app: Some(name.app_name()),
                 subject: format!("placement of {name}"),
                 reason: format!(
-                    "{}: start or uncordon a host that fits, or change the placement",
+                    "{}: start or uncordon a host that matches the placement, or change the placement",
                     plan.unmet.as_ref()?
                 ),
                 since: plan.at,
@@ -147,8 +147,8 @@ impl ConditionSource for LiveConditions {
                 app: Some(name.app_name()),
                 subject: format!("actor {name}"),
                 reason: format!(
-                    "none of the hosts that it is placed on ({}) is available, so it runs nowhere: start one of them, \
-                     or place it on a host that `weft get hosts` shows",
+                    "none of the hosts that the actor is placed on ({}) is available, so it runs nowhere: start one \
+                     of those hosts, or place the actor on a host that `weft get hosts` shows",
                     hosts.join(", ")
                 ),
                 since,
@@ -166,9 +166,11 @@ fn backup_conditions(progress: &Progress) -> impl Iterator<Item = Condition> {
         let last = record.last.as_ref().and_then(|last| Timestamp::from_second(last.at.try_into().ok()?).ok());
         let last = last.map_or_else(|| "there is no backup yet".to_owned(), |at| format!("the last backup was at {at}"));
         let (reason, since) = match &record.failure {
-            Some(failure) => (format!("it fails, and {last}: {}", failure.reason), failure.since),
+            Some(failure) => (format!("the scheduled backup is failing, and \
+                {last}: {}", failure.reason), failure.since),
             None => (
-                format!("it is overdue, and {last}: check that `weft get controllers` shows a leader, and read that host's log"),
+                format!("the scheduled backup is overdue, and {last}: check that `weft get controllers` shows a \
+                    leader, and read that host's log"),
                 policy.overdue_since(record, now)?,
             ),
         };

@@ -18,8 +18,9 @@ impl Reconciler {
         let others = self.connections_of(namespace, Some(&record.name));
         (own > 0 && others + own > max).then(|| {
             format!(
-                "it needs {own} connections, but the quota of {namespace} allows {max} on each host and {others} are \
-                 taken: lower its `connections`, or raise the quota with `weft quota put`"
+                "the provider needs {own} connections, but the quota of {namespace} allows {max} on each host and \
+                 other providers use {others}: lower the provider's `connections`, or raise the quota with `weft \
+                 quota put`"
             )
         })
     }
@@ -45,8 +46,8 @@ impl Reconciler {
                     app: None,
                     subject: format!("quota {namespace}"),
                     reason: format!(
-                        "its providers may have {open} connections on this host, and their quota is {max}: lower their \
-                         `connections`, or raise the quota with `weft quota put`"
+                        "the namespace's providers may open up to {open} connections on this host, but their quota is \
+                         {max}: lower their `connections`, or raise the quota with `weft quota put`"
                     ),
                 });
             }

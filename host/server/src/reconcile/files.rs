@@ -47,7 +47,8 @@ pub(crate) struct Replacement {
 pub(crate) fn refuse_during_migration(desired: &Desired, name: &ProviderName) -> Result<(), String> {
     if is_migrating(desired, name) {
         return Err(format!(
-            "the data of {name} is being migrated: wait for the end, or stop the migration with `weft provider cancel {name}`"
+            "the data of {name} is being migrated: wait for the migration to finish, or cancel it with `weft provider \
+             cancel {name}`"
         ));
     }
     Ok(())
@@ -66,7 +67,7 @@ impl Reconciler {
     async fn replace_files(&mut self, replacement: &Replacement) -> Result<Option<PathBuf>, String> {
         let (name, is_target) = (&replacement.provider, replacement.migration.is_some());
         let desired = self.desired().await.map_err(|error| error_chain(&error))?;
-        let changed = || format!("{name} was changed meanwhile, and nothing was replaced");
+        let changed = || format!("the provider {name} was changed during the transfer, so its data was not replaced");
         let record = desired
             .providers
             .get(name)
@@ -81,7 +82,8 @@ impl Reconciler {
                     .is_some_and(|mesh| mesh.homes().is_home(record) == Some(false)) =>
             {
                 return Err(format!(
-                    "{name} has moved to another host meanwhile, and nothing was replaced: restore it again"
+                    "{name} moved to another host during the restore, so its data was not replaced: run the \
+                     restore again"
                 ));
             }
             None => refuse_during_migration(&desired, name)?,
@@ -166,12 +168,14 @@ impl Reconciler {
         }
         let (provider, shown) = (closed.name.as_str(), path.display());
         if !is_copied {
-            tracing::warn!(provider, path = %shown, "another host serves this provider, and the data in this file was not copied there");
+            tracing::warn!(provider, path = %shown, "this provider has moved to another host, and the data in this \
+                file was not copied there; the file is kept");
             return;
         }
         match set_aside(&path) {
             Ok(kept) => {
-                tracing::info!(provider, path = %kept.display(), "renamed a file whose data is on another host")
+                tracing::info!(provider, path = %kept.display(), "renamed the provider's old data file, because its \
+                    data has moved to another host")
             }
             Err(error) => {
                 tracing::warn!(path = %shown, %error, "failed to rename the files of a provider that has moved")

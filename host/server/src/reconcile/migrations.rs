@@ -25,10 +25,11 @@ use crate::secret::opened::redacted;
 
 /// The reason if data can't be migrated.
 const UNSUPPORTED: &str =
-    "only the data of key-value, SQL and blob stores can be migrated, each to its own kind";
+    "only the data of key-value, SQL and blob stores can be migrated, and only to a backend of the same capability";
 
-const OVERFLOW: &str = "more was written than could be tracked";
-const TOO_MUCH: &str = "too much was written during the copy to catch up while writes are paused";
+const OVERFLOW: &str = "too many writes occurred during the copy for the migration to track them";
+const TOO_MUCH: &str = "too much was written during the copy: the migration cannot copy the remaining changes within \
+    the write pause";
 
 /// Whether the change from `open` to `record` is the switch of a migration, which is handled differently from an
 /// ordinary change. `target` is the migration's target, if it is open on this host.
@@ -105,7 +106,7 @@ async fn end_orphans(database: &dyn Sql) -> Result<(), String> {
     };
     match timeout(PAUSE_TIMEOUT, tables.fence()).await {
         Ok(ended) => ended.map_err(|error| error_chain(&error)),
-        Err(_) => Err("some statements have not ended yet".to_owned()),
+        Err(_) => Err("some SQL statements on the old database have not finished yet".to_owned()),
     }
 }
 
@@ -178,7 +179,7 @@ impl Reconciler {
         let Some(gate) = &provider.guard.gate else {
             return Err(UNSUPPORTED.to_owned());
         };
-        let writes_running = || "some running writes have not ended yet".to_owned();
+        let writes_running = || "some writes to the old backend have not finished yet".to_owned();
         let writes_here = !provider.is_remote();
         match record.step {
             Step::Failed => {}
@@ -306,7 +307,7 @@ impl Reconciler {
         tracing::info!(
             provider = open.name.as_str(),
             backend = wanted.backend,
-            "the provider switched to this backend"
+            "the provider switched to its new backend"
         );
         Ok(())
     }

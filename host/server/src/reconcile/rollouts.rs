@@ -219,7 +219,7 @@ impl Reconciler {
             .filter(|running| running.is_loaded)
         {
             running.probes.get_or_insert_with(|| {
-                running.status.set_waiting("its probes are running".to_owned());
+                running.status.set_waiting("the new revision's probes are running".to_owned());
                 let probes = probe(
                     self.invoker.clone(),
                     running.canary.clone(),

@@ -53,7 +53,7 @@ impl Reconciler {
             return Err(FaultKind::not_allowed(actor, provider.as_str()).to_string());
         }
         let open = self.providers.get(provider).map(|(_, open)| &**open);
-        open.ok_or_else(|| format!("{provider} is not open"))
+        open.ok_or_else(|| format!("the provider {provider} is not open"))
     }
 }
 

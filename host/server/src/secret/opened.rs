@@ -147,7 +147,7 @@ impl OpenSecrets {
             let secret = self.get(&app, &source)?;
             if secret.reveal_text().is_none() {
                 return Err(format!(
-                    "{source} is not text, and can't be a part of a configuration"
+                    "{source} is not text, so it can't be used in a provider's configuration"
                 ));
             }
             used.insert(source, secret);
@@ -182,7 +182,7 @@ impl OpenSecrets {
             },
             None => match self.read.get(source) {
                 Some(value) => value.clone(),
-                None => Err("it was not read".to_owned()),
+                None => Err("the host has not read this secret yet".to_owned()),
             },
         };
         value.map_err(|reason| format!("failed to get {source}: {reason}"))
