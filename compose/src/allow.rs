@@ -241,12 +241,20 @@ impl FromStr for AllowPattern {
         let port_at = rest.rfind(':').filter(|at| !rest[*at..].contains(']'));
         let (host, ports) = match port_at {
             Some(at) => match ports_of(&rest[at + 1..]) {
-                None => return Err(error("expected a port from 1 to 65535, a port range such as 8000-8099, or * for \
-                    any port")),
+                None => {
+                    return Err(error(
+                        "expected a port from 1 to 65535, a port range such as 8000-8099, or * for \
+                    any port",
+                    ));
+                }
                 ports => (&rest[..at], ports),
             },
-            None if matches!(scheme, Scheme::Tcp | Scheme::Udp) => return Err(error("tcp and udp destinations require \
-                a port")),
+            None if matches!(scheme, Scheme::Tcp | Scheme::Udp) => {
+                return Err(error(
+                    "tcp and udp destinations require \
+                a port",
+                ));
+            }
             None => (rest, None),
         };
         Ok(Self {
@@ -267,8 +275,7 @@ fn ports_of(text: &str) -> Option<(u16, u16)> {
 }
 
 fn host_of(text: &str) -> Result<Host, &'static str> {
-    const RANGE: &str =
-        "expected a CIDR range whose host bits are zero, without a URL path";
+    const RANGE: &str = "expected a CIDR range whose host bits are zero, without a URL path";
     const PATH: &str = "only a port may follow the host, not a path";
     if text == "*" {
         return Ok(Host::Any);

@@ -45,7 +45,9 @@ impl FromStr for ActorCall {
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
         if text.len() > LEN_MAX {
-            return Err(format!("the method and path, or the function name, must not be longer than {LEN_MAX} bytes"));
+            return Err(format!(
+                "the method and path, or the function name, must not be longer than {LEN_MAX} bytes"
+            ));
         }
         if let Some((interface, function)) = text.rsplit_once('.').filter(|_| is_function(text)) {
             let (interface, function) = (interface.to_owned(), function.to_owned());

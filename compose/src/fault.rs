@@ -305,8 +305,10 @@ pub enum FaultKind {
         provider: String,
         serves: String,
     },
-    #[error("the subscription in line {first} has the same actor, provider and subject: remove one of the two \
-        subscriptions")]
+    #[error(
+        "the subscription in line {first} has the same actor, provider and subject: remove one of the two \
+        subscriptions"
+    )]
     SubscriptionTwice { first: u32 },
 
     // Watches.
@@ -322,14 +324,18 @@ pub enum FaultKind {
         crate::limits::WATCHED_LEN_MAX
     )]
     WatchKeys { text: String },
-    #[error("the watch on the bucket `{bucket}` needs a key-value provider, but the provider `{provider}` serves \
-        {serves}")]
+    #[error(
+        "the watch on the bucket `{bucket}` needs a key-value provider, but the provider `{provider}` serves \
+        {serves}"
+    )]
     WatchProvider {
         bucket: String,
         provider: String,
         serves: String,
     },
-    #[error("the watch in line {first} has the same actor, provider, bucket and keys: remove one of the two watches")]
+    #[error(
+        "the watch in line {first} has the same actor, provider, bucket and keys: remove one of the two watches"
+    )]
     WatchTwice { first: u32 },
 
     // Found at a deploy.

@@ -80,14 +80,18 @@ pub enum SourceError {
     )]
     Name(String),
     /// It is not a variable that manifests may refer to.
-    #[error("the environment variable `{0}` can't be read by manifests: use a variable whose name begins with \
-        {ENV_PREFIX}")]
+    #[error(
+        "the environment variable `{0}` can't be read by manifests: use a variable whose name begins with \
+        {ENV_PREFIX}"
+    )]
     Env(String),
     /// It is not a path within the folder of secrets.
     #[error("`{0}` is not a path inside the host's secrets folder: use a relative path without `..`")]
     File(String),
     /// The closing brace is missing.
-    #[error("`${{` has no closing `}}`: write `${{secret:NAME}}` to refer to a secret, or `$${{` for a literal `${{`")]
+    #[error(
+        "`${{` has no closing `}}`: write `${{secret:NAME}}` to refer to a secret, or `$${{` for a literal `${{`"
+    )]
     Open,
     /// The reference is embedded in a string that is not a URL.
     #[error(

@@ -34,8 +34,7 @@ pub fn parse(
     let root = tree::read(text, 0, &mut faults);
     let settings = root.map(|root| {
         let Value::Map(entries) = &root.value else {
-            let found =
-                || FaultKind::Found("expected a YAML map of flag names to values".to_owned());
+            let found = || FaultKind::Found("expected a YAML map of flag names to values".to_owned());
             faults.push(root.span, found);
             return Vec::new();
         };

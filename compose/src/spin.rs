@@ -126,8 +126,10 @@ impl Converter {
                 self.go_to(trigger.span().start);
                 match kind.as_str() {
                     "http" => self.route(base, trigger.into_inner())?,
-                    _ => self.task(format!("the `{kind}` trigger is left out: use `schedules` or `subscriptions` \
-                        instead, which call different exported functions than Spin's triggers")),
+                    _ => self.task(format!(
+                        "the `{kind}` trigger is left out: use `schedules` or `subscriptions` \
+                        instead, which call different exported functions than Spin's triggers"
+                    )),
                 }
             }
         }
@@ -191,7 +193,9 @@ impl Converter {
 
     fn actor(&mut self, name: &str, component: Component) -> Option<()> {
         if !self.manifest["actors"][name].is_null() {
-            return self.fault(format!("two components would have the name {name}: rename one of the components"));
+            return self.fault(format!(
+                "two components would have the name {name}: rename one of the components"
+            ));
         }
         let files = component.files.into_iter().map(|files| match files {
             Files::Pattern(pattern) => pattern,
@@ -287,8 +291,10 @@ impl Converter {
 
     /// Adds a provider to the manifest, and returns a link to it.
     fn provider(&mut self, name: &str, capability: &str, backend: &str) -> Value {
-        self.note(format!("the provider {name} starts empty and uses the backend {backend}: Weft imports neither the \
-            data in .spin nor Spin's runtime configuration"));
+        self.note(format!(
+            "the provider {name} starts empty and uses the backend {backend}: Weft imports neither the \
+            data in .spin nor Spin's runtime configuration"
+        ));
         self.manifest["providers"][name] = json!({ "capability": capability, "backend": backend });
         json!({ "provider": name })
     }
@@ -350,8 +356,10 @@ impl Converter {
         let hosts = match host {
             "localhost" => vec![host, "127.0.0.1", "[::1]"],
             _ if matches!(host, "self" | "self.alt") || host.ends_with(".spin.internal") => {
-                self.task(format!("{entry} is left out: to send requests to the app itself, use the app's real address \
-                    in the code, and list that address in `allow`"));
+                self.task(format!(
+                    "{entry} is left out: to send requests to the app itself, use the app's real address \
+                    in the code, and list that address in `allow`"
+                ));
                 return Vec::new();
             }
             _ => vec![host],

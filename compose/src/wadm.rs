@@ -181,8 +181,13 @@ impl<'a> Converter<'a> {
     fn config(&mut self, list: Item<'a>) -> BTreeMap<&'a str, &'a str> {
         for named in list.items().filter(|named| !named.get("properties").exists()) {
             let name = named.get("name").text().unwrap_or_default();
-            self.task(named, format!("the values of the named config {name} are not in this file: copy them from the \
-                output of `wash config get {name}` into `config`"));
+            self.task(
+                named,
+                format!(
+                    "the values of the named config {name} are not in this file: copy them from the \
+                output of `wash config get {name}` into `config`"
+                ),
+            );
         }
         list.items()
             .flat_map(|named| named.get("properties").texts())
@@ -256,8 +261,13 @@ impl<'a> Converter<'a> {
             json!({ "hostLabels": common })
         };
         if let Some(label) = differing.keys().next() {
-            self.task(scaler.get("spread"), format!("{actor} is spread evenly over hosts with any value of `{label}`, \
-                without weights: to exclude some hosts, use `hostLabels`"));
+            self.task(
+                scaler.get("spread"),
+                format!(
+                    "{actor} is spread evenly over hosts with any value of `{label}`, \
+                without weights: to exclude some hosts, use `hostLabels`"
+                ),
+            );
             placement["spread"] = json!(label);
         }
         if kind == "spreadscaler" && !differing.is_empty() {

@@ -224,7 +224,11 @@ impl Transaction {
     /// # Errors
     /// [`CommitError::EmptyKey`] and [`CommitError::TooLarge`].
     pub fn check(&self) -> Result<(), CommitError> {
-        within("the name of the transaction's author", self.by.len(), SENDER_LEN_MAX)?;
+        within(
+            "the name of the transaction's author",
+            self.by.len(),
+            SENDER_LEN_MAX,
+        )?;
         within("the transaction's list of operations", self.ops.len(), OPS_MAX)?;
         within(
             "the transaction's list of comparisons",

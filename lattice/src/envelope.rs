@@ -192,8 +192,10 @@ impl FailureKind {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
     /// The envelope has an unknown version.
-    #[error("the message envelope has version {0}, but this host supports version {VERSION}: update whichever side \
-        runs the older version")]
+    #[error(
+        "the message envelope has version {0}, but this host supports version {VERSION}: update whichever side \
+        runs the older version"
+    )]
     Version(u64),
     /// Not a map with text keys, or truncated, or followed by other bytes.
     #[error("the envelope is not a well-formed CBOR map")]

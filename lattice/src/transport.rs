@@ -54,7 +54,9 @@ pub enum TransportError {
     #[error("too many requests of this host are in flight: try again later")]
     Full,
     /// The message is longer than the connection allows. It was not sent, or it is the reply.
-    #[error("a message of {len} bytes on `{subject}` is longer than the limit of {len_max} bytes: send it as a stream")]
+    #[error(
+        "a message of {len} bytes on `{subject}` is longer than the limit of {len_max} bytes: send it as a stream"
+    )]
     TooLarge {
         /// The subject of the message.
         subject: Subject,

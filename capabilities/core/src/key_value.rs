@@ -364,8 +364,10 @@ pub fn check_buckets(len: usize) -> Result<(), KeyValueError> {
 #[derive(Debug, thiserror::Error)]
 pub enum KeyValueError {
     /// The backend has no such bucket, and can't create it.
-    #[error("no such bucket, or its name is invalid: a name is limited to {BUCKET_LEN_MAX} bytes and can't contain \
-        NUL")]
+    #[error(
+        "no such bucket, or its name is invalid: a name is limited to {BUCKET_LEN_MAX} bytes and can't contain \
+        NUL"
+    )]
     NoSuchStore,
     /// The caller lacks permission for the operation.
     #[error("access to the bucket is denied")]

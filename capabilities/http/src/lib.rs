@@ -309,8 +309,13 @@ impl HttpClient {
         work: impl Future<Output = Result<T, HttpError>> + Send + 'static,
     ) -> Result<T, HttpError> {
         let ended = AbortOnDropHandle::new(self.0.tasks.spawn(work)).await;
-        ended.unwrap_or_else(|_| Err(HttpError::Internal("an internal task of the HTTP client ended \
-            unexpectedly".to_owned())))
+        ended.unwrap_or_else(|_| {
+            Err(HttpError::Internal(
+                "an internal task of the HTTP client ended \
+            unexpectedly"
+                    .to_owned(),
+            ))
+        })
     }
 
     fn respond(

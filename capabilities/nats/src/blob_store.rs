@@ -243,8 +243,7 @@ impl Inner {
             .as_ref()
             .is_some_and(|options| options.link.is_some())
         {
-            let text =
-                "the object is a NATS link to another object, and links are not followed: upload the content under \
+            let text = "the object is a NATS link to another object, and links are not followed: upload the content under \
                  this name instead";
             return Err(BlobError::Backend(text.into()));
         }

@@ -448,7 +448,8 @@ pub(crate) fn direct(answer: Message) -> Result<Option<(u64, HeaderMap, Bytes)>,
     }
     let headers = answer.headers.unwrap_or_default();
     let sequence = headers.get(SEQUENCE).and_then(|text| text.as_str().parse().ok());
-    let sequence = sequence.ok_or_else(|| Failure::Unreadable("the message has no sequence number".into()))?;
+    let sequence =
+        sequence.ok_or_else(|| Failure::Unreadable("the message has no sequence number".into()))?;
     Ok(Some((sequence, headers, answer.payload)))
 }
 

@@ -246,7 +246,9 @@ impl<T: Clone + Send + Sync + 'static> Connect for Connector<T> {
             match set_up {
                 Ok(Ok(made)) => connected.publish((connection.clone(), made)),
                 Ok(Err(reason)) => return reason,
-                Err(_) => return Reason::away(format!("the NATS server did not answer within {SET_UP_WAIT:?}")),
+                Err(_) => {
+                    return Reason::away(format!("the NATS server did not answer within {SET_UP_WAIT:?}"));
+                }
             }
             tokio::select! {
                 () = self.wake.notified() => {}

@@ -124,9 +124,13 @@ impl Broker {
         };
         let asked = self.closing.run_until_cancelled(timeout_at(until, asked));
         match asked.await.ok_or(MessagingError::Closed)? {
-            Ok(Ok(answer)) => wire::read(scope, answer)
-                .ok_or_else(|| MessagingError::Backend("the reply arrived on a subject outside the link's \
-                    scope".into())),
+            Ok(Ok(answer)) => wire::read(scope, answer).ok_or_else(|| {
+                MessagingError::Backend(
+                    "the reply arrived on a subject outside the link's \
+                    scope"
+                        .into(),
+                )
+            }),
             Ok(Err(unanswered)) => Err(wire::error(unanswered.into(), &named)),
             Err(_) => Err(MessagingError::Timeout { subject: named }),
         }

@@ -28,7 +28,11 @@ pub(crate) fn check(statement: &Statement, params: &[SqlValue]) -> Result<(), Sq
     }
     for (n, (place, param)) in places.iter().zip(params).enumerate() {
         if matches!(param, SqlValue::Blob(_)) && *place != Type::BYTEA {
-            let message = format!("parameter ${} is a blob, but the statement expects {}", n + 1, place.name());
+            let message = format!(
+                "parameter ${} is a blob, but the statement expects {}",
+                n + 1,
+                place.name()
+            );
             return Err(SqlError::Syntax { message });
         }
     }

@@ -170,9 +170,7 @@ impl PostgresSql {
             let is_new = last != name;
             last.clone_from(&name);
             if is_new && is_deferrable {
-                table
-                    .others
-                    .push(format!("the deferrable constraint {name}"));
+                table.others.push(format!("the deferrable constraint {name}"));
             }
             match what.as_str() {
                 "p" => table.key.push(column),

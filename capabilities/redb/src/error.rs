@@ -10,21 +10,27 @@ use weft_capabilities::KeyValueError;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process, or another provider of this one, has the file open.
-    #[error("{path} is open already: stop the process that uses the file, or give this provider a file of its own")]
+    #[error(
+        "{path} is open already: stop the process that uses the file, or give this provider a file of its own"
+    )]
     Locked {
         /// The file.
         path: PathBuf,
     },
     /// The file is not a key-value store.
-    #[error("{path} is not a key-value database file: set another path, or rename the file so that Weft creates an \
-        empty store")]
+    #[error(
+        "{path} is not a key-value database file: set another path, or rename the file so that Weft creates an \
+        empty store"
+    )]
     Foreign {
         /// The file.
         path: PathBuf,
     },
     /// The file is damaged.
-    #[error("{path} is damaged ({message}): restore the file from a backup, or rename the file so that Weft creates an \
-        empty store")]
+    #[error(
+        "{path} is damaged ({message}): restore the file from a backup, or rename the file so that Weft creates an \
+        empty store"
+    )]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -43,8 +49,10 @@ pub enum OpenError {
         found: u64,
     },
     /// An older version of redb wrote the file.
-    #[error("{path} has the old redb format {found}: open the file with the version that wrote it, and copy the keys \
-        to a new store")]
+    #[error(
+        "{path} has the old redb format {found}: open the file with the version that wrote it, and copy the keys \
+        to a new store"
+    )]
     Older {
         /// The file.
         path: PathBuf,

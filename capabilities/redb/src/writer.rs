@@ -103,8 +103,13 @@ impl Writer {
         });
         // While this sender exists, the thread can't end.
         drop(jobs);
-        let lost = || KeyValueError::Unavailable("the store's writer thread stopped before it confirmed the \
-            write".to_owned());
+        let lost = || {
+            KeyValueError::Unavailable(
+                "the store's writer thread stopped before it confirmed the \
+            write"
+                    .to_owned(),
+            )
+        };
         answer.await.unwrap_or_else(|_| Err(lost()))
     }
 

@@ -111,7 +111,9 @@ impl Cluster {
         let found = found.filter(|(slots, _)| slots.contains(&slot));
         found.map(|(_, pool)| pool.clone()).ok_or_else(|| {
             self.nodes.is_stale.notify_one();
-            KeyValueError::Unavailable(format!("no node of the Redis cluster serves the hash slot {slot}"))
+            KeyValueError::Unavailable(format!(
+                "no node of the Redis cluster serves the hash slot {slot}"
+            ))
         })
     }
 
@@ -274,13 +276,16 @@ async fn ask(
     } else {
         let mut connection = settings.of_node(node.clone()).connect().await?;
         let answer = timeout(ANSWER_WAIT, connection.send(&question)).await;
-        let late = |_| Reason::Away(format!("the Redis cluster node did not answer within {ANSWER_WAIT:?}").into());
+        let late =
+            |_| Reason::Away(format!("the Redis cluster node did not answer within {ANSWER_WAIT:?}").into());
         answer.map_err(late)?.map_err(Reason::of)?
     };
     let shards = answer.as_sequence().unwrap_or_default().iter();
     let shards: Vec<_> = shards.filter_map(|shard| shard_of(shard, &node.0)).collect();
     if shards.is_empty() {
-        Err(Reason::Away("the Redis cluster has no hash slots assigned".into()))
+        Err(Reason::Away(
+            "the Redis cluster has no hash slots assigned".into(),
+        ))
     } else {
         Ok(shards)
     }

@@ -12,9 +12,7 @@ use crate::SendError;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// There is no address.
-    #[error(
-        "no Redis address is set: use redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for TLS"
-    )]
+    #[error("no Redis address is set: use redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for TLS")]
     NoAddress,
     /// An address is invalid. The message omits the address, because it may contain a password.
     #[error(
@@ -106,8 +104,10 @@ pub(crate) fn of_sent(sent: SendError, limit: Duration) -> KeyValueError {
     match sent {
         SendError::Not(error) => error,
         SendError::Failed(error) => of_command(error),
-        SendError::Unanswered => KeyValueError::Unavailable(format!("the Redis server did not respond within \
-            {limit:?}")),
+        SendError::Unanswered => KeyValueError::Unavailable(format!(
+            "the Redis server did not respond within \
+            {limit:?}"
+        )),
     }
 }
 

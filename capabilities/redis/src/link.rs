@@ -185,7 +185,9 @@ async fn watch_over(mut connection: Connection, signal: &CheckSignal) -> Reason 
         match timeout(CHECK_WAIT, connection.send(&ping)).await {
             Ok(Err(error)) if error::judge(&error) != ConnectionImpact::Fine => return Reason::of(error),
             Ok(_) => {}
-            Err(_) => return Reason::Away(format!("the Redis server did not answer within {CHECK_WAIT:?}").into()),
+            Err(_) => {
+                return Reason::Away(format!("the Redis server did not answer within {CHECK_WAIT:?}").into());
+            }
         }
     }
 }

@@ -286,8 +286,10 @@ impl RemoteReading {
     fn took(mut self, chunk: Bytes) -> Result<(Bytes, Option<Self>), BlobError> {
         let (len, left) = (chunk.len() as u64, self.size - self.at);
         if chunk.len() > CHUNK_LEN_MAX || len > left || (len == 0 && left > 0) {
-            let wrong = format!("the provider sent a chunk of invalid size: {len} bytes, with {left} bytes of the \
-                object remaining");
+            let wrong = format!(
+                "the provider sent a chunk of invalid size: {len} bytes, with {left} bytes of the \
+                object remaining"
+            );
             return Err(BlobError::Unavailable(wrong));
         }
         self.at += len;

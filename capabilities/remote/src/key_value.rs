@@ -249,7 +249,11 @@ impl KeyValue for RemoteKeyValue {
             if values.len() == keys.len() {
                 return Ok(values);
             }
-            let wrong = format!("the provider sent {} values for {} keys", values.len(), keys.len());
+            let wrong = format!(
+                "the provider sent {} values for {} keys",
+                values.len(),
+                keys.len()
+            );
             Err(KeyValueError::Unavailable(wrong))
         }
         .boxed()

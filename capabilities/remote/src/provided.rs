@@ -100,7 +100,10 @@ impl Called<'_> {
     }
 
     fn unknown(&self, interface: &str) -> Failure {
-        let detail = format!("`{interface}` has no function `{}` in this provider", self.function);
+        let detail = format!(
+            "`{interface}` has no function `{}` in this provider",
+            self.function
+        );
         Failure::not_started(FailureKind::NotFound, detail)
     }
 }
@@ -223,7 +226,8 @@ impl Shared {
         self.in_parts.fetch_add(1, Relaxed);
         let len = results.len();
         let Some(id) = self.sessions.keep(owner, Session::Outgoing(results.into())) else {
-            let detail = format!("the provider has no buffer space for a response of {len} bytes: try again later");
+            let detail =
+                format!("the provider has no buffer space for a response of {len} bytes: try again later");
             return Err(Failure::started(FailureKind::Overloaded, detail));
         };
         let long = LongAnswer {

@@ -389,7 +389,10 @@ impl Shared {
                 failure
             })?;
             if part.is_empty() || part.len() > len - whole.len() {
-                return Err(unreadable(function.name, &"a chunk of the response has the wrong length"));
+                return Err(unreadable(
+                    function.name,
+                    &"a chunk of the response has the wrong length",
+                ));
             }
             whole.extend_from_slice(&part);
         }
@@ -410,9 +413,15 @@ impl Shared {
             let (kind, why) = match error {
                 PartsError::NoRoom => (FailureKind::Overloaded, "has no buffer space for a large request"),
                 PartsError::TooLong => (FailureKind::Denied, "rejects requests of this size"),
-                PartsError::Unknown => (FailureKind::Unavailable, "discarded the chunks of a large request before the \
-                    request was complete"),
-                PartsError::Misplaced => (FailureKind::Unavailable, "did not receive a chunk of a large request"),
+                PartsError::Unknown => (
+                    FailureKind::Unavailable,
+                    "discarded the chunks of a large request before the \
+                    request was complete",
+                ),
+                PartsError::Misplaced => (
+                    FailureKind::Unavailable,
+                    "did not receive a chunk of a large request",
+                ),
             };
             Failure::not_started(kind, format!("the provider `{}` {why}", self.target))
         })

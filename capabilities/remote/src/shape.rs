@@ -168,8 +168,10 @@ impl Write for Bucket {
 
 impl Read for Bucket {
     fn read(from: &mut Reader<'_>) -> Result<Self, Unreadable> {
-        Self::from_prefix(from.text()?).ok_or(Unreadable("a bucket identifier: three names, each followed by a NUL \
-            byte"))
+        Self::from_prefix(from.text()?).ok_or(Unreadable(
+            "a bucket identifier: three names, each followed by a NUL \
+            byte",
+        ))
     }
 }
 

@@ -167,7 +167,8 @@ impl Sql for RemoteSql {
                 Err(match not_answered(why) {
                     // No statement has run in it.
                     SqlError::MayHaveCommitted => SqlError::Unavailable {
-                        message: "the provider did not respond to the request to begin a transaction".to_owned(),
+                        message: "the provider did not respond to the request to begin a transaction"
+                            .to_owned(),
                     },
                     error => error,
                 })

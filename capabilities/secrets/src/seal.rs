@@ -75,12 +75,16 @@ pub struct RecipientError;
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
     /// The keyring has no key with this id.
-    #[error("the secret is sealed to the root key {0}, which is not among this host's keys: add that key to the host's \
-        key file")]
+    #[error(
+        "the secret is sealed to the root key {0}, which is not among this host's keys: add that key to the host's \
+        key file"
+    )]
     UnknownKey(String),
     /// The value was sealed for another name or version, with another key, or is damaged.
-    #[error("the secret can't be decrypted: it was sealed for another name or version, or is damaged; set it again \
-        with `weft secret put`")]
+    #[error(
+        "the secret can't be decrypted: it was sealed for another name or version, or is damaged; set it again \
+        with `weft secret put`"
+    )]
     NotThis,
     /// The keyring has no key to seal with.
     #[error("there is no root key: create one with `weft secret key new`, and pass its file to --root-key")]

@@ -10,7 +10,9 @@ use weft_capabilities::sql::{ConstraintKind, RESULT_BYTES_MAX, SqlError};
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The file is not a database, or is damaged.
-    #[error("{path} is not a SQLite database, or is damaged: set another path, or restore the file from a backup")]
+    #[error(
+        "{path} is not a SQLite database, or is damaged: set another path, or restore the file from a backup"
+    )]
     Foreign {
         /// The file.
         path: PathBuf,
@@ -22,7 +24,9 @@ pub enum OpenError {
         path: PathBuf,
     },
     /// The file's folder does not support a write-ahead log.
-    #[error("SQLite can't use a write-ahead log for {path}: its folder must be writable and on a local file system")]
+    #[error(
+        "SQLite can't use a write-ahead log for {path}: its folder must be writable and on a local file system"
+    )]
     NoLog {
         /// The file.
         path: PathBuf,

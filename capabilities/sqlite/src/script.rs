@@ -90,7 +90,9 @@ fn check_foreign_keys(connection: &Connection) -> Result<(), Failed> {
         .sqlite
         .query_row("PRAGMA foreign_key_check", [], |row| {
             let (table, parent): (String, String) = (row.get(0)?, row.get(2)?);
-            Ok(format!("rows of {table} refer to rows that are missing from {parent}"))
+            Ok(format!(
+                "rows of {table} refer to rows that are missing from {parent}"
+            ))
         });
     match violation.optional()? {
         Some(message) => Err(SqlError::Constraint {

@@ -123,8 +123,13 @@ fn steps_of(connection: &Connection, schema: &Schema, deadline: Instant, steps: 
         let idle_by = deadline.min(now + IDLE_MAX);
         let step = match steps.recv_timeout(idle_by.saturating_duration_since(now)) {
             Ok(step) => step,
-            Err(RecvTimeoutError::Disconnected) => return End::RolledBack("the caller dropped the transaction without \
-                committing", None),
+            Err(RecvTimeoutError::Disconnected) => {
+                return End::RolledBack(
+                    "the caller dropped the transaction without \
+                committing",
+                    None,
+                );
+            }
             Err(RecvTimeoutError::Timeout) if idle_by == deadline => {
                 return End::RolledBack(EndReason::TIME_UP, None);
             }
@@ -175,7 +180,9 @@ fn steps_of(connection: &Connection, schema: &Schema, deadline: Instant, steps: 
                     }
                 };
             }
-            StepTask::Rollback(reply) => return End::RolledBack("the caller requested a rollback", Some(reply)),
+            StepTask::Rollback(reply) => {
+                return End::RolledBack("the caller requested a rollback", Some(reply));
+            }
         }
     }
 }

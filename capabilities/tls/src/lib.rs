@@ -113,7 +113,10 @@ impl Trust {
 
     /// Returns the reason if no authority is trusted, in which case no server will be accepted.
     pub fn missing(&self) -> Option<&str> {
-        let reason = self.error.as_deref().unwrap_or("no trusted root certificate was found");
+        let reason = self
+            .error
+            .as_deref()
+            .unwrap_or("no trusted root certificate was found");
         self.roots.is_empty().then_some(reason)
     }
 

@@ -133,8 +133,14 @@ impl<'a> Converter<'a> {
 
     fn link_actors(&mut self, actor: &str, package: &str, at: Item<'_>, callee: Item<'_>) {
         if package.parse().is_ok_and(|package| need(&package) != Need::Actor) {
-            return self.task(at, format!("{} can't serve {package} to {actor}: compose the two components with `wac`, \
-                or define your own interface", name_of(callee)));
+            return self.task(
+                at,
+                format!(
+                    "{} can't serve {package} to {actor}: compose the two components with `wac`, \
+                or define your own interface",
+                    name_of(callee)
+                ),
+            );
         }
         let target = self.shared(callee).unwrap_or_else(|| name_of(callee));
         for interface in at.get("interfaces").items().filter_map(Item::text) {
@@ -161,8 +167,14 @@ impl<'a> Converter<'a> {
         let at = link.at;
         match package.parse().map(|package| need(&package)) {
             Ok(Need::Http) => {
-                self.note(at, format!("{} may reach every public address on ports 80 and 443: list the servers that it \
-                    needs in `allow` (private servers by IP address)", link.actor));
+                self.note(
+                    at,
+                    format!(
+                        "{} may reach every public address on ports 80 and 443: list the servers that it \
+                    needs in `allow` (private servers by IP address)",
+                        link.actor
+                    ),
+                );
                 self.put_link(
                     &link.actor,
                     "wasi:http/outgoing-handler",
@@ -181,8 +193,13 @@ impl<'a> Converter<'a> {
                 }
                 self.put_link(&link.actor, package, at, target);
             }
-            Ok(Need::Nothing) => drop(self.note(at, format!("{package} needs no link, because every host provides \
-                it"))),
+            Ok(Need::Nothing) => drop(self.note(
+                at,
+                format!(
+                    "{package} needs no link, because every host provides \
+                it"
+                ),
+            )),
             _ => self.task(
                 at,
                 format!(
@@ -202,7 +219,9 @@ impl<'a> Converter<'a> {
         if let Some(address) = settings.take("address").or(settings.take("default_address")) {
             self.note(
                 *at,
-                format!("all apps on a host share the host's HTTP address: start the host with `--http {address}`"),
+                format!(
+                    "all apps on a host share the host's HTTP address: start the host with `--http {address}`"
+                ),
             );
         }
         let mut route = json!({ "path": "/", "actor": actor });

@@ -13,9 +13,15 @@ use crate::secret::encode_for_url;
 /// For a setting that was omitted, returns whether the user must act, and advice on the closest equivalent.
 pub(super) fn nearest(key: &str) -> (bool, &'static str) {
     match key {
-        "client_jwt" | "client_seed" => (true, "put the JWT and the seed into a NATS credentials file, and set `creds` \
-            to its path"),
-        "consumers" => (true, "use the backend `jetstream`, which creates its own consumers"),
+        "client_jwt" | "client_seed" => (
+            true,
+            "put the JWT and the seed into a NATS credentials file, and set `creds` \
+            to its path",
+        ),
+        "consumers" => (
+            true,
+            "use the backend `jetstream`, which creates its own consumers",
+        ),
         "tls_ca" | "ssl_certs_file" => (true, "use `caFile`, or the system's certificates"),
         "tls_cert_file" | "tls_priv_key_file" => (true, "start the host with `--https` and `--tls`"),
         "readonly_mode" => (true, "give the route `methods: [GET, HEAD]`"),
@@ -140,8 +146,13 @@ impl<'a> Converter<'a> {
                 ("postgres", json!({ "url": url, "connections": connections }))
             }
             Messaging => {
-                self.task(*provider, format!("{image} has no equivalent in Weft, so the provider {name} uses NATS: set \
-                    its `url`, and use the backend `jetstream` if messages must be stored"));
+                self.task(
+                    *provider,
+                    format!(
+                        "{image} has no equivalent in Weft, so the provider {name} uses NATS: set \
+                    its `url`, and use the backend `jetstream` if messages must be stored"
+                    ),
+                );
                 ("nats", nats(settings))
             }
             _ => {

@@ -177,7 +177,9 @@ pub enum ArtifactError {
     #[error("the component {0} is still being fetched from another host")]
     Fetching(Digest),
     /// The artifact is used as an actor's files, but is not a file artifact.
-    #[error("{0} is not an uploaded folder of files: upload a folder with `weft push FOLDER`, and use its digest")]
+    #[error(
+        "{0} is not an uploaded folder of files: upload a folder with `weft push FOLDER`, and use its digest"
+    )]
     NoFiles(Digest),
     /// The component can't be run.
     #[error(transparent)]

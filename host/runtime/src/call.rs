@@ -86,9 +86,9 @@ impl<'a> Step for Reflected<'a> {
         instance: &Instance,
         export: &ComponentExportIndex,
     ) -> wasmtime::Result<Self::Output> {
-        let function = instance
-            .get_func(&mut *store, export)
-            .ok_or_else(|| wasmtime::format_err!("the called actor does not export the requested function"))?;
+        let function = instance.get_func(&mut *store, export).ok_or_else(|| {
+            wasmtime::format_err!("the called actor does not export the requested function")
+        })?;
         function.call_async(store, self.params, self.results).await?;
         Ok(self.results.first())
     }
@@ -309,7 +309,9 @@ async fn resolve_and_run<'a, S: SerializableStep>(
         let (kind, cause) = if links.is_denied(interface) {
             (
                 ErrorKind::Denied,
-                wasmtime::format_err!("{interface} is linked to another app, whose `allowFrom` does not list this app"),
+                wasmtime::format_err!(
+                    "{interface} is linked to another app, whose `allowFrom` does not list this app"
+                ),
             )
         } else {
             (

@@ -645,8 +645,11 @@ fn redis_options(record: &ProviderRecord) -> Result<RedisOptions, String> {
     options.ca_file = text(record, "caFile").map(PathBuf::from);
     options.identity = match (text(record, "certFile"), text(record, "certKeyFile")) {
         (None, Some(_)) => {
-            return Err("certFile is missing: set it to the certificate that belongs to the key in \
-                certKeyFile".to_owned());
+            return Err(
+                "certFile is missing: set it to the certificate that belongs to the key in \
+                certKeyFile"
+                    .to_owned(),
+            );
         }
         (certificate, key) => certificate.map(|certificate| weft_redis::Identity {
             certificate: certificate.into(),

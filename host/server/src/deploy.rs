@@ -122,7 +122,9 @@ impl Deployer {
     ) -> Result<OwnedRwLockWriteGuard<()>, DeployError> {
         let locked = timeout(LOCK_WAIT, self.locks.get(app).write_owned()).await;
         locked.map_err(|_| {
-            DeployError::refused(format!("{app} is being deployed: try again when that deploy has finished"))
+            DeployError::refused(format!(
+                "{app} is being deployed: try again when that deploy has finished"
+            ))
         })
     }
 
@@ -317,7 +319,9 @@ impl Deployer {
                 }
                 Err(reason) => faults.push(provider.name.span, || {
                     let name = &provider.name.value;
-                    FaultKind::Found(format!("the data of {name} can't be assigned to a host: {reason}"))
+                    FaultKind::Found(format!(
+                        "the data of {name} can't be assigned to a host: {reason}"
+                    ))
                 }),
             }
         }
@@ -526,8 +530,10 @@ impl Deployer {
                 .and_then(|text| text.parse().ok())
                 .or(digests.get(&key).copied());
             let packed = self.artifact(files.remove(&key), digest).await?.ok_or_else(|| {
-                let text = format!("the files of `{name}` are not on this host: deploy with `weft deploy`, or set \
-                    `files` to the digest that `weft push FOLDER` prints");
+                let text = format!(
+                    "the files of `{name}` are not on this host: deploy with `weft deploy`, or set \
+                    `files` to the digest that `weft push FOLDER` prints"
+                );
                 DeployError::Faults(manifest.fault(first.span, FaultKind::Found(text)).into())
             })?;
             self.components.files(packed.digest).await?;

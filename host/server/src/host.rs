@@ -166,7 +166,8 @@ impl Host {
             return;
         };
         let duties = self.services.leader.clone().run(self.shutdown.drain.clone());
-        self.shutdown.spawn_essential("the task that performs the leader's duties", duties);
+        self.shutdown
+            .spawn_essential("the task that performs the leader's duties", duties);
         let mut status = control.status();
         let is_serving = self.status.is_serving.clone();
         let mut joined = Box::pin(async move {
@@ -233,8 +234,10 @@ impl Host {
             && progress.desired.apps.is_empty()
             && purpose == Purpose::Service
         {
-            tracing::warn!("nothing is deployed: pass a manifest or a component on the command line, or run `weft \
-                deploy`");
+            tracing::warn!(
+                "nothing is deployed: pass a manifest or a component on the command line, or run `weft \
+                deploy`"
+            );
         }
         Ok(())
     }

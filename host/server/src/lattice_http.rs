@@ -153,7 +153,8 @@ pub(crate) fn request_of(bytes: &Bytes, stream: Option<Offer>) -> Result<Incomin
         }
         (None, None) => {
             return Err(malformed(
-                "the HTTP message from the other host contains neither a body nor a stream for the body".to_owned(),
+                "the HTTP message from the other host contains neither a body nor a stream for the body"
+                    .to_owned(),
             ));
         }
     };
@@ -349,8 +350,13 @@ impl<F: Future<Output = ()> + Unpin> Incoming<F> {
                         let _ = writer.finish().await;
                     }
                 }
-                Ok(None) => return self.broken("the body stream from the other host ended in the middle of \
-                    a frame".into()),
+                Ok(None) => {
+                    return self.broken(
+                        "the body stream from the other host ended in the middle of \
+                    a frame"
+                            .into(),
+                    );
+                }
                 Err(error) => return self.broken(error.to_string()),
             }
         }
@@ -364,8 +370,10 @@ impl<F: Future<Output = ()> + Unpin> Incoming<F> {
         let [kind, len @ ..] = *head;
         let len = u32::from_be_bytes(len) as usize;
         if len > PIECE_LEN_MAX {
-            return Err(format!("the body stream from the other host contains a frame of {len} bytes, but frames are \
-                limited to {PIECE_LEN_MAX} bytes"));
+            return Err(format!(
+                "the body stream from the other host contains a frame of {len} bytes, but frames are \
+                limited to {PIECE_LEN_MAX} bytes"
+            ));
         }
         if self.buffer.len() < PIECE_HEAD_LEN + len {
             return Ok(None);
@@ -378,8 +386,10 @@ impl<F: Future<Output = ()> + Unpin> Incoming<F> {
                 let trailers = decode_trailers(&piece).map_err(|error| error.to_string())?;
                 Ok(Some(Frame::trailers(header_map(trailers))))
             }
-            kind => Err(format!("the body stream from the other host contains a frame of unknown type {kind}; check \
-                that the hosts run compatible versions")),
+            kind => Err(format!(
+                "the body stream from the other host contains a frame of unknown type {kind}; check \
+                that the hosts run compatible versions"
+            )),
         }
     }
 

@@ -491,10 +491,18 @@ impl Migrator {
                         "the migration of {name} in the same deploy failed: {why}"
                     )));
                 }
-                Step::Checking => awaited = Some(format!("{name}, which migrates in the same deploy, is being \
-                    checked")),
-                Step::Copying if pauses && !was_copied() => awaited = Some(format!("{name}, which migrates in the \
-                    same deploy, is being copied")),
+                Step::Checking => {
+                    awaited = Some(format!(
+                        "{name}, which migrates in the same deploy, is being \
+                    checked"
+                    ))
+                }
+                Step::Copying if pauses && !was_copied() => {
+                    awaited = Some(format!(
+                        "{name}, which migrates in the \
+                    same deploy, is being copied"
+                    ))
+                }
                 _ => {}
             }
         }

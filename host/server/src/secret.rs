@@ -205,7 +205,10 @@ mod tests {
         let away = read_below(&inside, "away").unwrap_err();
         assert!(matches!(away, SecretError::Outside(_)), "{away}");
         let none = read_below(&inside, "none").unwrap_err();
-        assert_eq!(none.to_string(), "failed to read none in the --secret-files folder");
+        assert_eq!(
+            none.to_string(),
+            "failed to read none in the --secret-files folder"
+        );
     }
 
     #[test]

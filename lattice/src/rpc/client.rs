@@ -341,8 +341,11 @@ impl Client {
         let left = pending.deadline.saturating_duration_since(Instant::now());
         let remaining_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
         if remaining_ms == 0 {
-            let failure = Failure::not_started(FailureKind::Deadline, "the deadline passed before the call could be \
-                sent");
+            let failure = Failure::not_started(
+                FailureKind::Deadline,
+                "the deadline passed before the call could be \
+                sent",
+            );
             return Err((failure, Next::Nothing));
         }
         let is_host = row.peer.control.is_some();
@@ -513,7 +516,10 @@ impl Shared {
         }
         // A host that could not decode the request does not know its id.
         if reply.id != pending.request.id && reply.id != InvocationId([0; 16]) {
-            let failure = Failure::started(FailureKind::Unavailable, "the reply carries the id of a different call");
+            let failure = Failure::started(
+                FailureKind::Unavailable,
+                "the reply carries the id of a different call",
+            );
             return Err((failure, Next::Nothing));
         }
         let failure = match reply.outcome {

@@ -401,10 +401,11 @@ impl Server {
                     stats.late.fetch_add(1, Relaxed);
                     Some((FailureKind::Deadline, "the request arrived after its deadline"))
                 }
-                DeadlineCheck::Unknown => {
-                    Some((FailureKind::Unavailable, "the target host does not know the caller's clock yet, so it can't \
-                        check the request's deadline"))
-                }
+                DeadlineCheck::Unknown => Some((
+                    FailureKind::Unavailable,
+                    "the target host does not know the caller's clock yet, so it can't \
+                        check the request's deadline",
+                )),
             };
             if let Some((kind, detail)) = failure {
                 // A caller that still waits retries once with an echo, which shows that it is not late. The second
@@ -420,7 +421,11 @@ impl Server {
         }
         drop(call_table);
         if left.is_zero() {
-            return self.refuse(id, FailureKind::Deadline, "the request's deadline has already passed");
+            return self.refuse(
+                id,
+                FailureKind::Deadline,
+                "the request's deadline has already passed",
+            );
         }
         if !scope.allows(&request.target) {
             let detail = match scope.origin() {
@@ -439,8 +444,10 @@ impl Server {
             return self.refuse(id, FailureKind::Overloaded, detail);
         }
         if request.hops > HOPS_MAX {
-            let detail = format!("the call chain is more than {HOPS_MAX} calls deep: check whether actors call each \
-                other in a loop");
+            let detail = format!(
+                "the call chain is more than {HOPS_MAX} calls deep: check whether actors call each \
+                other in a loop"
+            );
             return self.refuse(id, FailureKind::Denied, detail);
         }
         // A timeout of centuries must not overflow the deadline.

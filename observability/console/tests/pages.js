@@ -144,7 +144,7 @@ const SCENARIOS = {
     await weft("rollout", "abort", "search");
     await release();
     await abort.click();
-    await page.getByText("rolls out revision 3, not 2").waitFor();
+    await page.getByText("is rolling out revision 3, not 2").waitFor();
     await page.getByText("Resume", { exact: true }).click();
     await page.getByText("Revision 3 has").waitFor();
     await abort.click();

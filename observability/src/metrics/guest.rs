@@ -185,8 +185,10 @@ impl GuestMetrics {
         {
             all.insert(key.clone(), added);
         } else {
-            return Err("metrics are limited to 200 series per actor and 4,000 per host: use fewer distinct attribute \
-                values");
+            return Err(
+                "metrics are limited to 200 series per actor and 4,000 per host: use fewer distinct attribute \
+                values",
+            );
         }
         Ok(())
     }

@@ -44,7 +44,7 @@ async fn unknown_value_of_opentelemetry_is_ignored_with_one_warning() {
         let (telemetry, _, lines) = start(&[ENDPOINT, (variable, value)], LogFormat::Text).unwrap();
         let text = lines.text();
         assert!(text.contains(variable) && text.contains(value), "{text}");
-        assert_eq!(text.matches("it is ignored").count(), 1, "{text}");
+        assert_eq!(text.matches("the variable is ignored").count(), 1, "{text}");
         let scraped = telemetry.prometheus_text();
         let series: Vec<_> = scraped.lines().filter(|line| !line.starts_with('#')).collect();
         let names: std::collections::BTreeSet<_> = series
@@ -130,5 +130,5 @@ async fn nothing_is_sampled_without_a_trace_exporter() {
 fn metrics_work_without_an_async_runtime_but_their_export_does_not() {
     assert!(start(&[], LogFormat::Text).is_ok());
     let error = start(&[ENDPOINT], LogFormat::Text).err().unwrap();
-    assert!(error.to_string().contains("tokio runtime"), "{error}");
+    assert!(error.to_string().contains("Tokio runtime"), "{error}");
 }

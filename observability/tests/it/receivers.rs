@@ -216,7 +216,7 @@ async fn ten_minutes_without_a_receiver_hold_a_bounded_number_and_count_the_rest
             if protocol != "grpc" {
                 receiver.status.store(200, Relaxed);
                 for _ in 0..100_000 {
-                    if lines.text().contains("traces are exported again") {
+                    if lines.text().contains("exporting traces works again") {
                         break;
                     }
                     drop(request(&telemetry, None));

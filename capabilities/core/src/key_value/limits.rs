@@ -70,7 +70,9 @@ impl WatchSlots {
     /// [`KeyValueError::Unavailable`] if none is free.
     pub fn take(&self) -> Result<OwnedSemaphorePermit, KeyValueError> {
         let slot = self.free.clone().try_acquire_owned();
-        slot.map_err(|_| KeyValueError::Unavailable(format!("the limit of {} watches is reached", self.len_max)))
+        slot.map_err(|_| {
+            KeyValueError::Unavailable(format!("the limit of {} watches is reached", self.len_max))
+        })
     }
 }
 

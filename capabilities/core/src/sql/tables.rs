@@ -372,7 +372,8 @@ pub trait SqlTables: Sql {
                         } else {
                             format!(" in the row {key}")
                         };
-                        let why = format!("has {why}{row}: change the value or delete the row in the old database");
+                        let why =
+                            format!("has {why}{row}: change the value or delete the row in the old database");
                         return Err(table.refused(column, &why));
                     }
                 }

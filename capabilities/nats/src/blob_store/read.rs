@@ -56,7 +56,9 @@ impl Reader {
                 chunks: streams::empty().boxed(),
             });
         }
-        let nuid = meta.chunks_of().ok_or_else(|| broken("the object's ID (nuid) is invalid"))?;
+        let nuid = meta
+            .chunks_of()
+            .ok_or_else(|| broken("the object's ID (nuid) is invalid"))?;
         let mut reader = Self {
             store,
             bucket,
@@ -184,6 +186,11 @@ impl Reader {
 }
 
 fn broken(text: &str) -> BlobError {
-    BlobError::Backend(format!("the blob is damaged or incomplete in the NATS object store: {text}; upload it \
-        again").into())
+    BlobError::Backend(
+        format!(
+            "the blob is damaged or incomplete in the NATS object store: {text}; upload it \
+        again"
+        )
+        .into(),
+    )
 }

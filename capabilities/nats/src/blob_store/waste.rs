@@ -320,7 +320,9 @@ impl GarbageCollector {
         }
         match names.finish() {
             (names, false) => Ok(names),
-            (_, true) => Err(Failure::Unreadable("the bucket has too many objects to be cleaned up".into())),
+            (_, true) => Err(Failure::Unreadable(
+                "the bucket has too many objects to be cleaned up".into(),
+            )),
         }
     }
 }

@@ -97,7 +97,9 @@ async fn endless_redis_scan_ends_with_an_error() {
     let listing = async {
         loop {
             match store.buckets(None).await {
-                Err(KeyValueError::Unavailable(text)) if text.contains("listing the provider's buckets") => return,
+                Err(KeyValueError::Unavailable(text)) if text.contains("listing the provider's buckets") => {
+                    return;
+                }
                 // On a busy machine, a single answer may be late.
                 Err(KeyValueError::Unavailable(_)) => tokio::time::sleep(Duration::from_millis(5)).await,
                 other => panic!("{other:?}"),

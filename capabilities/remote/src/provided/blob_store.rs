@@ -115,7 +115,9 @@ impl Reading {
         while chunk.len() < len {
             if self.rest.is_empty() {
                 let next = self.chunks.next().await;
-                let ended = || BlobError::Unavailable("the object's data is shorter than its recorded size".to_owned());
+                let ended = || {
+                    BlobError::Unavailable("the object's data is shorter than its recorded size".to_owned())
+                };
                 self.rest = next.ok_or_else(ended)??;
             }
             let part = self.rest.len().min(len - chunk.len());

@@ -79,7 +79,9 @@ pub(crate) fn printed(mut deployments: Vec<Deployment>) -> Result<Deployment, Fa
             "--print-manifest prints a single manifest: pass only components, which are combined into one app, and \
              leave out files that are manifests already",
         ),
-        (None, _) => refused("--print-manifest generates a manifest from components: pass at least one .wasm file"),
+        (None, _) => {
+            refused("--print-manifest generates a manifest from components: pass at least one .wasm file")
+        }
     }
 }
 
@@ -148,8 +150,7 @@ pub(crate) fn one(
 ) -> Result<(Deployment, String), Failure> {
     if is_component(file) || is_reference(&file.to_string_lossy()) {
         if !overrides.is_empty() {
-            let text =
-                "--overlay and --set are for manifests, not components: generate a manifest with `weft up \
+            let text = "--overlay and --set are for manifests, not components: generate a manifest with `weft up \
                  --print-manifest`";
             return Err(Failure::text(Exit::Usage, text));
         }

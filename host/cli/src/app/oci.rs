@@ -88,15 +88,19 @@ enum Problem {
          push --to` creates"
     )]
     Layout(String),
-    #[error("the reference points to an OCI index with {0} manifests for Wasm: select a single manifest with \
-        @sha256:DIGEST")]
+    #[error(
+        "the reference points to an OCI index with {0} manifests for Wasm: select a single manifest with \
+        @sha256:DIGEST"
+    )]
     Index(usize),
     #[error(transparent)]
     Tls(#[from] weft_tls::TlsError),
     #[error("the component is {len} bytes long, but components are limited to {COMPONENT_LEN_MAX} bytes")]
     TooLarge { len: u64 },
-    #[error("the target reference contains a digest, but the content determines the digest: remove `@sha256:...` and \
-        use only a tag")]
+    #[error(
+        "the target reference contains a digest, but the content determines the digest: remove `@sha256:...` and \
+        use only a tag"
+    )]
     Pinned,
 }
 
@@ -143,7 +147,10 @@ impl Manifest {
             .filter(|listed| listed.platform["os"] == "wasip2")
             .collect();
         let (([listed], _) | (_, [listed])) = (&all[..], &for_components[..]) else {
-            return Err(Problem::Index(all.len()));
+            return Err(match all.len() {
+                0 => Problem::Layout("its index lists no manifest for WebAssembly".to_owned()),
+                count => Problem::Index(count),
+            });
         };
         // Validate the digest, because it becomes part of a URL.
         let digest = listed.digest.parse::<Digest>();

@@ -183,10 +183,10 @@ impl Packer {
 
     fn add_artifact(&mut self, reference: &str, to: &str, registries: &Registries) -> Result<(), String> {
         let artifact = source::pull(reference, registries).map_err(|failure| failure.message)?;
-        for (path, content) in
-            entries(&artifact.bytes).ok_or("the OCI artifact has no files: publish a folder with `weft push FOLDER \
-                --to oci://...`")?
-        {
+        for (path, content) in entries(&artifact.bytes).ok_or(
+            "the OCI artifact has no files: publish a folder with `weft push FOLDER \
+                --to oci://...`",
+        )? {
             if !self.excludes(path) {
                 self.make_room(content.len() as u64)?;
                 self.files.insert(joined([to, path]), content.to_vec());

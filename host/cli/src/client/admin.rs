@@ -142,7 +142,8 @@ impl HostArgs {
         let flags = &self.0;
         if !flags.lattice.is_named() {
             if flags.namespace.is_some() {
-                let text = "--namespace only works with a lattice: pass the URL of its NATS server with --nats";
+                let text =
+                    "--namespace only works with a lattice: pass the URL of its NATS server with --nats";
                 return Err(Failure::text(Exit::Usage, text));
             }
             if let Some(server) = &flags.server {
@@ -458,13 +459,15 @@ async fn over_socket<T>(
         UnixStream::connect(address).await
     };
     let stream = connected.await.map_err(|error| {
-                let socket = socket.display();
-                Failure::text(
-                    Exit::Unreachable,
-                    format!("no host answers on {socket} ({error}); start a host with `weft up`, or pass the data \
-                        folder of a running host with --data"),
-                )
-            })?;
+        let socket = socket.display();
+        Failure::text(
+            Exit::Unreachable,
+            format!(
+                "no host answers on {socket} ({error}); start a host with `weft up`, or pass the data \
+                        folder of a running host with --data"
+            ),
+        )
+    })?;
     over_stream(stream, &socket.display().to_string(), request, read).await
 }
 
@@ -545,7 +548,8 @@ pub(crate) async fn read_body(response: Response<Body>) -> Result<Bytes, Failure
 
 /// The failure for a response body that does not have the expected type.
 fn unreadable(error: &serde_json::Error) -> Failure {
-    let text = format!("failed to read the host's answer ({error}): does the host run another version of weft?");
+    let text =
+        format!("failed to read the host's answer ({error}): does the host run another version of weft?");
     Failure::text(Exit::Failed, text)
 }
 
@@ -569,8 +573,14 @@ fn refused(status: StatusCode, document: &[u8]) -> Failure {
     let Problem { code, detail, .. } = problem;
     match problem.may_have_started {
         _ if code == "draining" => Failure::text(Exit::Unreachable, detail),
-        Some(true) => Failure::text(exit_of(status), format!("{detail} ({code}; the request may have run)")),
-        Some(false) => Failure::text(exit_of(status), format!("{detail} ({code}; the request has not run)")),
+        Some(true) => Failure::text(
+            exit_of(status),
+            format!("{detail} ({code}; the request may have run)"),
+        ),
+        Some(false) => Failure::text(
+            exit_of(status),
+            format!("{detail} ({code}; the request has not run)"),
+        ),
         None => Failure::text(exit_of(status), detail),
     }
 }

@@ -108,8 +108,10 @@ impl LatticeArgs {
         let certificate = flags.nats_cert.as_ref().and_then(|text| {
             let pair = text.split_once(':');
             if pair.is_none() {
-                faults.push(format!("--nats-cert `{text}`: expected CERT:KEY, the paths of the certificate file and \
-                    the key file"));
+                faults.push(format!(
+                    "--nats-cert `{text}`: expected CERT:KEY, the paths of the certificate file and \
+                    the key file"
+                ));
             }
             pair.map(|(certificate, key)| (PathBuf::from(certificate), PathBuf::from(key)))
         });

@@ -156,7 +156,7 @@ fn failed_call_reports_the_reason_and_whether_the_actor_may_have_run() {
     };
     let trap = fails(1, "trap", "");
     assert!(
-        trap.contains("the actor failed") && trap.contains("(trap; it may have run)"),
+        trap.contains("the actor failed") && trap.contains("(trap; the request may have run)"),
         "{trap}"
     );
     let late = shop.fails(
@@ -172,11 +172,14 @@ fn failed_call_reports_the_reason_and_whether_the_actor_may_have_run() {
     );
     assert_eq!(
         late,
-        "weft: the actor did not answer in time (deadline; it may have run)"
+        "weft: the actor did not answer in time (deadline; the request may have run)"
     );
 
     let unknown = fails(3, "sums", "");
-    assert_eq!(unknown, "weft: test:call/echo has no `sums`; did you mean `sum`?");
+    assert_eq!(
+        unknown,
+        "weft: test:call/echo has no function `sums`; did you mean `sum`?"
+    );
     assert_eq!(
         fails(3, "deep", "\"three\""),
         "weft: the arguments don't fit `deep`: invalid value type at `\"three\"`; its signature is func(n: u32) -> u32"
@@ -195,8 +198,7 @@ fn failed_call_reports_the_reason_and_whether_the_actor_may_have_run() {
     let resource = shop.fails(3, &["call", "store", "wasi:http/incoming-handler.handle", "1"]);
     assert_eq!(
         resource,
-        "weft: `handle` can't be called: a resource can't be passed from one actor to another: hand over plain values in \
-         its place"
+        "weft: `handle` can't be called: a resource can't be passed from one actor to another: pass plain values instead"
     );
     assert_eq!(shop.fails(2, &["call", "back", "deep", "1"]).lines().count(), 3);
 }
@@ -432,7 +434,7 @@ fn a_short_name_that_two_apps_have_is_ambiguous() {
     shop.ok(&["deploy", &shop.file()]);
     assert_eq!(
         shop.fails(3, &["call", "back", "test:call/echo.deep", "1"]),
-        "weft: `back` may be default/blog/back or default/shop/back: write more of the actor's name"
+        "weft: `back` is ambiguous, because it matches default/blog/back or default/shop/back: use the actor's full name"
     );
     assert_eq!(shop.ok(&["call", "blog/back", "test:call/echo.deep", "1"]), "1");
     // A link's target is looked up in the actor's own app first.
@@ -501,7 +503,7 @@ fn commands_without_a_host_say_what_to_do() {
         let output = weft(&args);
         assert_eq!(output.status.code(), Some(5), "{args:?}: {}", stderr(&output));
         assert!(
-            stderr(&output).contains("start one with `weft up`"),
+            stderr(&output).contains("start a host with `weft up`"),
             "{}",
             stderr(&output)
         );

@@ -228,8 +228,8 @@ async fn finished_response_reaches_a_slow_client_after_its_guest_timed_out() {
 #[tokio::test]
 async fn an_unfinished_body_is_logged_and_breaks_off_if_it_was_dropped() {
     let weft = Weft::start(&[FAULT], &[]);
-    let dropped = "it dropped the body without finishing it";
-    let left = "its actor ended without finishing the body";
+    let dropped = "the actor dropped the body without finishing it";
+    let left = "the actor ended without finishing the body";
     let whole = Some("whole\n".to_owned());
     for (end, told, count, text) in [
         ("drop", dropped, 2, None),

@@ -303,7 +303,7 @@ fn missing_artifact_or_invalid_reference_is_reported_with_the_remedy() {
         assert!(said(&failed).contains(part), "{}", said(&failed));
     }
     for (wrong, part) in [
-        ("oci://x", "names no repository"),
+        ("oci://x", "the repository is missing"),
         ("oci://127.0.0.1:1/a:b", "can't be reached"),
     ] {
         let failed = push(&[wrong]);
@@ -315,7 +315,7 @@ fn missing_artifact_or_invalid_reference_is_reported_with_the_remedy() {
     }
     let to = format!("oci://{}/a:b@sha256:{}", registry.address(), "0".repeat(64));
     let failed = push(&[&path(HELLO), "--to", &to]);
-    assert!(said(&failed).contains("name a tag only"), "{}", said(&failed));
+    assert!(said(&failed).contains("use only a tag"), "{}", said(&failed));
 }
 
 #[test]

@@ -195,7 +195,8 @@ routes:
         fs::write(&path, text.replace("\"v\":1", "\"v\":1 ")).unwrap();
     }
     let weft = again(data, &[]);
-    weft.wait_for_log("wrong authentication code").await;
+    weft.wait_for_log("cached metadata failed its integrity check")
+        .await;
     assert_eq!(metric(&weft, "weft_condition_count ").await, 0);
     assert_eq!(weft.send("POST", "/text", "again").await.text(), "again\n");
 }

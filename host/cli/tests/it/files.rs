@@ -129,11 +129,11 @@ fn names_the_unsupported_kind_of_a_component() {
     let path = |name: &str, text: &str| file(dir.path(), name, wat::parse_str(text).unwrap());
     refused(
         &path("error-context.wasm", "(component (type error-context))"),
-        &["a feature of WebAssembly that is disabled here"],
+        &["a WebAssembly feature that is disabled in Weft"],
     );
     refused(
         &path("gc.wasm", "(component (core module (type (struct (field i32)))))"),
-        &["a feature of WebAssembly that is disabled here"],
+        &["a WebAssembly feature that is disabled in Weft"],
     );
 }
 
@@ -404,7 +404,7 @@ async fn machine_code_is_cached_and_damaged_files_are_recompiled() {
         std::fs::write(&path, bad).unwrap();
         let weft = start();
         assert_eq!(weft.get("/plain").await.status, 200);
-        weft.wait_for_log("authentication code is wrong").await;
+        weft.wait_for_log("the file failed its integrity check").await;
         drop(weft);
         assert_eq!(std::fs::read(&path).unwrap(), good);
     }
@@ -485,5 +485,5 @@ async fn machine_code_compiled_by_another_host_is_not_run() {
     std::fs::copy(foreign.with_extension("mac"), own.with_extension("mac")).unwrap();
     let weft = Weft::start_with(&[HELLO], &[], &[], ours);
     assert_eq!(weft.get("/plain").await.status, 200);
-    weft.wait_for_log("authentication code is wrong").await;
+    weft.wait_for_log("the file failed its integrity check").await;
 }

@@ -156,7 +156,7 @@ fn settings_of_wadm_are_converted_or_named() {
     }
     assert_has(
         &import("apiVersion: weft/v1").unwrap_err(),
-        "app.yaml:1:1: expected a manifest of wadm",
+        "app.yaml:1:1: expected a wadm manifest",
     );
     assert_has(
         &import(&source("hello").replace("image:", "imge:")).unwrap_err(),

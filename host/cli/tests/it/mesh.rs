@@ -627,7 +627,10 @@ async fn placement_on_missing_hosts_is_a_condition() {
     lattice.deploy(&one("hello", HELLO)).await;
     lattice.cli(&["actor", "place", "hello", "--host", "h3"]);
     for host in &lattice.hosts {
-        let told = ["hello/hello", "none of the hosts that it is placed on (h3)"];
+        let told = [
+            "hello/hello",
+            "none of the hosts that the actor is placed on (h3)",
+        ];
         conditions(host, &told, true).await;
     }
     assert_eq!(lattice.hosts[1].get("/").await.status, 503);
@@ -674,7 +677,7 @@ async fn inspect_over_nats_lists_the_lattices_providers_for_each_import() {
     let inspect = || lattice.cli(&["inspect", &kv]);
     let none = inspect();
     assert!(
-        none.contains("by a link to a provider of key-value: there is none\n"),
+        none.contains("by a link to a provider of key-value: no such provider is deployed\n"),
         "{none}"
     );
     let server = Postgres::start();

@@ -173,5 +173,5 @@ async fn index_and_layer_of_early_wasmcloud_are_pulled_and_a_pushed_config_has_w
     for tag in ["early", "index"] {
         assert_has(&inspect(tag).unwrap(), "wasi:http/incoming-handler");
     }
-    assert_has(&inspect("native").unwrap_err(), "0 manifests for Wasm");
+    assert_has(&inspect("native").unwrap_err(), "no manifest for WebAssembly");
 }

@@ -498,7 +498,7 @@ fn inspect_says_why_instances_are_new() {
     for (path, line) in [
         (
             table,
-            "instance new for each invocation, since it uses `table.set`",
+            "instance new for each invocation, since the component uses `table.set`",
         ),
         (guest(HELLO), "instance restored after each invocation"),
     ] {

@@ -105,7 +105,9 @@ pub(super) fn add(interface: &mut Interface<'_>, name: &str) -> wasmtime::Result
 enum SendError {
     #[error("nothing is linked to {CONSUMER}")]
     Unlinked,
-    #[error("denied: {CONSUMER} is linked to another app's provider, whose `allowFrom` does not list this app")]
+    #[error(
+        "denied: {CONSUMER} is linked to another app's provider, whose `allowFrom` does not list this app"
+    )]
     Denied,
     #[error("{0}")]
     Quota(String),

@@ -157,8 +157,10 @@ impl Fallback {
     ) -> wasmtime::Result<()> {
         let answer = match (self, params) {
             (Self::Variables, [Val::String(name)]) => variable(call, name),
-            (Self::Variables, _) => wasmtime::bail!("the component imports Spin's variables interface with an \
-                unexpected function signature"),
+            (Self::Variables, _) => wasmtime::bail!(
+                "the component imports Spin's variables interface with an \
+                unexpected function signature"
+            ),
             (Self::Refusal { text, case }, _) => {
                 if call.actor.may_log_failure() {
                     tracing::warn!(actor = call.actor.name.as_str(), "a call was refused: {text}");

@@ -296,7 +296,10 @@ mod tests {
         let failed = failed.unwrap_err().to_string();
         assert_eq!(failed, "the compile process failed: No space left on device");
         let refused = compiled_by("echo bad opcode >&2; exit 65").await.unwrap_err();
-        assert_eq!(refused.to_string(), "the compiler rejected the component: bad opcode");
+        assert_eq!(
+            refused.to_string(),
+            "the compiler rejected the component: bad opcode"
+        );
     }
 
     #[tokio::test]

@@ -59,8 +59,12 @@ impl Gate {
             Self::Sql(gate) => gate.hold_writes().await,
             Self::BlobStore(gate) => gate.hold_writes().await,
         };
-        held.ok_or_else(|| io::Error::other("running writes or transactions did not finish in time for the store to be \
-            copied: try again"))
+        held.ok_or_else(|| {
+            io::Error::other(
+                "running writes or transactions did not finish in time for the store to be \
+            copied: try again",
+            )
+        })
     }
 }
 
@@ -161,8 +165,13 @@ impl Provider {
             (Gate::KeyValue(gate), Backend::KeyValue(store)) => drop(gate.replace(store)),
             (Gate::Sql(gate), Backend::Sql(database)) => drop(gate.replace(database)),
             (Gate::BlobStore(gate), Backend::BlobStore(store)) => drop(gate.replace(store)),
-            _ => return Err(ReplaceError::Closed("the reopened store is of a different kind (key-value, SQL or blob) \
-                than the provider".into())),
+            _ => {
+                return Err(ReplaceError::Closed(
+                    "the reopened store is of a different kind (key-value, SQL or blob) \
+                than the provider"
+                        .into(),
+                ));
+            }
         }
         swapped.map_err(ReplaceError::Unchanged)
     }

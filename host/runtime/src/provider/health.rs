@@ -399,7 +399,10 @@ impl Health {
                         Err((error.reason(), error.check_status() == BackendStatus::Denied))
                     }
                     Ok(_) => Ok(()),
-                    Err(_) => Err((format!("the provider did not answer within {CHECK_TIMEOUT:?}"), false)),
+                    Err(_) => Err((
+                        format!("the provider did not answer within {CHECK_TIMEOUT:?}"),
+                        false,
+                    )),
                 };
                 if answer.is_err() {
                     let failures = self.failed_checks.fetch_add(1, Relaxed) + 1;

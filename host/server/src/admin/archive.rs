@@ -176,7 +176,8 @@ pub(super) async fn component(
 /// Fetches a component from another host and stores it locally.
 async fn fetch(admin: &Admin, digest: Digest) -> Result<(), Problem> {
     let missing = |reason: &str| {
-        let detail = format!("no reachable host has the component {digest}{reason}: upload it again with `weft push`");
+        let detail =
+            format!("no reachable host has the component {digest}{reason}: upload it again with `weft push`");
         Problem::new(StatusCode::NOT_FOUND, "unknown-name", detail)
     };
     let Some(mesh) = &admin.status.mesh else {

@@ -138,8 +138,10 @@ async fn push(
     };
     let found = Digest::of(&bytes);
     if found != digest {
-        let detail = format!("the request body has the digest {found}, not {digest}: the upload may have been \
-            truncated or modified in transit");
+        let detail = format!(
+            "the request body has the digest {found}, not {digest}: the upload may have been \
+            truncated or modified in transit"
+        );
         return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "digest", detail));
     }
     let component = ComponentBytes {
@@ -369,7 +371,9 @@ fn target(
                 (1..=BUCKET_LEN_MAX).contains(&bucket.len()) && !bucket.contains(char::is_control)
             };
             if !bucket.as_ref().is_none_or(bucket_is_text) {
-                return Err(wrong("a bucket name must be 1 to 255 bytes long, without control characters"));
+                return Err(wrong(
+                    "a bucket name must be 1 to 255 bytes long, without control characters",
+                ));
             }
             let name = provider_named(desired, scope, actor, interface, &name)?;
             Ok(LinkTarget::Provider { name, bucket, shared })

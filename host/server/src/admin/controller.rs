@@ -50,7 +50,11 @@ fn mesh_of(admin: &Admin) -> Result<&Mesh, Problem> {
 fn takeover_response(sender: &Sender, taken: Result<TakenOver, TakeOverError>) -> Answer {
     match taken {
         Ok(taken) => {
-            tracing::info!(by = sender.as_str(), ?taken, "replaced the control store's records in the lattice");
+            tracing::info!(
+                by = sender.as_str(),
+                ?taken,
+                "replaced the control store's records in the lattice"
+            );
             Ok(Json(taken))
         }
         Err(error) => {

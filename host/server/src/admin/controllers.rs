@@ -133,7 +133,10 @@ fn find<'s>(status: &'s Status, name: &str) -> Result<&'s Member, Problem> {
     let other = found.find(|member| member.is_active == Some(false));
     other.or(first).ok_or_else(|| {
         let names: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
-        let detail = format!("no controller is called `{name}`; the controllers are {}", names.join(", "));
+        let detail = format!(
+            "no controller is called `{name}`; the controllers are {}",
+            names.join(", ")
+        );
         Problem::new(StatusCode::NOT_FOUND, "unknown-name", detail)
     })
 }
@@ -192,8 +195,7 @@ async fn change(admin: &Admin, sender: &Sender, removed: &[NodeId], added: &[Nod
     .await
     .is_err();
     if is_late {
-        let detail =
-            "no majority has confirmed the membership change yet: check its progress with `weft get controllers`";
+        let detail = "no majority has confirmed the membership change yet: check its progress with `weft get controllers`";
         return Err(Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "no-controller",

@@ -28,8 +28,7 @@ pub(super) async fn list(
         .as_ref()
         .is_some_and(|mesh| mesh.controllers().store().is_none())
     {
-        let detail =
-            "no controller can be reached, and only controllers store events: try again when a controller is available";
+        let detail = "no controller can be reached, and only controllers store events: try again when a controller is available";
         return Err(Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "no-controller",

@@ -156,7 +156,8 @@ async fn reach(leader: Option<Arc<HostGroup>>) -> Option<Arc<weft_runtime::group
 fn no_controller(mesh: &Mesh) -> Response {
     let detail = mesh.fault().unwrap_or_else(|| {
         "no controller can be reached, and changes need a controller: try again when a controller is \
-         available".to_owned()
+         available"
+            .to_owned()
     });
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-controller", detail).into_response()
 }

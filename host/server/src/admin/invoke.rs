@@ -186,7 +186,9 @@ fn find<'a>(
         near
     };
     let function = &function[..function.floor_char_boundary(FUNCTION_LEN_MAX)];
-    Err(unknown(format!("{interface} has no function `{function}`{remedy}")))
+    Err(unknown(format!(
+        "{interface} has no function `{function}`{remedy}"
+    )))
 }
 
 /// Returns the function's type. This loads the component, because its stored description lacks the type.

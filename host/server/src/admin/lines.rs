@@ -68,7 +68,8 @@ impl Remote {
         others.dedup();
         let mut all = vec![own];
         if let Some(beyond @ 1..) = others.len().checked_sub(HOSTS_MAX) {
-            let text = format!("{beyond} more hosts are not included: select a host by name to see its output");
+            let text =
+                format!("{beyond} more hosts are not included: select a host by name to see its output");
             all.push(stream::iter([line(&warning(&text), Some(mesh.name.as_str()))]).boxed());
         }
         all.extend(

@@ -150,7 +150,8 @@ fn local_lines(admin: &Admin, wanted: &LogFilter, named: Option<Arc<str>>) -> Li
                 Ok(record) if wanted.has(&record) => return Some((record.json, (next, wanted))),
                 Ok(_) => {}
                 Err(RecvError::Lagged(missed)) => {
-                    let text = format!("{missed} lines were missed because this client reads the log too slowly");
+                    let text =
+                        format!("{missed} lines were missed because this client reads the log too slowly");
                     return Some((warning(&text), (next, wanted)));
                 }
                 Err(RecvError::Closed) => return None,

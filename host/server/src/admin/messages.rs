@@ -153,8 +153,10 @@ pub(super) async fn retry(
         .flatten()
         .filter(|source| source.broker.dead_letters().is_some());
     if BTreeSet::from_iter(durable.map(|source| &source.record.provider)).len() > 1 {
-        let detail = format!("{actor} subscribes through several providers, and each has its own message ids: choose a \
-            provider with --provider");
+        let detail = format!(
+            "{actor} subscribes through several providers, and each has its own message ids: choose a \
+            provider with --provider"
+        );
         return Err(Problem::new(StatusCode::BAD_REQUEST, "request", detail));
     }
     let retry_all = async {

@@ -80,7 +80,8 @@ pub(super) fn restrict(request: &mut Request, role: &Role, rights: Rights) -> Re
         Role::Reader if path == "/v1/stores" && rights.reads_stores => return Ok(()),
         Role::Reader => {
             return Err(denied(
-                "the token has the role `reader`: this request requires the role `deployer` or `admin`".to_owned(),
+                "the token has the role `reader`: this request requires the role `deployer` or `admin`"
+                    .to_owned(),
             ));
         }
         Role::NamespaceDeployer(namespace) => (namespace.as_str(), None),
@@ -130,7 +131,9 @@ impl Scope {
     pub(super) fn of(headers: &HeaderMap) -> Result<Self, Problem> {
         let named = |header| match headers.get(header).map(HeaderValue::to_str).transpose() {
             Ok(name) => Ok(name.map(Arc::from)),
-            Err(_) => Err(denied(format!("the value of the header {header} is not a valid name"))),
+            Err(_) => Err(denied(format!(
+                "the value of the header {header} is not a valid name"
+            ))),
         };
         Ok(Self {
             namespace: named(NAMESPACE)?,

@@ -102,7 +102,11 @@ pub(super) async fn operate(
         .get(&provider)
         .and_then(|guard| guard.gate.as_ref());
     let backend = gate
-        .ok_or_else(|| refused(format!("the provider {provider} is not open: see `weft get conditions`")))?
+        .ok_or_else(|| {
+            refused(format!(
+                "the provider {provider} is not open: see `weft get conditions`"
+            ))
+        })?
         .backend();
     if admin.status.mesh.is_some() || admin.status.admin_tcp.is_some() {
         let access = DataAccess {
@@ -248,8 +252,11 @@ impl<'a> Place<'a> {
                 }
                 writer.commit(&container.object(&name)?).await?;
             }
-            _ => return Err("the provider does not currently offer the capability that this operation needs: see `weft \
-                get conditions`".into()),
+            _ => return Err(
+                "the provider does not currently offer the capability that this operation needs: see `weft \
+                get conditions`"
+                    .into(),
+            ),
         }
         Ok(result)
     }

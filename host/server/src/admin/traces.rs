@@ -44,9 +44,10 @@ impl IdPattern {
             .ok()
             .filter(|_| is_id)
             .ok_or_else(|| {
-                let detail =
-                    format!("an id must be {DIGITS_MIN} to 32 hexadecimal digits: `weft get traces` lists recent \
-                        traces");
+                let detail = format!(
+                    "an id must be {DIGITS_MIN} to 32 hexadecimal digits: `weft get traces` lists recent \
+                        traces"
+                );
                 Problem::new(StatusCode::BAD_REQUEST, "request", detail)
             })?;
         let missing = 128 - 4 * digits.len();

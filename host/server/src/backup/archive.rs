@@ -184,7 +184,9 @@ pub fn read(
         let is_within =
             name.starts_with(STAGED) && name.components().all(|part| matches!(part, Component::Normal(_)));
         if !is_within || !(kind.is_file() || kind.is_dir()) || len > left {
-            return Err(damaged("the archive contains an entry that does not belong to the provider's data"));
+            return Err(damaged(
+                "the archive contains an entry that does not belong to the provider's data",
+            ));
         }
         left -= len;
         let mut content = Hashing::new(&name, len, entry, &mut sum);

@@ -268,7 +268,8 @@ impl Job {
             return Ok(());
         };
         let room = timeout(WRITE_WAIT, parts.reserve()).await;
-        let room = room.map_err(|_| refused("the host's disk was too slow to write the uploaded data in time"))?;
+        let room =
+            room.map_err(|_| refused("the host's disk was too slow to write the uploaded data in time"))?;
         if let (Ok(room), Some((_, taken))) = (room, self.upload.lock().as_mut()) {
             let end = offset.saturating_add(part.len() as u64);
             if offset == *taken {

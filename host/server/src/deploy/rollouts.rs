@@ -162,9 +162,12 @@ impl Deployer {
         by: &str,
     ) -> Result<Deployed, DeployError> {
         let desired = self.desired().await?;
-        let changed =
-            || DeployError::refused(format!("the rollout of {app} changed while this request was being processed: try \
-                again"));
+        let changed = || {
+            DeployError::refused(format!(
+                "the rollout of {app} changed while this request was being processed: try \
+                again"
+            ))
+        };
         let check = |current: &CurrentApp| {
             let is_seen = |active: &RolloutRecord| match transition {
                 Transition::Undo(_) => (active.revision, &active.at) == (seen.revision, &seen.at),

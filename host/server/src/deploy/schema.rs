@@ -63,10 +63,9 @@ impl Deployer {
         {
             let name = &provider.name.value;
             let refused = |why: &str| DeployError::refused(format!("the migrations of {name}: {why}"));
-            let files = options
-                .migrations
-                .get(short)
-                .ok_or_else(|| refused("the request does not include the migration files: use `weft deploy`"))?;
+            let files = options.migrations.get(short).ok_or_else(|| {
+                refused("the request does not include the migration files: use `weft deploy`")
+            })?;
             if options.copied.contains(name) {
                 // The files are checked against both databases when the data migration starts.
                 continue;
@@ -180,7 +179,9 @@ impl Deployer {
             .guards
             .get(&name)
             .and_then(|guard| guard.gate.clone());
-        let backend = gate.ok_or("the provider is not open: see `weft get conditions`")?.backend();
+        let backend = gate
+            .ok_or("the provider is not open: see `weft get conditions`")?
+            .backend();
         Ok(migrate(&backend, request).await)
     }
 

@@ -38,7 +38,9 @@ impl Deployer {
             ));
         }
         if desired.tokens.len() >= TOKENS_MAX {
-            return refused(format!("the limit of {TOKENS_MAX} tokens is reached: revoke a token first"));
+            return refused(format!(
+                "the limit of {TOKENS_MAX} tokens is reached: revoke a token first"
+            ));
         }
         let mut change = Change::default();
         change.expects.push((key::token(name), None));

@@ -38,8 +38,11 @@ impl Joining<'_> {
         let (mesh, end) = (self.mesh.clone(), shutdown.end.clone());
         let exchange = async move { mesh.controllers().run(end).await };
         shutdown.spawn_essential("the task that communicates with other controllers", exchange);
-        shutdown.spawn_essential("the task that manages the lattice \
-            connection", self.mesh.clone().run(context, shutdown.end.clone()));
+        shutdown.spawn_essential(
+            "the task that manages the lattice \
+            connection",
+            self.mesh.clone().run(context, shutdown.end.clone()),
+        );
         match self.records {
             Records::Copy(copy) => self.follow(copy.clone()).await,
             Records::Store(store) => self.catch_up(store).await,

@@ -225,7 +225,8 @@ impl Invoker {
             .component
             .description
             .export(interface, function);
-        let (position, export) = found.ok_or_else(|| refused(&format!("the actor exports no `{function}`")))?;
+        let (position, export) =
+            found.ok_or_else(|| refused(&format!("the actor exports no `{function}`")))?;
         let step = ByValue {
             params: Vec::new(),
             has_result: export.signature != "func()",

@@ -100,8 +100,11 @@ impl Leader {
                     if running.len() < RUNNING_MAX && names.insert(name.clone()) {
                         let provider = desired.providers.get(&name).cloned();
                         running.push(async move {
-                            logged("record the result of a \
-                                scheduled backup", self.back_up(&name, provider.as_deref()).await);
+                            logged(
+                                "record the result of a \
+                                scheduled backup",
+                                self.back_up(&name, provider.as_deref()).await,
+                            );
                             // This host's view of the records has the result by then.
                             sleep(POLL_INTERVAL).await;
                             name

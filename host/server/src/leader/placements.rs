@@ -33,8 +33,11 @@ impl Leader {
             if !self.leads() || inputs == planned_for && tracker.changes(&applied).is_empty() {
                 continue;
             }
-            let Some(desired) = logged("read the desired state for \
-                placing actors", self.deployer.desired().await) else {
+            let Some(desired) = logged(
+                "read the desired state for \
+                placing actors",
+                self.deployer.desired().await,
+            ) else {
                 continue;
             };
             for (host, change) in tracker.changes(&desired) {

@@ -83,7 +83,10 @@ impl Leader {
         {
             // Trying again would not help.
             Err(error @ (DeployError::Faults(_) | DeployError::Commit(CommitError::TooLarge { .. }))) => {
-                let why = weft_compose::text::one_line(&format!("the new revision can't be promoted: {error}"), 1_000);
+                let why = weft_compose::text::one_line(
+                    &format!("the new revision can't be promoted: {error}"),
+                    1_000,
+                );
                 self.deployer
                     .advance_rollout(rollout, &Transition::Undo(Phase::Failed), &why, BY_LATTICE)
                     .await
@@ -110,7 +113,10 @@ impl Leader {
         let hosts = |app: &AppName, revision: u64| {
             let mut own = match progress.canaries.get(app) {
                 Some(status) => status.report(&self.host),
-                None => waiting(&self.host, "the host's version of Weft can't read the manifest: update the host"),
+                None => waiting(
+                    &self.host,
+                    "the host's version of Weft can't read the manifest: update the host",
+                ),
             };
             if others.is_none() {
                 own.waiting = Some("the host does not see the other hosts".to_owned());
@@ -219,7 +225,8 @@ fn decide(record: &RolloutRecord, hosts: &[RolloutHost], elapsed: Duration) -> O
     }
     // Calls that hang are counted only at their deadline.
     let running = hosts.iter().map(|host| host.running).fold(0, u64::saturating_add);
-    let hanging = || (running > counts.calls).then(|| "most calls to the new revision have not finished".to_owned());
+    let hanging =
+        || (running > counts.calls).then(|| "most calls to the new revision have not finished".to_owned());
     match waiting.or_else(hanging) {
         Some(reason) if elapsed >= duration + WAIT_MAX => {
             return fail(format!("after {} minutes, {reason}", WAIT_MAX.as_secs() / 60));

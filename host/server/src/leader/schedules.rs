@@ -152,7 +152,10 @@ impl Leader {
         let (outcome, detail) = if tick.runs {
             (Outcome::Started, String::new())
         } else {
-            (Outcome::Missed, "no controller was the leader at the scheduled time".to_owned())
+            (
+                Outcome::Missed,
+                "no controller was the leader at the scheduled time".to_owned(),
+            )
         };
         let run = RunRecord {
             v: VERSION,

@@ -71,7 +71,9 @@ pub enum TakeOverError {
     )]
     InUse(String),
     /// It is not clear which records are meant.
-    #[error("hosts have records of several control stores ({0}): pass --from HOST to choose the host to copy from")]
+    #[error(
+        "hosts have records of several control stores ({0}): pass --from HOST to choose the host to copy from"
+    )]
     Several(String),
     /// The named host is unavailable, or its records do not differ from the controller's.
     #[error(
@@ -133,7 +135,10 @@ impl Records<'_> {
             *refused = store.map(str::to_owned);
             drop(refused);
             if let Some(fault) = self.records_fault() {
-                tracing::error!(fault, "refused the controller's records because they conflict with this host's copy");
+                tracing::error!(
+                    fault,
+                    "refused the controller's records because they conflict with this host's copy"
+                );
             }
         }
     }

@@ -164,7 +164,9 @@ impl<'a> Controllers<'a> {
     pub(super) fn controllers_fault(self) -> Option<String> {
         let (store, status) = (self.store()?, self.status()?);
         if let Some(fault) = &status.fault {
-            return Some(format!("this controller has stopped participating in Raft: {fault}"));
+            return Some(format!(
+                "this controller has stopped participating in Raft: {fault}"
+            ));
         }
         let own = &store.origin().store;
         let others = self.other_controllers();
@@ -503,7 +505,10 @@ impl<'a> Controllers<'a> {
                     // It is sent again once the connection is back.
                     Ok(()) | Err(TransportError::Disconnected | TransportError::Full) => {}
                     Err(error) => {
-                        tracing::warn!(error = text(&error), "failed to send a Raft message to another controller")
+                        tracing::warn!(
+                            error = text(&error),
+                            "failed to send a Raft message to another controller"
+                        )
                     }
                 }
             }

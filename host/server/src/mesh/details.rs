@@ -80,9 +80,7 @@ impl Details {
 
     /// The name of its control store, for people.
     pub(crate) fn store_text(&self) -> &str {
-        self.store
-            .as_deref()
-            .unwrap_or("an unidentified control store")
+        self.store.as_deref().unwrap_or("an unidentified control store")
     }
 
     /// Decodes details. If they are malformed, only the host's address is known.

@@ -129,8 +129,10 @@ impl SharedProviders<'_> {
                 match members.iter().find(|member| member.host.name == home) {
                     Some(member) => remote.set_host(&member.host.address),
                     None => {
-                        remote.set_unavailable(format!("the host that stores the provider's data, {home}, can't be \
-                            reached"));
+                        remote.set_unavailable(format!(
+                            "the host that stores the provider's data, {home}, can't be \
+                            reached"
+                        ));
                         Ok(())
                     }
                 }

@@ -205,7 +205,8 @@ impl HostService {
 
     /// This host's address, for callers that used a subject of several hosts.
     pub(super) fn address(&self) -> Result<Bytes, Failure> {
-        let unknown = || Failure::not_started(FailureKind::Unavailable, "this host is still joining the lattice");
+        let unknown =
+            || Failure::not_started(FailureKind::Unavailable, "this host is still joining the lattice");
         let address = self.address.get().ok_or_else(unknown)?;
         Ok(Bytes::copy_from_slice(address.as_bytes()))
     }
@@ -318,7 +319,8 @@ impl HostService {
             }
             (None, None) => {
                 return Err(broken(
-                    "the response body must be streamed, but the calling host did not offer a stream".to_owned(),
+                    "the response body must be streamed, but the calling host did not offer a stream"
+                        .to_owned(),
                 ));
             }
         };

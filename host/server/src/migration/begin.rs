@@ -33,8 +33,10 @@ pub(crate) enum BeginError {
     #[error("{0} is {1}, which stores no data that could be copied: deploy without --copy")]
     Capability(ProviderName, Capability),
     /// An external provider can't list its data.
-    #[error("{0} is served by an external process, which can't list its data: copy the data with the store's \
-        own tools")]
+    #[error(
+        "{0} is served by an external process, which can't list its data: copy the data with the store's \
+        own tools"
+    )]
     External(ProviderName),
     /// Each migration would delete the other provider's data as stale.
     #[error(
@@ -61,7 +63,9 @@ pub(crate) enum BeginError {
     )]
     Running(ProviderName, String),
     /// The provider's data is on a server that every host connects to.
-    #[error("{0} is on {1}, which every host connects to directly, so the provider cannot be moved to a host")]
+    #[error(
+        "{0} is on {1}, which every host connects to directly, so the provider cannot be moved to a host"
+    )]
     Shared(ProviderName, String),
     /// No provider has this name.
     #[error("the provider {0} is not deployed")]

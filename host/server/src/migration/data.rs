@@ -108,7 +108,10 @@ impl Migrator {
                     Err(error @ DriveError::NotYet(_)) => error.to_string(),
                     Err(error) => match error.refusal() {
                         Some(reason) => return Err(reason),
-                        None => format!("the old or the new store can't be checked: {}", error_chain(&error)),
+                        None => format!(
+                            "the old or the new store can't be checked: {}",
+                            error_chain(&error)
+                        ),
                     },
                 },
             };

@@ -31,7 +31,9 @@ impl Migrator {
             None => Some(self.backups.files().await),
         };
         let mut files = files
-            .ok_or(DriveError::NotYet("the host that stores the provider's data did not respond"))?
+            .ok_or(DriveError::NotYet(
+                "the host that stores the provider's data did not respond",
+            ))?
             .files
             .into_iter();
         Ok(files.any(|file| {

@@ -65,7 +65,12 @@ pub(super) async fn is_same_store(
             _ => Ok(false),
         }
     };
-    let silent = || Err(format!("the old or the new store did not respond within {} s", TIME_MAX.as_secs()));
+    let silent = || {
+        Err(format!(
+            "the old or the new store did not respond within {} s",
+            TIME_MAX.as_secs()
+        ))
+    };
     timeout(TIME_MAX, asked).await.unwrap_or_else(|_| silent())
 }
 

@@ -67,7 +67,8 @@ impl Reconciler {
     async fn replace_files(&mut self, replacement: &Replacement) -> Result<Option<PathBuf>, String> {
         let (name, is_target) = (&replacement.provider, replacement.migration.is_some());
         let desired = self.desired().await.map_err(|error| error_chain(&error))?;
-        let changed = || format!("the provider {name} was changed during the transfer, so its data was not replaced");
+        let changed =
+            || format!("the provider {name} was changed during the transfer, so its data was not replaced");
         let record = desired
             .providers
             .get(name)

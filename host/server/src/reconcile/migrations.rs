@@ -24,8 +24,7 @@ use crate::desired::Desired;
 use crate::secret::opened::redacted;
 
 /// The reason if data can't be migrated.
-const UNSUPPORTED: &str =
-    "only the data of key-value, SQL and blob stores can be migrated, and only to a backend of the same capability";
+const UNSUPPORTED: &str = "only the data of key-value, SQL and blob stores can be migrated, and only to a backend of the same capability";
 
 const OVERFLOW: &str = "too many writes occurred during the copy for the migration to track them";
 const TOO_MUCH: &str = "too much was written during the copy: the migration cannot copy the remaining changes within \

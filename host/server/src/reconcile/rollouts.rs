@@ -219,7 +219,9 @@ impl Reconciler {
             .filter(|running| running.is_loaded)
         {
             running.probes.get_or_insert_with(|| {
-                running.status.set_waiting("the new revision's probes are running".to_owned());
+                running
+                    .status
+                    .set_waiting("the new revision's probes are running".to_owned());
                 let probes = probe(
                     self.invoker.clone(),
                     running.canary.clone(),

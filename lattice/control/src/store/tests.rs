@@ -228,7 +228,9 @@ fn refuses_files_that_are_not_a_store_of_a_known_format() {
     drop(db);
     let newer = open().to_string();
     assert!(
-        newer.ends_with("format 3, but this version of Weft supports only formats up to 2: use a newer version"),
+        newer.ends_with(
+            "format 3, but this version of Weft supports only formats up to 2: use a newer version"
+        ),
         "{newer}"
     );
 

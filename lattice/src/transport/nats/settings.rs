@@ -63,7 +63,9 @@ pub enum NatsError {
     #[error("failed to set up the connection to NATS")]
     Subscribe(#[from] async_nats::SubscribeError),
     /// The server does not allow this user to subscribe to its inbox.
-    #[error("the NATS server does not answer on this host's inbox: check that the NATS user may use the inbox subject")]
+    #[error(
+        "the NATS server does not answer on this host's inbox: check that the NATS user may use the inbox subject"
+    )]
     Inbox(#[from] TransportError),
     /// The prefix of an inbox is invalid.
     #[error(

@@ -16,7 +16,8 @@ pub struct TablePlan {
 }
 
 /// The advice for a schema that can't be created automatically.
-const BY_HAND: &str = "create the empty table in the new database yourself, with the schema that the app needs";
+const BY_HAND: &str =
+    "create the empty table in the new database yourself, with the schema that the app needs";
 
 /// Plans how the tables of `from` are copied to `to`, referenced tables first. Tables that exist there are filled, the
 /// others are created.
@@ -372,7 +373,10 @@ mod tests {
         let refusal = there(|t| drop(t.columns.pop())).unwrap_err();
         assert!(refusal.contains("lacks the column note"), "{refusal}");
         let refusal = there(|t| t.columns[1] = column("note", Kind::Blob, "bytea")).unwrap_err();
-        assert!(refusal.contains("is TEXT in the old database and bytea"), "{refusal}");
+        assert!(
+            refusal.contains("is TEXT in the old database and bytea"),
+            "{refusal}"
+        );
         let refusal = there(|t| t.key.clear()).unwrap_err();
         assert!(refusal.contains("another primary key"), "{refusal}");
     }

@@ -324,12 +324,18 @@ mod tests {
     fn what_is_not_understood_is_a_problem_with_its_line() {
         for (text, expected) in [
             ("SELECT 1;\n-- Down\nDROP t;", "may begin a section that undoes"),
-            ("-- Up\n-- Down: drop it\nDROP t;", "may begin a section that undoes"),
+            (
+                "-- Up\n-- Down: drop it\nDROP t;",
+                "may begin a section that undoes",
+            ),
             (
                 "-- Up\n-- Rollback script\nDROP t;",
                 "may begin a section that undoes",
             ),
-            ("-- Up\n-- Undo changes\nDROP t;", "may begin a section that undoes"),
+            (
+                "-- Up\n-- Undo changes\nDROP t;",
+                "may begin a section that undoes",
+            ),
             (
                 "\n--changeset me:2 ignore:true\nDROP t;",
                 "another migration tool",

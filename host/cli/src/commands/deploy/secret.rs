@@ -256,15 +256,19 @@ fn next(text: &str, known: &Secrets) -> Result<(SecretName, u64), Failure> {
                 (None, _) => {
                     return Err(Failure::text(
                         Exit::Input,
-                        format!("there is no secret `{text}` yet: to create a secret, include its app, as in \
-                            shop/{text}"),
+                        format!(
+                            "there is no secret `{text}` yet: to create a secret, include its app, as in \
+                            shop/{text}"
+                        ),
                     ));
                 }
                 (Some(one), Some(other)) => {
                     return Err(Failure::text(
                         Exit::Input,
-                        format!("the secret name `{text}` is ambiguous, because it matches {one} and {other}: use \
-                            the full name"),
+                        format!(
+                            "the secret name `{text}` is ambiguous, because it matches {one} and {other}: use \
+                            the full name"
+                        ),
                     ));
                 }
             }
@@ -342,9 +346,9 @@ mod tests {
         assert!(
             next_of("key")
                 .unwrap_err()
-                .contains("may be default/shop/key or default/blog/key")
+                .contains("matches default/shop/key and default/blog/key")
         );
-        assert!(next_of("new").unwrap_err().contains("name its app"));
+        assert!(next_of("new").unwrap_err().contains("include its app"));
         assert!(next_of("shop/Db").is_err());
     }
 }

@@ -226,8 +226,13 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
                 .filter_map(|controller| controller.fault.as_deref());
             faults.for_each(print_stderr);
             match &list.leader {
-                Some(_) if list.may_fail == 1 => print_stderr("1 more voter may fail without blocking changes"),
-                Some(_) => print_stderr(&format!("{} more voters may fail without blocking changes", list.may_fail)),
+                Some(_) if list.may_fail == 1 => {
+                    print_stderr("1 more voter may fail without blocking changes")
+                }
+                Some(_) => print_stderr(&format!(
+                    "{} more voters may fail without blocking changes",
+                    list.may_fail
+                )),
                 None if list.controllers.is_empty() => print_stderr(
                     "the controllers have no leader, so changes are blocked. A new lattice first waits for the number \
                      of controllers that --bootstrap-expect sets",

@@ -367,8 +367,10 @@ fn hand_over_lead(client: &AdminClient, own: &str) -> Result<bool, Failure> {
     let until = Instant::now() + START_MAX;
     while known.leader.as_deref().is_none_or(|leader| leader == own) {
         if Instant::now() >= until {
-            let text = format!("{own} is still the leader of the controllers, because the transfer of leadership did \
-                not finish in time: try again");
+            let text = format!(
+                "{own} is still the leader of the controllers, because the transfer of leadership did \
+                not finish in time: try again"
+            );
             return Err(Failure::text(Exit::Failed, text));
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -142,7 +142,10 @@ fn check(listed: &DeadMessages) -> Result<(), Failure> {
     } else {
         Err(Failure::text(
             Exit::Failed,
-            text(&format!("failed to read some dead messages: {}", listed.errors.join("; "))),
+            text(&format!(
+                "failed to read some dead messages: {}",
+                listed.errors.join("; ")
+            )),
         ))
     }
 }

@@ -159,7 +159,10 @@ fn read_stdin() -> Result<Vec<u8>, Failure> {
         Ok(..=VALUE_LEN_MAX) => Ok(value),
         Ok(_) => Err(Failure::text(
             Exit::Input,
-            format!("the value is too large: this command sets values of up to {} MiB", VALUE_LEN_MAX >> 20),
+            format!(
+                "the value is too large: this command sets values of up to {} MiB",
+                VALUE_LEN_MAX >> 20
+            ),
         )),
         Err(error) => Err(Failure::new(Exit::Input, &error)),
     }

@@ -53,7 +53,7 @@ async fn printed_manifests_are_valid_and_can_be_deployed() {
     let alone = weft(&["up", "--print-manifest", &component(CALLER)]);
     let error = String::from_utf8(alone.stderr).unwrap();
     assert!(
-        alone.status.code() == Some(3) && error.contains("name the component that exports"),
+        alone.status.code() == Some(3) && error.contains("pass the components that export"),
         "{error}"
     );
 }

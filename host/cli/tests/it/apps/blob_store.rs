@@ -372,6 +372,6 @@ routes:
     let reply: Reply = weft.send("GET", "/free/list?container=only", "").await;
     assert_eq!(
         reply.text(),
-        "the store is unavailable: this actor is linked to no blob store"
+        "the store is unavailable: this actor is not linked to a blob store"
     );
 }

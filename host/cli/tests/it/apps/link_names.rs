@@ -237,7 +237,7 @@ async fn default_link_is_optional_and_named_links_need_an_actor_that_selects_the
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     for expected in [
         "app.yaml:8:7",
-        "can't choose the link wasi:keyvalue#cache by its name",
+        "can't select the named link wasi:keyvalue#cache",
         "nothing is linked to it",
     ] {
         assert!(error.contains(expected), "`{expected}` is missing in: {error}");

@@ -80,7 +80,7 @@ pg_lsn: t=PgValue::Text("16/AB") | QueryError::InvalidQuery("the statement can't
 tsquery: t=PgValue::Text("'a' & 'b'") | QueryError::InvalidQuery("the statement can't be run: column `v` has the type tsquery, which Weft can't decode: select it as text with `::text`")
 tsvector: t=PgValue::Text("'it''s':2A") | QueryError::InvalidQuery("the statement can't be run: column `v` has the type tsvector, which Weft can't decode: select it as text with `::text`")
 int4: t=PgValue::Null | v=PgValue::Null
-bit(9): QueryError::InvalidParams("parameter $1: there are 8 bits, and 9 were given") | QueryError::InvalidParams("parameter $1: there are 8 bits, and 9 were given")
+bit(9): QueryError::InvalidParams("parameter $1: the bit string contains only 8 bits, but its declared length is 9") | QueryError::InvalidParams("parameter $1: the bit string contains only 8 bits, but its declared length is 9")
 "#;
 
 /// Posts a body and returns the response, as an error unless it succeeded.

@@ -160,7 +160,7 @@ async fn quotas_survive_sigkill_and_invalid_ones_are_refused() {
     for (args, expected) in [
         (&["press"][..], "at least one of"),
         (&["press", "--connections", "0"], "a quota must be at least 1"),
-        (&["Press", "--connections", "1"], "a namespace is 1 to 63"),
+        (&["Press", "--connections", "1"], "a namespace must be 1 to 63"),
     ] {
         let refused = weft.try_cli(&[&["quota", "put"][..], args].concat()).await;
         let error = String::from_utf8(refused.stderr).unwrap();
@@ -206,7 +206,7 @@ providers:
     assert!(
         conditions.contains("provider default/pools/second")
             && conditions
-                .contains("it needs 8 connections, but the quota of default allows 10 on each host and 4"),
+                .contains("needs 8 connections, but the quota of default allows 10 on each host and other providers use 4"),
         "{conditions}"
     );
     weft.cli(&["deploy", pools(2).path().to_str().unwrap()]).await;
@@ -217,7 +217,7 @@ providers:
     weft.cli(&["quota", "put", "default", "--connections", "9"]).await;
     let conditions = weft.cli(&["get", "conditions"]).await;
     assert!(
-        conditions.contains("its providers may have 10 connections on this host, and their quota is 9"),
+        conditions.contains("providers may open up to 10 connections on this host, but their quota is 9"),
         "{conditions}"
     );
 }

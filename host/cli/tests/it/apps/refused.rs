@@ -98,7 +98,7 @@ fn link_with_different_function_types_is_refused_showing_both() {
         &books(&exporter("acme:billing/till@1.0.0", "post", "u32")),
         &[
             at,
-            "it imports acme:billing/ledger@1.0.0, and the target exports acme:billing/till@1.0.0",
+            "the caller imports acme:billing/ledger@1.0.0, but the target exports acme:billing/till@1.0.0",
         ],
     );
     refused(
@@ -161,7 +161,7 @@ routes:
             "app.yaml:5:3: actor `storeless` imports wasi:keyvalue/store@0.2.0-draft",
             "add `wasi:keyvalue: { provider: NAME }` to its links",
             "app.yaml:13:",
-            "mistaken can't be linked to default/wrong/page: it imports test:call/echo",
+            "mistaken can't be linked to default/wrong/page: the caller imports test:call/echo",
             "app.yaml:20:",
             "default/wrong/silent exports no wasi:http/incoming-handler",
         ],

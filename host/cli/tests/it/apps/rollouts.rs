@@ -173,7 +173,7 @@ async fn only_clients_in_preview_networks_can_name_a_revision() {
     let renamed = version(1, "version: other");
     assert_has(
         &host.cli_fails(3, &["deploy", &renamed.arg(), "--paused"]).await,
-        "take effect at once",
+        "this change can't be paused",
     );
     assert_has(
         &host.cli(&["deploy", &version(2, "").arg(), "--paused"]).await,

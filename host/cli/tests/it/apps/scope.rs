@@ -68,8 +68,8 @@ async fn actors_and_providers_of_another_app_need_allow_from() {
         ("app.yaml:18:", "default/wants/reader", "default/offers/events"),
     ] {
         let told = format!(
-            "{user} can't be linked to {target}: its app does not allow links from this app; add `default/wants` to \
-             the `allowFrom` of {target}"
+            "{user} can't be linked to {target}, which belongs to another app and does not allow links from \
+             `default/wants`: add `default/wants` to the `allowFrom` of {target}"
         );
         assert!(error.contains(&told) && error.contains(line), "{told}\n{error}");
     }

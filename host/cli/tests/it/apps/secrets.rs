@@ -145,7 +145,10 @@ async fn secrets_are_listed_without_values_and_a_missing_one_is_a_condition() {
     let refused = put(&weft, "db-password", "x").await;
     assert_eq!(refused.status.code(), Some(3));
     let error = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(error.contains("name its app, as in shop/db-password"), "{error}");
+    assert!(
+        error.contains("include its app, as in shop/db-password"),
+        "{error}"
+    );
 
     let deployed = weft.try_cli(&["deploy", app.path().to_str().unwrap()]).await;
     let told = String::from_utf8_lossy(&deployed.stderr).into_owned();
@@ -154,7 +157,7 @@ async fn secrets_are_listed_without_values_and_a_missing_one_is_a_condition() {
         told.contains("the secret default/safe/db-password does not exist: create it with `weft secret put default/safe/db-password`"),
         "{told}"
     );
-    assert!(told.contains("no folder of secrets"), "{told}");
+    assert!(told.contains("no folder for secret files"), "{told}");
     assert_eq!(weft.get("/password").await.status, 502);
 
     must_put(&weft, "safe/db-password", "one").await;

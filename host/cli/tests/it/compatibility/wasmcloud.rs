@@ -19,7 +19,7 @@ async fn messages_as_resources_have_metadata_and_several_replies() {
     assert_eq!(ask(&weft, "/echo", "").await, seen);
     assert_eq!(ask(&weft, "/echo?replies=2", "").await, seen.repeat(2));
     assert_eq!(ask(&weft, "/echo?replies=0", "").await, "sent");
-    weft.wait_for_log("the message expects no reply").await;
+    weft.wait_for_log("the message has no reply subject").await;
 }
 
 #[tokio::test]

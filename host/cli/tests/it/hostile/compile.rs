@@ -86,7 +86,7 @@ async fn killed_or_starved_compile_process_fails_only_its_deploy() {
     let killed = deploy_and(&weft, |pid| run("kill", &["-KILL", &pid.to_string()])).await;
     let error = String::from_utf8(killed.stderr).unwrap();
     assert!(
-        !killed.status.success() && error.contains("the compile process was ended"),
+        !killed.status.success() && error.contains("the compile process was terminated"),
         "{error}"
     );
     assert!(error.contains("signal: 9"), "{error}");
@@ -98,7 +98,7 @@ async fn killed_or_starved_compile_process_fails_only_its_deploy() {
     let error = String::from_utf8(starved.stderr).unwrap();
     // Some allocations report that memory ran out, others end the process.
     let told = [
-        "the compile process was ended",
+        "the compile process was terminated",
         "the compile process failed: out of memory",
     ];
     assert!(

@@ -92,7 +92,7 @@ async fn an_exported_lattice_is_served_elsewhere_once_it_has_what_no_archive_can
     let new = Lattice::of(1).await;
     let archive = std::fs::read(&file).unwrap();
     for (from, to, expected) in [
-        ("\"format\": 1", "\"format\": 9", "its format is 9"),
+        ("\"format\": 1", "\"format\": 9", "archive's format is 9"),
         ("\0asm", "\0ism", "is damaged"),
         ("records.jsonl", "records.other", "is damaged"),
     ] {

@@ -289,7 +289,7 @@ async fn single_host_backs_up_to_each_new_target_and_never_replaces_a_lost_file_
     let file = data.path().join("providers/default/saved/values.redb");
     std::fs::remove_file(&file).unwrap();
     let host = Weft::up(&[], &[], &[], data);
-    host.cli_until(&["get", "conditions"], "its data is missing")
+    host.cli_until(&["get", "conditions"], "the provider's data is missing")
         .await;
     assert!(!file.exists());
     let listed = host.api("/v1/backups?provider=values");

@@ -708,7 +708,10 @@ async fn long_admin_response_reaches_only_its_client_in_several_messages() {
     let own = async |request: &Request| call_at(&reader, "weft.default.api.read.team", request).await;
     let refused = own(&request_of_tool("/v1/actors", false)).await.unwrap_err();
     assert_eq!(refused.kind, FailureKind::Unavailable);
-    assert!(refused.detail.contains("requests it in parts"), "{refused}");
+    assert!(
+        refused.detail.contains("fetches responses in chunks"),
+        "{refused}"
+    );
     let mut part = own(&request_of_tool("/v1/actors", true)).await.unwrap();
     let mut whole = Vec::new();
     let mut parts = 0;
@@ -727,7 +730,7 @@ async fn long_admin_response_reaches_only_its_client_in_several_messages() {
         part = own(&request_of_rest("team", &answer)).await.unwrap();
         let again = own(&request_of_rest("team", &answer)).await.unwrap_err();
         assert_eq!(again.kind, FailureKind::NotFound);
-        assert!(again.detail.contains("ask again from the beginning"), "{again}");
+        assert!(again.detail.contains("repeat the original request"), "{again}");
     }
     assert!(parts >= 3, "{parts} parts");
     let whole: Value = serde_json::from_slice(&whole).unwrap();
@@ -858,7 +861,7 @@ async fn slow_log_reader_gets_the_number_of_missed_lines() {
     loop {
         let body = part.body.clone().unwrap();
         let text = std::str::from_utf8(&body).unwrap();
-        if text.contains("lines were missed: this reader is too slow") {
+        if text.contains("lines were missed because this client reads the log too slowly") {
             break;
         }
         came += text.lines().count();

@@ -379,7 +379,7 @@ async fn two_stores_with_records_are_never_merged_until_an_operator_chooses() {
     let other = controller(&lattice, "h2", data);
     lattice.hosts.push(other);
     for host in &lattice.hosts {
-        super::conditions(host, &["both have records", "weft controller reset"], true).await;
+        super::conditions(host, &["neither store is empty", "weft controller reset"], true).await;
     }
     for (host, (own, other)) in lattice
         .hosts

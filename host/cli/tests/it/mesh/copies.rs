@@ -30,7 +30,7 @@ async fn assert_is_not_copied(host: &Weft, app: &AppFile) {
     succeeded(&output);
     assert_has(
         &String::from_utf8_lossy(&output.stderr),
-        "name the same store, so nothing is copied",
+        "point to the same store, so nothing is copied",
     );
 }
 

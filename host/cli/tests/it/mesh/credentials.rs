@@ -31,7 +31,7 @@ fn joins(nats: &Nats, args: &[&str], env: &[(&str, &str)]) {
 fn refused(output: &Output) {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success());
-    assert!(error.contains("are the credentials right?"), "{error}");
+    assert!(error.contains("that the credentials are right"), "{error}");
 }
 
 #[test]

@@ -44,7 +44,7 @@ async fn commands_see_the_data_that_the_actors_of_an_app_see() {
         .await;
     assert_has(
         &host.cli_fails(3, &["kv", "list", "shop"]).await,
-        "`carts`, `more`: name one with --bucket",
+        "`carts`, `more`: choose a bucket with --bucket",
     );
     assert_eq!(
         host.cli(&["kv", "list", "shop", "--bucket", "carts"]).await,

@@ -177,7 +177,7 @@ async fn a_home_that_is_away_or_has_lost_its_files_is_a_condition_and_no_empty_s
     std::fs::remove_file(&file).unwrap();
     let url = lattice.nats.url();
     let home = Weft::host(&url, "h2", &[], data);
-    home.cli_until(&["get", "conditions"], "its data is missing on h2")
+    home.cli_until(&["get", "conditions"], "the provider's data is missing on h2")
         .await;
     assert!(!file.exists(), "an empty store took the place of the lost one");
 

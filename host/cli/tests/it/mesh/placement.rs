@@ -145,7 +145,7 @@ async fn an_actor_waits_for_a_host_that_fits_and_never_loses_its_last_one_by_a_d
         first.cli(&["deploy", &renamed.arg(), "--detach"]).await;
         assert_has(
             &first.cli_fails(3, &["rollout", "promote", "web"]).await,
-            "could run web",
+            "can run web",
         );
         first.cli(&["deploy", &placed("").arg()]).await;
     };

@@ -196,7 +196,7 @@ async fn crash_looping_provider_process_is_a_condition_with_its_exit_code() {
     programs.put("broken", "#!/bin/sh\necho \"no such $1\" >&2\nexit 7\n");
     let host = host(&nats, &["--allow-commands", programs.path()]);
     deploy(&host, &app("[broken, table]")).await;
-    condition(&host, "its process keeps exiting: exit code 7").await;
+    condition(&host, "the provider's process keeps exiting: exit code 7").await;
     host.wait_for_log("no such table").await;
     assert!(process(&host).await["ends"].as_u64().unwrap() >= 5);
 }
@@ -206,7 +206,7 @@ async fn manifests_can_start_only_processes_that_the_operator_allows() {
     let (nats, programs) = (Nats::start(""), Programs::new());
     let first = host(&nats, &[]);
     deploy(&first, &app("[carts]")).await;
-    condition(&first, "start it with --allow-commands DIR").await;
+    condition(&first, "start the host with --allow-commands DIR").await;
     drop(first);
     // A program that does not exist or is not executable is refused too.
     let nats = Nats::start("");

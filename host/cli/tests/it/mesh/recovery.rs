@@ -54,10 +54,10 @@ async fn former_controller_recovers_from_its_newer_copy_whatever_the_file_times_
         .open(third.path().join("control.redb"));
     store.unwrap().set_modified(SystemTime::now()).unwrap();
 
-    assert_has(&recover(&third), "took the copy `records` at commit");
+    assert_has(&recover(&third), "recovered from the copy `records` at commit");
     assert!(third.path().join("control.redb.before").exists());
     // A repeated command finds the store that the first one made.
-    assert_has(&recover(&third), "took the control store");
+    assert_has(&recover(&third), "recovered from the control store");
     lattice
         .hosts
         .insert(0, Weft::host(&url, "h3", &["--controller"], third));
@@ -79,7 +79,7 @@ async fn host_that_never_was_a_controller_recovers_and_rolls_back_no_newer_copy(
     lattice.settle().await;
     lattice.hosts.remove(0).kill();
 
-    assert_has(&recover(&behind), "took the copy `records` at commit");
+    assert_has(&recover(&behind), "recovered from the copy `records` at commit");
     let recovered = Weft::host(&lattice.nats.url(), "h2", &["--controller"], behind);
     assert_eq!(recovered.get("/").await.status, 200);
     recovered

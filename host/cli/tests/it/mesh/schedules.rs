@@ -137,7 +137,7 @@ schedules: [{{ name: leap, actor: callee, every: '0 7 29 2 *', timezone: Asia/To
             "json",
         ])
         .await;
-    assert_has(&moved, "other/jobs is a second app");
+    assert_has(&moved, "other/jobs is a new app and does not replace");
     let host = Weft::up(&[], &[], &[], host.kill());
     let listed = host.cli(&["get", "schedules"]).await;
     assert_has(&listed, "-02-28T22:00:00Z");

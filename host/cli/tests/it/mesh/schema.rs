@@ -64,7 +64,7 @@ async fn check(lattice: &Lattice, backend: &str, own: &str) -> AppFile {
     std::fs::remove_file(renamed.with_file_name("1_first.sql")).unwrap();
     assert_has(
         &host.cli_fails(3, &deploy).await,
-        "3_first.sql has run as 1_first.sql",
+        "3_first.sql has already run as 1_first.sql",
     );
     std::fs::remove_file(renamed).unwrap();
     app.beside("1_first.sql", first.replace("(1)", "(0)"));
@@ -114,7 +114,7 @@ async fn sqlite_migrations_run_once_at_home_and_replace_a_table_without_losing_r
     lattice.hosts.remove(1).stop();
     assert_has(
         &lattice.hosts[0].cli_fails(3, &["deploy", &app.arg()]).await,
-        "on h2, which has its data",
+        "on h2, which stores the database",
     );
     assert!(
         !lattice.hosts[0]

@@ -71,7 +71,7 @@ async fn the_deployer_of_an_app_changes_no_other_one_until_it_is_revoked() {
     ] {
         assert_has(
             &lattice.by_token(&token, refused).unwrap_err(),
-            "may only change the app `team/shop`",
+            "may change only the app `team/shop`",
         );
     }
     let events = lattice.by_token(&token, &["events"]).unwrap();

@@ -66,6 +66,6 @@ async fn doctor_checks_all_hosts_and_says_what_to_do() {
     let text = lattice.hosts[1].cli(&["doctor"]).await;
     assert_has(
         &text,
-        "nats of h1, h2: the server takes messages of only 524288 bytes\n    set its `max_payload`",
+        "nats of h1, h2: the NATS server limits messages to 524288 bytes\n    set its `max_payload`",
     );
 }

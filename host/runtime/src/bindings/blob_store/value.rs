@@ -27,8 +27,7 @@ use crate::store::{BlobBody, InstanceState, current_call};
 const WRITE_LEN_MAX: usize = 256 << 10;
 /// The most bytes that a guest can read as one list, which the host must buffer. Equals the limit of a key-value batch.
 const LIST_LEN_MAX: u64 = 16 << 20;
-pub(super) const TOO_MANY: &str =
-    "this invocation has too many blob reads, writes and listings open: finish or drop some before starting more";
+pub(super) const TOO_MANY: &str = "this invocation has too many blob reads, writes and listings open: finish or drop some before starting more";
 
 pub(super) fn add_to_linker(types: &mut LinkerInstance<'_, InstanceState>) -> wasmtime::Result<()> {
     types.resource(
@@ -112,7 +111,8 @@ impl OutgoingValue {
             );
             (written, value.store.clone(), value.to.clone())
         };
-        let to = to.ok_or_else(|| failed("the outgoing-value has no destination: pass it to write-data first"))?;
+        let to =
+            to.ok_or_else(|| failed("the outgoing-value has no destination: pass it to write-data first"))?;
         let writer = match written {
             Written::Nothing => store.ok_or_else(unlinked)?.write(Some(&to)).await?,
             Written::Ready(writer) => writer,

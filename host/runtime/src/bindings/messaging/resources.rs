@@ -210,9 +210,13 @@ fn add_requests(requests: &mut Interface<'_>) -> wasmtime::Result<()> {
                 table.delete(reply)?.message,
             );
             Ok(Box::pin(async move {
-                let subject =
-                    subject.ok_or_else(|| Error::Other("cannot reply, because the message has no reply \
-                        subject".to_owned()))?;
+                let subject = subject.ok_or_else(|| {
+                    Error::Other(
+                        "cannot reply, because the message has no reply \
+                        subject"
+                            .to_owned(),
+                    )
+                })?;
                 publish(&call, call.links(REQUEST_REPLY), addressed(reply, subject))
                     .await
                     .map_err(Error::from)

@@ -199,7 +199,9 @@ fn bits(len: Option<u32>, bytes: &[u8]) -> Text {
         Some(len) => usize::try_from(len)
             .ok()
             .filter(|len| *len <= all)
-            .ok_or_else(|| format!("the bit string contains only {all} bits, but its declared length is {len}"))?,
+            .ok_or_else(|| {
+                format!("the bit string contains only {all} bits, but its declared length is {len}")
+            })?,
     };
     let bit = |at: usize| {
         if bytes[at / 8] & (0x80 >> (at % 8)) == 0 {

@@ -14,7 +14,8 @@ use super::wit::wasmcloud::postgres::types::{
 /// # Errors
 /// If no case fits, in one sentence.
 pub(super) fn of(of_type: &str, value: SqlValue) -> Result<PgValue, String> {
-    let none = || format!("this value of type {of_type} is not supported by this interface: cast it with `::text`");
+    let none =
+        || format!("this value of type {of_type} is not supported by this interface: cast it with `::text`");
     Ok(match (of_type, value) {
         (_, SqlValue::Null) => PgValue::Null,
         (_, SqlValue::Boolean(is)) => PgValue::Bool(is),

@@ -159,7 +159,9 @@ fn add_newest(postgres: &mut Interface<'_>, abi: Abi) -> wasmtime::Result<()> {
 async fn open(call: &Invocation, text: &str, roots: Option<Arc<str>>) -> Result<Connection, Error> {
     let opened = async {
         if text.len() > ADDRESS_LEN_MAX {
-            return Err(format!("a Postgres address is limited to {ADDRESS_LEN_MAX} bytes"));
+            return Err(format!(
+                "a Postgres address is limited to {ADDRESS_LEN_MAX} bytes"
+            ));
         }
         let address = Address::of_guest(text).map_err(|error| error.to_string())?;
         let mut found = Vec::new();

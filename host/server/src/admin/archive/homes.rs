@@ -63,7 +63,9 @@ pub(super) fn adapt(
         match key::parse(&entry.key) {
             // Resuming the migration would overwrite a store that may have been in use since the export.
             Some(Key::Migration(name)) => {
-                notes.push(format!("the data migration of {name} that is recorded in the archive is not resumed"));
+                notes.push(format!(
+                    "the data migration of {name} that is recorded in the archive is not resumed"
+                ));
                 continue;
             }
             Some(Key::Provider(_)) => providers.extend(decode::<ProviderRecord>(&entry.key, &entry.value)),
@@ -129,8 +131,10 @@ pub(super) fn adapt(
             };
             put(key::provider(&name), encode(&moved));
         } else if !files.contains_key(&home) {
-            notes.push(format!("{home} did not report whether it has the data of {name}: the host is not running, or \
-                runs an older version"));
+            notes.push(format!(
+                "{home} did not report whether it has the data of {name}: the host is not running, or \
+                runs an older version"
+            ));
         }
     }
     Ok((adapted.into_values().collect(), notes))

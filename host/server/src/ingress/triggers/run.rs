@@ -202,7 +202,10 @@ impl Triggers {
             let (removed, is_removed) = watch::channel(None);
             let opened = match tokio::time::timeout(OPEN_MAX, source.open(context, is_removed)).await {
                 Ok(opened) => opened,
-                Err(_) => Err(format!("the provider did not respond within {} s", OPEN_MAX.as_secs())),
+                Err(_) => Err(format!(
+                    "the provider did not respond within {} s",
+                    OPEN_MAX.as_secs()
+                )),
             };
             (key, source, removed, opened)
         });

@@ -97,7 +97,10 @@ pub(super) fn check_actor(manifest: &Manifest, actor: &str) -> Result<(), Failur
     } else {
         Err(Failure::text(
             Exit::Input,
-            format!("the app has no actor `{actor}`: its actors are {}", known.join(", ")),
+            format!(
+                "the app has no actor `{actor}`: its actors are {}",
+                known.join(", ")
+            ),
         ))
     }
 }

@@ -66,8 +66,10 @@ pub(super) enum ArchiveError {
     #[error("the file is not an archive from `weft controller export`: {0}")]
     Foreign(String),
     /// The file was written by a later version of Weft.
-    #[error("the archive's format is {found}, but this version of weft reads only formats up to {FORMAT}: use weft \
-        {weft} or later")]
+    #[error(
+        "the archive's format is {found}, but this version of weft reads only formats up to {FORMAT}: use weft \
+        {weft} or later"
+    )]
     Newer { found: u32, weft: String },
     /// The file is incomplete or was modified.
     #[error("the archive is damaged: {0}; use another copy, or export again")]
@@ -269,7 +271,9 @@ fn read(tar: &mut tar::Archive<impl Read>) -> Result<Content, ArchiveError> {
     let mut second = second.ok_or_else(|| damaged(format!("{RECORDS} is missing")))?;
     let lines = content(&mut second, RECORDS_LEN_MAX)?;
     if digest_of_records(&about.store, about.index, &lines) != about.records_digest {
-        return Err(damaged(format!("{RECORDS} does not match the checksum in {ABOUT}")));
+        return Err(damaged(format!(
+            "{RECORDS} does not match the checksum in {ABOUT}"
+        )));
     }
     let records = serde_json::Deserializer::from_slice(&lines).into_iter::<StoredRecord>();
     let records = records
@@ -294,8 +298,10 @@ fn read(tar: &mut tar::Archive<impl Read>) -> Result<Content, ArchiveError> {
         }
         let before = components.insert(digest.to_string(), (at, bytes.len()));
         if before.is_some() || components.len() > about.components {
-            return Err(damaged(format!("{name} is a duplicate, or exceeds the number of components that {ABOUT} \
-                declares")));
+            return Err(damaged(format!(
+                "{name} is a duplicate, or exceeds the number of components that {ABOUT} \
+                declares"
+            )));
         }
     }
     if components.len() < about.components {
@@ -486,7 +492,11 @@ mod tests {
                 "\"components\": 3",
                 "it has 2 of 3 components",
             ),
-            ("\"components\": 2", "\"components\": 1", "exceeds the number of components"),
+            (
+                "\"components\": 2",
+                "\"components\": 1",
+                "exceeds the number of components",
+            ),
         ] {
             let told = with(from, to);
             assert!(told.contains(expected) && told.contains("export again"), "{told}");
