@@ -386,7 +386,9 @@ pub enum KeyValueError {
         len_max: usize,
     },
     /// The value to increment is not a decimal number.
-    #[error("the value of `{key}` is not a number: increments need decimal text")]
+    #[error(
+        "the value of `{key}` is not a number: only an integer in digits, such as `42`, can be incremented"
+    )]
     NotANumber {
         /// The key.
         key: String,

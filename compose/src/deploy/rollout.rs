@@ -110,8 +110,8 @@ pub fn begin(
                 change.puts.push((key, value));
             }
             Some(Key::Provider(name)) => change.warnings.push(format!(
-                "the provider {name} changes at the end of the rollout, because the old and the new revision share it: \
-                 to apply the change now, deploy with `--immediate`"
+                "the change to the provider {name} takes effect only at the end of the rollout, because both revisions \
+                 use that provider. `--immediate` applies the change now, but skips the probes and the rollout"
             )),
             _ => {}
         }

@@ -341,7 +341,7 @@ fn link_to_a_missing_or_unsuitable_target_is_refused() {
     );
     assert_eq!(
         told("wasi:keyvalue", provider("default/shop/ledger")),
-        "`wasi:keyvalue` needs key-value, but the provider `ledger` serves sql"
+        "`wasi:keyvalue` needs the capability key-value, but the provider `ledger` serves sql"
     );
     assert_eq!(
         told("wasi:keyvalue", LinkTarget::Actor { name: catalog() }),

@@ -10,8 +10,6 @@ mod commands;
 mod failure;
 mod help;
 mod output;
-#[cfg(test)]
-mod reference;
 mod table;
 #[cfg(test)]
 mod tests;

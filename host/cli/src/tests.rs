@@ -1,6 +1,8 @@
 //! Tests that the command line definition is consistent, and that it accepts the commands in the documentation and the
 //! help.
 
+mod reference;
+
 use std::fs;
 use std::path::Path;
 
@@ -35,12 +37,12 @@ fn words(line: &str) -> Vec<String> {
 /// Extracts the `weft` commands from a shell line, without leading variable assignments and without redirections.
 fn weft_commands(line: &str) -> Vec<Vec<String>> {
     let words = words(line);
-    let commands = words.split(|word| ["|", "&&", ";"].contains(&word.as_str()));
+    let commands = words.split(|word| ["|", "&&", "&", ";"].contains(&word.as_str()));
     let commands = commands.map(|command| {
         let mut words = command.iter().skip_while(|word| word.contains('='));
         let mut kept = Vec::new();
         while let Some(word) = words.next() {
-            match word.strip_prefix(['<', '>']) {
+            match word.strip_prefix(['<', '>']).or(word.strip_prefix("2>")) {
                 // The file is the next word.
                 Some("") => drop(words.next()),
                 Some(_) => {}

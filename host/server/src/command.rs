@@ -386,7 +386,7 @@ impl ProcessTask {
                 Ok((child, secrets)) => {
                     let (exit, is_renewed) = self.wait_for_end(child, &secrets).await;
                     if self.stop.is_cancelled() {
-                        tracing::info!(provider = %self.name, exit, "stopped the process of a provider");
+                        tracing::info!(provider = %self.name, exit, "stopped the child process of an external provider");
                         return;
                     }
                     if is_renewed {
@@ -441,7 +441,7 @@ impl ProcessTask {
             .spawn()
             .map_err(|error| format!("failed to start {}: {error}", program.display()))?;
         self.status.started(child.id());
-        tracing::info!(provider = %self.name, program = %program.display(), pid = child.id(), "started the process of a provider");
+        tracing::info!(provider = %self.name, program = %program.display(), pid = child.id(), "started an external provider as a child process");
         Ok((child, secrets))
     }
 

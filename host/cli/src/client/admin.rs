@@ -370,7 +370,9 @@ impl AdminClient {
                 if buffer.len() > LINE_LEN_MAX {
                     return Err(Failure::text(
                         Exit::Failed,
-                        "the host's streamed response contains a line that is too long",
+                        format!(
+                            "stopped reading the host's output, because one line exceeds {LINE_LEN_MAX} bytes"
+                        ),
                     ));
                 }
             }

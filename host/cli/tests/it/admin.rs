@@ -287,7 +287,7 @@ fn link_to_the_wrong_capability_is_refused_naming_import_and_provider() {
     };
     assert_eq!(
         refused(&["store", "wasi:keyvalue", "--to", "ledger"]),
-        "weft: `wasi:keyvalue` needs key-value, but the provider `default/shop/ledger` serves sql"
+        "weft: `wasi:keyvalue` needs the capability key-value, but the provider `default/shop/ledger` serves sql"
     );
     assert_eq!(
         refused(&["store", "wasi:keyvalue", "--to", "sctrach"]),

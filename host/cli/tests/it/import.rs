@@ -149,7 +149,7 @@ fn settings_of_wadm_are_converted_or_named() {
         (
             "messaging",
             ("messaging-nats", "messaging-kafka"),
-            "so post uses NATS",
+            "so the provider post uses NATS",
         ),
     ] {
         assert_has(&import(&source(name).replace(from, to)).unwrap(), expected);

@@ -60,7 +60,7 @@ pub enum AotError {
         source: io::Error,
     },
     /// Machine code that was just compiled can't be loaded.
-    #[error("failed to load the machine code that was just compiled")]
+    #[error("the component was compiled, but the host failed to load the result")]
     Load(#[source] wasmtime::Error),
 }
 

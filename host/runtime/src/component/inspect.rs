@@ -391,7 +391,7 @@ mod tests {
             name: "wasi:http/types@0.3.0-rc-2025-09-16".to_owned(),
         };
         assert!(
-            unlinked.to_string().contains("versions 0.2.x, 0.3.x"),
+            unlinked.to_string().contains("versions: 0.2.x, 0.3.x"),
             "{unlinked}"
         );
     }

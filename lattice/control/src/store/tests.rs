@@ -167,8 +167,8 @@ async fn what_is_too_large_is_refused_by_name() {
         ),
         (many, "the transaction's list of operations has length 1001"),
         (heavy, "the transaction has length "),
-        (by().put("", ""), "contains an empty key"),
-        (Transaction::by(&long), "the transaction's author"),
+        (by().put("", ""), "the transaction contains an empty key"),
+        (Transaction::by(&long), "the name of the transaction's author"),
     ] {
         let error = store.commit(transaction).await.unwrap_err().to_string();
         assert!(error.starts_with(subject), "{error}");

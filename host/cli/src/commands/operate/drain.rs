@@ -274,8 +274,8 @@ fn wait_until_it_runs(client: &AdminClient, actor: &str) -> Result<(), Failure> 
         };
         if Instant::now() >= until {
             let text = format!(
-                "{actor} is not running on all of its other hosts yet, so it also stays on the host that is being \
-                 drained: {}",
+                "the drain is incomplete, because {actor} has not started on its new hosts ({}). It keeps running on \
+                 this host: fix the cause, and run `weft drain` again",
                 condition.reason
             );
             return Err(Failure::text(Exit::Failed, text));

@@ -68,7 +68,7 @@ fn print_manifest_refuses_to_print_several_manifests() {
         let error = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{files:?}: {error}");
         assert!(
-            output.stdout.is_empty() && error.contains("name"),
+            output.stdout.is_empty() && error.contains(": pass "),
             "{files:?}: {error}"
         );
     }

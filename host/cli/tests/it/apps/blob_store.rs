@@ -205,7 +205,10 @@ async fn object_of_64_mib_streams_through_a_host_in_bounded_memory() {
     let list = refused(&weft, "GET", "/fs/object?container=c&name=large&list=1").await;
     assert!(list.contains("consume it as a stream"), "{list}");
     let held = ok(&weft, "GET", "/fs/hold?container=c&name=large", "").await;
-    assert!(held.starts_with("16 reads, then: too many objects"), "{held}");
+    assert!(
+        held.starts_with("16 reads, then: this invocation has too many blob reads"),
+        "{held}"
+    );
 }
 
 fn files(folder: &Path) -> Vec<PathBuf> {

@@ -163,7 +163,7 @@ async fn wasmcloud_postgres_link_to_another_database_is_refused() {
         data.path().to_str().unwrap(),
     ]);
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
-    let told = "`wasmcloud:postgres` needs sql on postgres, but the provider `tables` serves sql on sqlite";
+    let told = "`wasmcloud:postgres` needs the capability sql on postgres, but the provider `tables` serves sql on sqlite";
     assert!(error.contains(told), "{error}");
 }
 
@@ -202,7 +202,7 @@ routes:
 
     offered.write(&offers(""));
     weft.cli(&["deploy", offered.path().to_str().unwrap()]).await;
-    let why = "s database without an entry in its `allowFrom` is denied to actors";
+    let why = "access to another app's database without an entry in its `allowFrom` is denied to actors";
     for (path, body, kind) in [
         ("/query", query, "QueryError::InvalidQuery"),
         ("/batch", query, "QueryError::InvalidQuery"),

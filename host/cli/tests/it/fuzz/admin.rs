@@ -157,6 +157,8 @@ fn admin_api_refuses_values_of_wrong_types_in_every_field() {
     }
     host.runtime.block_on(async {
         // The admin API accepts 64 connections, and a busy host may still be closing the previous batch's connections.
+        // The longest valid response is the OpenAPI document.
+        let longest = weft_api::document().to_string().len();
         for batch in requests.chunks(30) {
             let answers = batch.iter().map(async |request| {
                 let socket = UnixStream::connect(host.weft.data.path().join("admin.sock")).await;
@@ -164,8 +166,7 @@ fn admin_api_refuses_values_of_wrong_types_in_every_field() {
                 let shown: String = request.chars().take(300).collect();
                 let status = status(&answer).unwrap_or_else(|| panic!("no answer to {shown}"));
                 assert!(status < 500, "{status} to {shown}");
-                // Twice the length of the longest valid response, the OpenAPI document.
-                assert!(answer.len() < 128 << 10, "{} bytes to {shown}", answer.len());
+                assert!(answer.len() < 2 * longest, "{} bytes to {shown}", answer.len());
             });
             futures::future::join_all(answers).await;
         }

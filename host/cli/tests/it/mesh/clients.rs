@@ -556,19 +556,19 @@ actors:
         (&["artifacts"], "whole lattice"),
         (&["artifacts", "gc"], "whole lattice"),
         (&["secret", "reseal"], "whole lattice"),
-        (&["get", "actors", "default/hello/hello"], "in `default`"),
-        (&["delete", "app", "default/hello"], "in `default`"),
+        (&["get", "actors", "default/hello/hello"], "concerns `default`"),
+        (&["delete", "app", "default/hello"], "concerns `default`"),
         (
             &["actor", "place", "default/hello/hello", "--host", "h1"],
-            "in `default`",
+            "concerns `default`",
         ),
         (
             &["link", "put", "default/hello/hello", "wasi:keyvalue", "--to", "x"],
-            "in `default`",
+            "concerns `default`",
         ),
-        (&["call", "default/hello/hello", "a:b/c.d"], "in `default`"),
-        (&["deploy", elsewhere.to_str().unwrap()], "in `default`"),
-        (&["deploy", linked.to_str().unwrap()], "in `default`"),
+        (&["call", "default/hello/hello", "a:b/c.d"], "concerns `default`"),
+        (&["deploy", elsewhere.to_str().unwrap()], "concerns `default`"),
+        (&["deploy", linked.to_str().unwrap()], "concerns `default`"),
     ] {
         let refused = restricted.in_team("writer", args).unwrap_err();
         assert!(refused.contains(told), "{args:?}: {refused}");
@@ -805,7 +805,7 @@ async fn logs_of_all_hosts_can_be_followed_over_nats_within_the_clients_rights()
     assert_eq!(last.lines().count(), 2, "{last}");
     let refused = restricted.in_team("reader", &["logs", "--actor", "default/fault/fault"]);
     let refused = refused.unwrap_err();
-    assert!(refused.contains("in `default`"), "{refused}");
+    assert!(refused.contains("concerns `default`"), "{refused}");
 
     let follow = ["logs", "-f", "--tail", "0", "--namespace", "team"];
     let follower = restricted.follow("reader", &[&follow, &json[..]].concat());

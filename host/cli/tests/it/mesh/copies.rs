@@ -274,7 +274,7 @@ async fn new_file_does_not_run_on_empty_tables_because_an_old_one_has_no_counter
     let copy = ["deploy", &app.arg(), "--copy"];
     assert_has(
         &host.cli_fails(3, &copy).await,
-        "unclear whether 3_titles.sql is new",
+        "cannot tell whether 3_titles.sql is new",
     );
     app.beside("db/postgres/2_index.sql", "SELECT 1;");
     host.cli(&copy).await;

@@ -93,7 +93,7 @@ async fn stores_take_a_right_of_their_own_and_each_use_is_an_event() {
         }
         let events = lattice.cli(&["events", "shop"]);
         assert_eq!(
-            events.matches(&format!("token:{name} at h2")).count(),
+            events.matches(&format!("token {name} (host h2)")).count(),
             allowed,
             "{events}"
         );

@@ -41,7 +41,7 @@ async fn data_on_one_host_moves_to_others_and_back_while_all_hosts_write() {
     let refused = run(&lattice, &["provider", "move", "values", "--to", "h9"]).await;
     let told = String::from_utf8(refused.stderr).unwrap();
     assert!(
-        !refused.status.success() && told.contains("there are h1, h2, h3"),
+        !refused.status.success() && told.contains("the known hosts are h1, h2, h3"),
         "{told}"
     );
 }

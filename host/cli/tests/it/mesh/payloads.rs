@@ -133,7 +133,7 @@ async fn payloads_take_a_right_of_their_own() {
         );
         let events = lattice
             .cli(&["events"])
-            .matches(&format!("token:{name} at h2  looked at"))
+            .matches(&format!("token {name} (host h2)  looked at"))
             .count();
         assert_eq!(events, if may { 3 } else { 0 }, "{name}");
     }

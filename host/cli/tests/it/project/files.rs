@@ -49,7 +49,7 @@ fn a_refused_command_changes_no_file() {
         ("new . --lang rust", "app.yaml exists"),
         ("add codes", "has an actor `codes`"),
         ("add taken --called-by api", "taken/app.js exists"),
-        ("add more --called-by api,apy", "it has api, codes"),
+        ("add more --called-by api,apy", "its actors are api, codes"),
         ("add ../x", "lower-case words"),
         ("add type", "keyword"),
         ("wit add weft:sql", "--to"),

@@ -199,8 +199,8 @@ fn home_of(
     match candidates[..] {
         [only] => Ok(only.clone()),
         _ => Err(format!(
-            "several hosts have data of {} ({}), so nothing was changed: stop each of these hosts except the host with \
-             the newest data, and import again",
+            "nothing was imported, because several hosts each store a copy of the provider {} ({}): stop all of them \
+             except the host whose copy you want to use, and import again",
             record.name,
             Vec::from_iter(candidates.iter().map(|host| host.as_str())).join(", ")
         )),

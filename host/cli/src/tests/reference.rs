@@ -1,7 +1,9 @@
 //! Generates the command reference, `docs/commands.md`, from the help, and checks that the page is up to date.
 
-use clap::{Arg, Command};
+use clap::{Arg, Args as _, Command, CommandFactory as _};
 
+use super::Cli;
+use crate::client::admin::HostArgs;
 use crate::help::GROUPS;
 
 const INTRODUCTION: &str = "# Command reference
@@ -10,7 +12,7 @@ This page is generated from the help of `weft`. `weft help COMMAND` prints the s
 ";
 
 fn page() -> String {
-    let mut cli = crate::command_line();
+    let mut cli = Cli::command();
     cli.build();
     let commands = |names: &[&str]| -> Vec<_> {
         names
@@ -27,8 +29,10 @@ fn page() -> String {
         page += &format!("| {heading} | {} |\n", links.join(", "));
     }
     page += "\n## All commands\n";
-    page += &arguments(cli.get_arguments());
+    page += &table(&rows(cli.get_arguments()));
     page += &after_help(&cli);
+    page += "\n## Connection options\n\nThese options select the host or lattice that a command talks to.\n";
+    page += &table(&connection_rows());
     for (heading, names) in GROUPS {
         page += &format!("\n## {heading}\n");
         page.extend(commands(names).into_iter().map(section));
@@ -45,7 +49,15 @@ fn section(command: &Command) -> String {
         command.get_bin_name().unwrap(),
         sentences(&about.to_string()),
     );
-    text += &arguments(command.get_arguments().filter(|arg| arg.get_id() != "output"));
+    let (mut own, shared) = (
+        rows(command.get_arguments().filter(|arg| arg.get_id() != "output")),
+        connection_rows(),
+    );
+    if shared.iter().all(|row| own.contains(row)) {
+        own.retain(|row| !shared.contains(row));
+        text += "\nThis command accepts the [connection options](#connection-options).\n";
+    }
+    text += &table(&own);
     text += &after_help(command);
     let visible = |command: &&Command| !command.is_hide_set() && command.get_name() != "help";
     text.extend(command.get_subcommands().filter(visible).map(section));
@@ -57,28 +69,29 @@ fn after_help(command: &Command) -> String {
     help.map_or_else(String::new, |help| format!("\n```text\n{help}\n```\n"))
 }
 
-fn arguments<'a>(args: impl Iterator<Item = &'a Arg>) -> String {
-    let rows: String = args
-        .filter(|arg| !arg.is_hide_set() && arg.get_id() != "help")
-        .map(|arg| {
-            let short = arg
-                .get_short()
-                .map(|short| format!("-{short}, "))
-                .unwrap_or_default();
-            let cells = [format!("`{short}{arg}`"), description(arg)];
-            format!(
-                "| {} |\n",
-                cells
-                    .map(|cell| cell.replace('|', "\\|").replace('\n', " "))
-                    .join(" | ")
-            )
-        })
-        .collect();
+fn connection_rows() -> Vec<String> {
+    let mut command = HostArgs::augment_args(Command::new("weft"));
+    command.build();
+    rows(command.get_arguments())
+}
+
+fn rows<'a>(args: impl Iterator<Item = &'a Arg>) -> Vec<String> {
+    let row = |arg: &Arg| {
+        let short = arg.get_short().map(|short| format!("-{short}, "));
+        let cells = [format!("`{}{arg}`", short.unwrap_or_default()), description(arg)];
+        let cells = cells.map(|cell| cell.replace('|', "\\|").replace('\n', " "));
+        format!("| {} |\n", cells.join(" | "))
+    };
+    args.filter(|arg| !arg.is_hide_set() && arg.get_id() != "help")
+        .map(row)
+        .collect()
+}
+
+fn table(rows: &[String]) -> String {
     if rows.is_empty() {
-        rows
-    } else {
-        format!("\n| argument | meaning |\n| --- | --- |\n{rows}")
+        return String::new();
     }
+    format!("\n| argument | meaning |\n| --- | --- |\n{}", rows.concat())
 }
 
 fn description(arg: &Arg) -> String {
