@@ -231,8 +231,8 @@ async fn controller(
         Failure::text(
             Exit::Unreachable,
             format!(
-                "no controller answers in the lattice `{lattice}` ({failure}). Check --lattice, and that the \
-                 controllers are running. A new lattice needs a host that is started with `weft host --controller`"
+                "no controller answers in the lattice `{lattice}` ({failure}). If the controllers are \
+                 just starting, try again. Otherwise check --lattice, and that a host runs with `weft host --controller`"
             ),
         )
     })?;

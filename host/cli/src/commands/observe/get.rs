@@ -226,11 +226,14 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
                 .filter_map(|controller| controller.fault.as_deref());
             faults.for_each(print_stderr);
             match &list.leader {
+                Some(_) if list.may_fail == 0 => {
+                    print_stderr("changes will be blocked if one more controller fails")
+                }
                 Some(_) if list.may_fail == 1 => {
-                    print_stderr("1 more voter may fail without blocking changes")
+                    print_stderr("changes stay possible if 1 more controller fails")
                 }
                 Some(_) => print_stderr(&format!(
-                    "{} more voters may fail without blocking changes",
+                    "changes stay possible if {} more controllers fail",
                     list.may_fail
                 )),
                 None if list.controllers.is_empty() => print_stderr(

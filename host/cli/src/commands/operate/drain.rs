@@ -118,7 +118,10 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
         print_json(&drained)?;
     }
     if !drained.may_stop {
-        let text = format!("{own} should not be stopped yet: {}", drained.reasons.join("; "));
+        let text = format!(
+            "{own} should not be stopped yet:\n- {}",
+            drained.reasons.join("\n- ")
+        );
         return Err(Failure::text(Exit::Failed, text));
     }
     match output {

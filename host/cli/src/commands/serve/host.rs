@@ -35,7 +35,8 @@ pub(crate) struct HostCommand {
     /// folder.
     #[arg(long, value_name = "NAME", env = "WEFT_HOST_NAME")]
     name: Option<HostName>,
-    /// Label of the host; may be repeated. Calls prefer hosts with the same `zone`, then those with the same `region`.
+    /// Label of the host, by which a manifest can place actors; may be repeated. Calls prefer hosts with the same
+    /// `zone`, then those with the same `region`.
     #[arg(
         long = "label",
         value_name = "KEY=VALUE",
