@@ -607,6 +607,12 @@ pub fn data_path(record: &ProviderRecord, folder: &Path) -> Option<PathBuf> {
     Some(path_of(record, folder, extension))
 }
 
+/// Whether a store exists at `path`. An empty file is not a store, but the start of a copy or the result of a failed
+/// copy. A backend that opened such a file would turn it into an empty store.
+pub fn has_data(path: &Path) -> bool {
+    std::fs::metadata(path).is_ok_and(|found| found.is_dir() || found.len() > 0)
+}
+
 /// `providers/NAMESPACE/APP/NAME.EXTENSION`. Names are labels, so they stay within the folder.
 fn path_of(record: &ProviderRecord, folder: &Path, extension: &str) -> PathBuf {
     let name = &record.name;

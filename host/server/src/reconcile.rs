@@ -46,7 +46,7 @@ use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::artifact::Components;
 use weft_runtime::instance::idle::ReusableSlots;
-use weft_runtime::provider::{Backend, MEMORY, Provider, ProviderError, SecretValues, data_path};
+use weft_runtime::provider::{Backend, MEMORY, Provider, ProviderError, SecretValues, data_path, has_data};
 use weft_runtime::quota::{Quota, Quotas};
 use weft_runtime::snapshot::Snapshot;
 
@@ -505,7 +505,7 @@ impl Reconciler {
 
     /// Returns the reason if a provider's files are missing and must not be created.
     fn missing_data(&self, record: &ProviderRecord) -> Option<String> {
-        let path = data_path(record, &self.provider_folder).filter(|path| !path.exists())?;
+        let path = data_path(record, &self.provider_folder).filter(|path| !has_data(path))?;
         if !record.has_files {
             // A stale record may not show that the files were already created.
             let is_known = self.mesh.as_ref().is_none_or(|mesh| mesh.has_caught_up());

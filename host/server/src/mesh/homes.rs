@@ -18,7 +18,7 @@ use weft_compose::record::{HomeRecord, ProviderRecord};
 use weft_compose::{HostName, MigrationRecord, ProviderName, key};
 use weft_control::Store;
 use weft_lattice::control::{ControlStore as _, Expected, Transaction};
-use weft_runtime::provider::data_path;
+use weft_runtime::provider::{data_path, has_data};
 
 use super::details::KNOWS_HOMES;
 use super::{Member, Mesh};
@@ -199,7 +199,7 @@ impl Homes<'_> {
         unrecorded
             .filter(|record| {
                 self.is_home(record) == Some(true)
-                    && data_path(record, folder).is_some_and(|path| path.exists())
+                    && data_path(record, folder).is_some_and(|path| has_data(&path))
             })
             .map(|record| record.name.to_string())
             .take(REPORTED_MAX)

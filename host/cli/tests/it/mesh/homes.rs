@@ -1,5 +1,6 @@
 //! Stores in files: which host is their home, how they move to another host, and what happens while the home is down.
 
+use std::io::Write as _;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -181,8 +182,27 @@ async fn a_home_that_is_away_or_has_lost_its_files_is_a_condition_and_no_empty_s
         .await;
     assert!(!file.exists(), "an empty store took the place of the lost one");
 
-    // A backup is used as soon as the file is put in place.
-    std::fs::write(&file, backup).unwrap();
+    // A copy begins as an empty file, and grows. The host must not take an incomplete file for an empty store.
+    let data = home.kill();
+    std::fs::write(&file, b"").unwrap();
+    let home = Weft::host(&url, "h2", &[], data);
+    home.cli_until(&["get", "conditions"], "the provider's data is missing on h2")
+        .await;
+    assert_eq!(std::fs::read(&file).unwrap(), b"");
+    let (first_half, second_half) = backup.split_at(backup.len() / 2);
+    let mut copy = std::fs::File::options().append(true).open(&file).unwrap();
+    copy.write_all(first_half).unwrap();
+    eventually("the host has tried to open the half", async || {
+        !home
+            .cli(&["get", "conditions"])
+            .await
+            .contains("the provider's data is missing")
+    })
+    .await;
+    assert_ne!(lattice.hosts[1].get("/one/key").await.status, 404);
+
+    // The backup is used as soon as it is complete.
+    copy.write_all(second_half).unwrap();
     lattice.hosts.insert(1, home);
     lattice.settle().await;
     assert_eq!(lattice.hosts[2].get("/one/key").await.text(), "v");
