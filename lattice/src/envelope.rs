@@ -63,7 +63,7 @@ impl StreamId {
 }
 
 /// The place of a call in its trace.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Trace {
     /// W3C `traceparent`, or empty.
     pub parent: String,
@@ -71,6 +71,10 @@ pub struct Trace {
     pub state: String,
     /// The ids of the request that started the call tree, and of the caller's span.
     pub span: Option<([u8; 16], u64)>,
+    /// W3C `baggage`, or empty. It is sent as bytes, because it may be longer than [`TEXT_LEN_MAX`].
+    pub baggage: Bytes,
+    /// Whether a probe of a rollout caused the call, instead of real traffic.
+    pub is_probe: bool,
 }
 
 /// A call of one function.
@@ -124,6 +128,8 @@ pub struct Reply {
     pub batches: bool,
     /// The callee is draining: choose another host.
     pub leaving: bool,
+    /// The results are an error that reports a failure, such as an unavailable store, and not a business error.
+    pub reports_failure: bool,
 }
 
 /// Why a call has no result.
@@ -224,7 +230,13 @@ impl Request {
             .map(|trace| trace.parent.as_str())
             .filter(|parent| !parent.is_empty());
         let (root, span) = trace.and_then(|trace| trace.span).unzip();
+        let baggage = trace
+            .map(|trace| &trace.baggage)
+            .filter(|baggage| !baggage.is_empty());
+        let is_probe = trace.is_some_and(|trace| trace.is_probe);
         let optional = [
+            baggage.is_some(),
+            is_probe,
             self.revision.is_some(),
             self.from.is_some(),
             self.echo_ms.is_some(),
@@ -254,6 +266,9 @@ impl Request {
         root.inspect(|root| out.bytes("root", root));
         out.number("sent", self.sent_ms);
         span.inspect(|span| out.number("span", *span));
+        if is_probe {
+            out.flag("probe", true);
+        }
         if let Some(state) = state {
             out.text("state", state)?;
         }
@@ -263,6 +278,7 @@ impl Request {
         if let Some(stream) = &self.stream {
             out.bytes("stream", &stream.0);
         }
+        baggage.inspect(|baggage| out.bytes("baggage", baggage));
         Ok(out.finish())
     }
 
@@ -275,7 +291,9 @@ impl Request {
         let state = fields.text("state")?.unwrap_or_default();
         let parent = fields.text("trace")?.unwrap_or_default();
         let span = fields.optional_id("root")?.zip(fields.number("span")?);
-        let is_traced = !parent.is_empty() || span.is_some();
+        let baggage = fields.bytes("baggage")?.unwrap_or_default();
+        let is_probe = fields.flag("probe")?.unwrap_or_default();
+        let is_traced = !parent.is_empty() || span.is_some() || !baggage.is_empty() || is_probe;
         Ok(Self {
             id: InvocationId(fields.id("id")?),
             target: fields.required("to", fields.text("to")?)?,
@@ -287,7 +305,13 @@ impl Request {
             echo_ms: fields.number("echo")?,
             stream: fields.optional_id("stream")?.map(StreamId),
             hops: fields.required("hops", fields.number("hops")?)?,
-            trace: is_traced.then_some(Trace { parent, state, span }),
+            trace: is_traced.then_some(Trace {
+                parent,
+                state,
+                span,
+                baggage,
+                is_probe,
+            }),
             caller: fields.required("by", fields.text("by")?)?,
             revision: fields.number("rev")?,
             body: fields.required("args", fields.bytes("args")?)?,
@@ -298,7 +322,12 @@ impl Request {
 impl Reply {
     /// Encodes the reply. A detail that is too long is cut.
     pub fn encode(&self) -> Bytes {
-        let optional = [self.clock_ms.is_some(), self.batches, self.leaving];
+        let optional = [
+            self.clock_ms.is_some(),
+            self.batches,
+            self.leaving,
+            self.reports_failure,
+        ];
         let optional = optional.into_iter().map(u64::from).sum::<u64>();
         let (fields, body_len) = match &self.outcome {
             Ok(body) => (4, body.len()),
@@ -320,6 +349,9 @@ impl Reply {
         }
         if let Err(failure) = &self.outcome {
             out.truncated_text("detail", &failure.detail);
+        }
+        if self.reports_failure {
+            out.flag("failed", true);
         }
         if self.leaving {
             out.flag("leaving", true);
@@ -354,6 +386,7 @@ impl Reply {
             clock_ms: fields.number("clk")?,
             batches: fields.flag("batch")?.unwrap_or_default(),
             leaving: fields.flag("leaving")?.unwrap_or_default(),
+            reports_failure: fields.flag("failed")?.unwrap_or_default(),
         })
     }
 }

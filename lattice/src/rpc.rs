@@ -29,7 +29,7 @@ use tokio::time::Instant;
 pub use self::client::{Answer, Call, Client, ClientStats};
 pub use self::clocks::MonotonicClock;
 pub use self::route::{Candidate, Locality, Ring, Targets};
-pub use self::server::{ServeError, Server, ServerStats};
+pub use self::server::{ServeError, Server, ServerStats, report_failure};
 use crate::envelope::{Failure, FailureKind, InvocationId, Trace};
 use crate::stream::Offer;
 use crate::subject::Address;

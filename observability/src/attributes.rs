@@ -81,5 +81,5 @@ pub(crate) const WEFT_FEATURE_LEVEL: &str = "weft.feature_level";
 pub(crate) const WEFT_KIND: &str = "weft.kind";
 /// The object that a condition refers to.
 pub(crate) const WEFT_SUBJECT: &str = "weft.subject";
-/// `traces` or `logs`.
+/// `traces`, `logs` or `metrics`.
 pub(crate) const WEFT_SIGNAL: &str = "weft.signal";

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use opentelemetry_sdk::trace::SpanData;
 use thiserror::Error;
 use tracing::Dispatch;
 use tracing_subscriber::Registry;
@@ -16,9 +17,10 @@ use crate::logs;
 use crate::metrics::HostMetrics;
 use crate::metrics::catalog::TRACE_RETENTION;
 pub use crate::metrics::text::TextFormat;
-use crate::otlp::{Exporters, LogLayer, Source};
+use crate::otlp::{Exporters, LogQueues, Queue, Source};
+use crate::propagators::Propagators;
 use crate::sampling::{Sampler, SamplerError};
-use crate::trace::{TraceSettings, Tracer};
+use crate::trace::{TraceSettings, Tracer, step};
 
 /// How long [`Telemetry::shutdown`] waits for the receiver to accept what is left.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
@@ -69,6 +71,8 @@ pub enum InitError {
         variable: String,
         source: Box<dyn std::error::Error + Send + Sync>,
     },
+    #[error("failed to set up the OTLP exporter")]
+    Exporter(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("exporting telemetry needs a Tokio runtime, but telemetry was initialized outside a runtime")]
     NoRuntime,
     #[error("a log subscriber is already installed in this process")]
@@ -92,22 +96,37 @@ pub struct Telemetry {
     scraper: Scraper,
 }
 
-/// Starts what the variables configure.
+/// The parts of telemetry that the environment variables configure.
+struct Started {
+    exporters: Exporters,
+    tracer: Tracer,
+    steps: Option<Arc<Queue<SpanData>>>,
+    logs: Option<LogQueues>,
+}
+
 fn start(
     source: &Arc<Source>,
     metrics: &HostMetrics,
     environment: Environment<'_>,
-) -> Result<(Exporters, Tracer, Option<LogLayer>), InitError> {
+) -> Result<Started, InitError> {
     let mut exporters = Exporters::new(source.clone(), metrics.clone());
     exporters.start_metrics(environment)?;
     let (sampler, default) = (Sampler::from_env(environment.0)?, TraceSettings::default());
     let settings = TraceSettings {
         spans: environment.number("WEFT_TRACE_SPANS", 0..=SPANS_MAX, default.spans)?,
         slow: environment.millis("WEFT_TRACE_SLOW_MS", default.slow)?,
+        propagators: Propagators::from_env(environment)?,
     };
-    let spans = exporters.start_queue(environment)?.map(|queue| (sampler, queue));
-    let logs = exporters.start_queue(environment)?.map(LogLayer);
-    Ok((exporters, Tracer::new(settings, spans), logs))
+    let spans = exporters.start_spans(environment)?;
+    let (steps, requests) = spans
+        .map(|queues| (queues.steps, (sampler, queues.requests)))
+        .unzip();
+    Ok(Started {
+        logs: exporters.start_logs(environment)?,
+        exporters,
+        tracer: Tracer::new(settings, requests),
+        steps,
+    })
 }
 
 impl Telemetry {
@@ -149,7 +168,15 @@ impl Telemetry {
         // a cluster. So each time that `start` rejects a variable, the loop hides that variable and starts again. An
         // invalid endpoint is still an error, because ignoring it could send its headers to a different endpoint.
         let mut ignored = BTreeMap::new();
-        let (metrics, (exporters, tracer, log_layer)) = loop {
+        let (
+            metrics,
+            Started {
+                exporters,
+                tracer,
+                steps,
+                logs: log_queues,
+            },
+        ) = loop {
             // Each attempt needs new metrics, because a failed attempt leaves its observers registered.
             let metrics = HostMetrics::default();
             let understood = |name: &str| lookup(name).filter(|_| !ignored.contains_key(name));
@@ -172,8 +199,9 @@ impl Telemetry {
 
         let mut lines = vec![logs::layer(config.log_format, log_writer)];
         lines.extend(config.extra_layer);
-        lines.extend(log_layer.map(Layer::boxed));
-        let dispatch = Dispatch::new(Registry::default().with(lines.with_filter(filter)));
+        lines.extend(log_queues.map(LogQueues::into_layer));
+        let steps = step::layer(tracer, steps, config.service_version);
+        let dispatch = Dispatch::new(Registry::default().with(lines.with_filter(filter)).with(steps));
         for hint in ignored.values().chain(&exporters.hints) {
             tracing::dispatcher::with_default(&dispatch, || tracing::warn!("{hint}"));
         }

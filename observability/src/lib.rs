@@ -12,6 +12,7 @@ mod logs;
 pub mod metrics;
 mod otlp;
 mod propagation;
+mod propagators;
 mod sampling;
 pub mod stats;
 #[cfg(feature = "test-util")]
@@ -21,6 +22,7 @@ pub mod trace;
 pub use init::{InitError, LogFormat, Telemetry, TelemetryConfig};
 pub use metrics::{ActorMetrics, HostMetrics, InvocationRecord, Outcome};
 pub use propagation::TraceContext;
+pub use propagators::baggage_of;
 
 /// At most `len_max` bytes of `text`.
 fn truncated(text: &str, len_max: usize) -> String {

@@ -20,7 +20,7 @@ use crate::trace::{current, service_name};
 use crate::truncated;
 
 /// The longest text of a field in [`Fields`], in bytes.
-const FIELD_LEN_MAX: usize = 16 << 10;
+pub(crate) const FIELD_LEN_MAX: usize = 16 << 10;
 /// Digits of a request's id on a terminal: enough for `weft trace` to find it.
 const SHORT_ID_LEN: usize = 12;
 
@@ -28,8 +28,9 @@ const SHORT_ID_LEN: usize = 12;
 pub(crate) const FILTER_VAR: &str = "WEFT_LOG";
 
 /// The base filter, which the directives in [`FILTER_VAR`] extend. The exporter's transports are silenced, because they
-/// would log each export.
-const FILTER_BASE: &str = "info,hyper=off,hyper_util=off,h2=off,tower=off,tonic=off,rustls=warn";
+/// would log each export. The spans of steps are traced, and are not part of log lines.
+const FILTER_BASE: &str =
+    "info,hyper=off,hyper_util=off,h2=off,tower=off,tonic=off,rustls=warn,opentelemetry=off,weft::step=off";
 
 /// The base filter with the operator's directives on top.
 pub(crate) fn filter(directives: Option<&str>) -> Result<EnvFilter, tracing_subscriber::filter::ParseError> {

@@ -30,7 +30,7 @@ use std::time::Duration;
 pub use actor::{ActorMetrics, InvocationRecord};
 pub(crate) use buckets::CALL_NANOS;
 pub use host::{AppSlotsReport, HostMetrics, PoolState, StateReport};
-pub(crate) use http_series::method_name;
+pub use http_series::method_name;
 pub(crate) use instrument::BUCKETS_MAX;
 pub use instrument::Timing;
 pub use latency::Latency;
@@ -38,7 +38,7 @@ pub use lifecycle::{LifecycleReport, RolloutReport};
 pub use mesh::{ConnectionReport, MeshReport};
 pub use operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
 pub use outcome::{
-    CacheResult, CompileOutcome, DiscardReason, Eviction, MessageOutcome, Outcome, ShedReason,
+    CacheResult, CallResult, CompileOutcome, DiscardReason, Eviction, MessageOutcome, Outcome, ShedReason,
 };
 pub use provider::{ProcessReport, ProviderReport};
 pub use quota::QuotaReport;
@@ -341,7 +341,7 @@ mod tests {
         };
         let at_limits = series(5_000);
         assert_eq!(series(10_000), at_limits);
-        assert!(at_limits < 60_000, "{at_limits}");
+        assert!(at_limits < 80_000, "{at_limits}");
     }
 
     #[test]

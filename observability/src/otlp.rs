@@ -1,33 +1,50 @@
 //! Exports spans, log lines and metrics over OTLP.
 //!
-//! One task exports each signal. Recording never waits for these tasks. If a queue is full, the item is dropped and
-//! counted.
+//! The host's own spans and lines go through `opentelemetry-otlp` (`exporter.rs`). Metrics, and the spans and lines of
+//! actors, go through `sender.rs`. One task exports each queue, and recording never waits for these tasks. If a queue
+//! is full, the item is dropped and counted.
 
-mod client;
+mod exporter;
 mod logs;
 mod queue;
+mod receiver;
+mod report;
 mod resource;
+mod sender;
 mod spans;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use opentelemetry_otlp::ExporterBuildError;
+use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
+use opentelemetry_proto::tonic::metrics::v1::metric::Data;
+use opentelemetry_sdk::trace::SpanData;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use self::client::{Client, Export};
-pub(crate) use self::logs::LogLayer;
+use self::exporter::Exporter;
+pub(crate) use self::logs::LogQueues;
 pub(crate) use self::queue::Queue;
-use self::queue::{Item, QueueSettings};
+use self::queue::{Item, QueueSettings, Sink};
+use self::receiver::Receiver;
+use self::report::Report;
 pub(crate) use self::resource::Source;
+use self::sender::{Export, Sender};
 use crate::InitError;
 use crate::environment::Environment;
 use crate::metrics::catalog::TELEMETRY_ITEMS;
 use crate::metrics::snapshot::otlp_requests;
 use crate::metrics::{HostMetrics, Value};
+use crate::trace::SpanRecord;
 
 const METRICS_INTERVAL: Duration = Duration::from_secs(60);
+/// A failed request is sent again this often, after pauses that double. Together, the pauses give a receiver about
+/// 15 s to restart.
+const RETRIES_MAX: usize = 4;
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// The tasks that export. Dropping it stops them without a last export.
 pub(crate) struct Exporters {
@@ -37,6 +54,13 @@ pub(crate) struct Exporters {
     stop: CancellationToken,
     /// Warnings about settings that are probably mistakes, to be logged at startup.
     pub(crate) hints: Vec<String>,
+}
+
+/// The queues of the spans that wait for their export. They are separate, so that a flood of requests cannot displace
+/// the spans of a deploy.
+pub(crate) struct SpanQueues {
+    pub(crate) steps: Arc<Queue<SpanData>>,
+    pub(crate) requests: Arc<Queue<SpanRecord>>,
 }
 
 impl Exporters {
@@ -50,44 +74,77 @@ impl Exporters {
         }
     }
 
-    fn client(
+    /// The sender of `signal`, or `None` if the signal has no receiver.
+    fn sender(
         &mut self,
         signal: &'static str,
         environment: Environment<'_>,
-    ) -> Result<Option<Client>, InitError> {
-        let client = Client::of(signal, environment)?;
-        self.hints.extend(client.as_ref().and_then(Client::hint));
-        self.hints.dedup();
-        Ok(client)
-    }
-
-    /// Starts to export spans or log lines, if they have a receiver.
-    pub(crate) fn start_queue<T: Item>(
-        &mut self,
-        environment: Environment<'_>,
-    ) -> Result<Option<Arc<Queue<T>>>, InitError> {
-        let Some(client) = self.client(T::SIGNAL, environment)? else {
+    ) -> Result<Option<Sender>, InitError> {
+        let Some(receiver) = Receiver::of(signal, environment)? else {
             return Ok(None);
         };
-        let queue = Queue::new(QueueSettings::read(T::PROCESSOR, environment)?);
-        self.tasks.spawn(
-            queue
-                .clone()
-                .export(client, self.source.clone(), self.stop.clone()),
-        );
-        let counted = queue.clone();
+        self.hints.extend(receiver.hint());
+        self.hints.dedup();
+        let report = Arc::new(Report::new(signal));
+        let counted = report.clone();
         self.metrics.observe(move |readings| {
             for (outcome, count) in counted.counts() {
-                readings.add(&TELEMETRY_ITEMS, [T::SIGNAL, outcome], count);
+                readings.add(&TELEMETRY_ITEMS, [signal, outcome], count);
             }
         });
-        Ok(Some(queue))
+        Ok(Some(Sender {
+            receiver,
+            report,
+            source: self.source.clone(),
+        }))
     }
 
-    /// Starts to export metrics, if they have a receiver. A failed export is not repeated: the next one includes its
-    /// numbers.
+    fn queue<T: Item>(
+        &mut self,
+        settings: QueueSettings,
+        report: Arc<Report>,
+        sink: impl Sink<T> + Send + 'static,
+    ) -> Arc<Queue<T>> {
+        let queue = Queue::new(settings, report);
+        self.tasks.spawn(queue.clone().export(sink, self.stop.clone()));
+        queue
+    }
+
+    /// Starts to export spans, if they have a receiver.
+    pub(crate) fn start_spans(
+        &mut self,
+        environment: Environment<'_>,
+    ) -> Result<Option<SpanQueues>, InitError> {
+        let Some(sender) = self.sender("traces", environment)? else {
+            return Ok(None);
+        };
+        let settings = QueueSettings::read("BSP", environment)?;
+        let exporter = Exporter::of_spans(&sender.receiver, &self.source.of_host()).map_err(unbuilt)?;
+        Ok(Some(SpanQueues {
+            steps: self.queue(settings, sender.report.clone(), exporter),
+            requests: self.queue(settings, sender.report.clone(), sender),
+        }))
+    }
+
+    /// Starts to export log lines, if they have a receiver.
+    pub(crate) fn start_logs(
+        &mut self,
+        environment: Environment<'_>,
+    ) -> Result<Option<LogQueues>, InitError> {
+        let Some(sender) = self.sender("logs", environment)? else {
+            return Ok(None);
+        };
+        let settings = QueueSettings::read("BLRP", environment)?;
+        let exporter = Exporter::of_logs(&sender.receiver, &self.source.of_host()).map_err(unbuilt)?;
+        Ok(Some(LogQueues {
+            host: self.queue(settings, sender.report.clone(), exporter),
+            actors: self.queue(settings, sender.report.clone(), sender),
+        }))
+    }
+
+    /// Starts to export metrics, if they have a receiver.
     pub(crate) fn start_metrics(&mut self, environment: Environment<'_>) -> Result<(), InitError> {
-        let Some(mut client) = self.client("metrics", environment)? else {
+        let Some(sender) = self.sender("metrics", environment)? else {
             return Ok(());
         };
         let temporality = environment.get("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE");
@@ -95,37 +152,12 @@ impl Exporters {
             return Err(other.expected("cumulative"));
         }
         let interval = environment.millis("OTEL_METRIC_EXPORT_INTERVAL", METRICS_INTERVAL)?;
-        let (metrics, source, stop) = (self.metrics.clone(), self.source.clone(), self.stop.clone());
-        self.tasks.spawn(async move {
-            let mut previous = SystemTime::UNIX_EPOCH;
-            loop {
-                let is_last = stop
-                    .run_until_cancelled(tokio::time::sleep(interval))
-                    .await
-                    .is_none();
-                let (metrics, source, now) = (metrics.clone(), source.clone(), SystemTime::now());
-                // Reading thousands of series takes milliseconds, which would delay the requests on this thread.
-                let read = tokio::task::spawn_blocking(move || {
-                    let mut requests = otlp_requests(metrics.snapshot(), &source, previous..now);
-                    requests.extend(
-                        metrics
-                            .guest_series()
-                            .into_iter()
-                            .map(|series| series.into_otlp(&source, now)),
-                    );
-                    requests
-                });
-                for request in read.await.unwrap_or_default() {
-                    if client.send(Export::Metrics(request)).await.is_err() {
-                        break;
-                    }
-                }
-                previous = now;
-                if is_last {
-                    return;
-                }
-            }
-        });
+        self.tasks.spawn(export_metrics(
+            self.metrics.clone(),
+            sender,
+            interval,
+            self.stop.clone(),
+        ));
         Ok(())
     }
 
@@ -134,6 +166,77 @@ impl Exporters {
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
     }
+}
+
+/// Exports all metrics after each `interval`, and once more after `stop`.
+async fn export_metrics(metrics: HostMetrics, sender: Sender, interval: Duration, stop: CancellationToken) {
+    let mut previous = SystemTime::UNIX_EPOCH;
+    loop {
+        let is_last = stop
+            .run_until_cancelled(tokio::time::sleep(interval))
+            .await
+            .is_none();
+        let (metrics, source, now) = (metrics.clone(), sender.source.clone(), SystemTime::now());
+        // Reading thousands of series takes milliseconds, which would delay the requests on this thread.
+        let read = tokio::task::spawn_blocking(move || {
+            let mut requests = otlp_requests(metrics.snapshot(), &source, previous..now);
+            requests.extend(
+                metrics
+                    .guest_series()
+                    .into_iter()
+                    .map(|series| series.into_otlp(&source, now)),
+            );
+            requests
+        });
+        // After a failure, the remaining parts are dropped. The next export includes their numbers.
+        let mut failure = None;
+        for request in read.await.unwrap_or_default() {
+            let delivery = match failure {
+                Some(reason) => Err(reason),
+                None => sender.deliver(|| Export::Metrics(request.clone()), &stop).await,
+            };
+            sender.report.finished(data_points(&request), &delivery);
+            failure = delivery.err();
+        }
+        previous = now;
+        if is_last {
+            return;
+        }
+    }
+}
+
+fn data_points(request: &ExportMetricsServiceRequest) -> u64 {
+    let scopes = request
+        .resource_metrics
+        .iter()
+        .flat_map(|resource| &resource.scope_metrics);
+    let lens = scopes
+        .flat_map(|scope| &scope.metrics)
+        .map(|metric| match &metric.data {
+            Some(Data::Gauge(gauge)) => gauge.data_points.len(),
+            Some(Data::Sum(sum)) => sum.data_points.len(),
+            Some(Data::Histogram(histogram)) => histogram.data_points.len(),
+            _ => 0,
+        });
+    lens.sum::<usize>() as u64
+}
+
+/// Makes one attempt to export the span of a command, if the environment names a receiver of traces.
+pub(crate) async fn export_once(
+    span: SpanData,
+    resource: &opentelemetry_sdk::Resource,
+    environment: Environment<'_>,
+) {
+    let receiver = Receiver::of("traces", environment).ok().flatten();
+    if let Some(exporter) = receiver.and_then(|receiver| Exporter::of_spans(&receiver, resource).ok()) {
+        let stop = CancellationToken::new();
+        stop.cancel();
+        let _ = exporter.send(vec![span], &stop).await;
+    }
+}
+
+fn unbuilt(error: ExporterBuildError) -> InitError {
+    InitError::Exporter(error.into())
 }
 
 pub(crate) fn attributes<'k>(pairs: impl IntoIterator<Item = (&'k str, Value)>) -> Vec<KeyValue> {

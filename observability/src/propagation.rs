@@ -1,10 +1,14 @@
-//! W3C Trace Context, level 1: parses and writes `traceparent` and `tracestate`.
+//! W3C Trace Context for requests: parses and writes `traceparent` and `tracestate`.
 //!
-//! Owns the parser, which allocates nothing. Must not decide whether a trace is recorded: that is [`crate::sampling`].
+//! Owns the parser, which allocates nothing. The SDK's parser is not used for requests, because it accepts ids of the
+//! wrong length and drops the random flag. This module must not decide whether a trace is recorded: that is
+//! [`crate::sampling`]. [`crate::propagators`] chooses between this format and others.
 
 use std::fmt;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
+use opentelemetry::trace::{SpanContext, TraceContextExt as _, TraceState};
+use opentelemetry::{Context, TraceFlags};
 
 /// The header that carries the ids and the sampled flag.
 pub(crate) const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
@@ -18,6 +22,7 @@ const TRACEPARENT_LEN: usize = 55;
 const TRACESTATE_LEN_MAX: usize = 512;
 const TRACESTATE_MEMBERS_MAX: usize = 32;
 const FLAG_SAMPLED: u8 = 1;
+const FLAG_RANDOM: u8 = 2;
 
 /// The position of a request in a trace: received with a request, or sent with an outgoing call.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +33,8 @@ pub struct TraceContext {
     pub span_id: u64,
     /// True when the sender records its part of the trace.
     pub sampled: bool,
+    /// True when the sender says that the trace id is random. The flag is forwarded unchanged.
+    pub is_random: bool,
     /// `tracestate`, already validated; forwarded unchanged.
     pub state: Option<HeaderValue>,
 }
@@ -72,6 +79,7 @@ impl TraceContext {
             trace_id,
             span_id,
             sampled: flags & FLAG_SAMPLED != 0,
+            is_random: flags & FLAG_RANDOM != 0,
             state: None,
         })
     }
@@ -79,12 +87,53 @@ impl TraceContext {
     /// A new trace, for tests.
     #[cfg(any(test, feature = "test-util"))]
     pub fn root(sampled: bool) -> Self {
-        Self {
-            trace_id: rand::random::<u128>().max(1),
-            span_id: rand::random::<u64>().max(1),
+        Self::new(
+            rand::random::<u128>().max(1),
+            rand::random::<u64>().max(1),
             sampled,
+        )
+    }
+
+    /// A context without a state.
+    pub fn new(trace_id: u128, span_id: u64, sampled: bool) -> Self {
+        Self {
+            trace_id,
+            span_id,
+            sampled,
+            is_random: false,
             state: None,
         }
+    }
+
+    /// Converts the SDK's context. Returns `None` if it has no valid span.
+    pub(crate) fn from_sdk(context: &Context) -> Option<Self> {
+        let span = context.span();
+        let ids = span.span_context();
+        ids.is_valid().then(|| {
+            let trace_id = u128::from_be_bytes(ids.trace_id().to_bytes());
+            Self::new(
+                trace_id,
+                u64::from_be_bytes(ids.span_id().to_bytes()),
+                ids.is_sampled(),
+            )
+        })
+    }
+
+    /// Converts it to the SDK's context of a remote parent, without the state.
+    pub(crate) fn to_sdk(&self) -> Context {
+        let flags = TraceFlags::default().with_sampled(self.sampled);
+        let ids = SpanContext::new(
+            self.trace_id.into(),
+            self.span_id.into(),
+            flags,
+            true,
+            TraceState::NONE,
+        );
+        Context::new().with_remote_span_context(ids)
+    }
+
+    fn flags(&self) -> u8 {
+        u8::from(self.sampled) * FLAG_SAMPLED + u8::from(self.is_random) * FLAG_RANDOM
     }
 
     /// Writes the context into `headers`, and replaces any that was there.
@@ -103,7 +152,7 @@ impl TraceContext {
         let mut out = *b"00-00000000000000000000000000000000-0000000000000000-00";
         write_hex(&mut out[3..35], self.trace_id);
         write_hex(&mut out[36..52], u128::from(self.span_id));
-        write_hex(&mut out[53..55], u128::from(self.sampled));
+        write_hex(&mut out[53..55], self.flags().into());
         out
     }
 }
@@ -116,7 +165,7 @@ impl fmt::Display for TraceContext {
             "00-{:032x}-{:016x}-{:02x}",
             self.trace_id,
             self.span_id,
-            u8::from(self.sampled)
+            self.flags()
         )
     }
 }
@@ -280,8 +329,8 @@ mod tests {
         for later in [
             "01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
             "cc-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-what-follows",
-            // Of the flags only the lowest has a meaning.
-            "fe-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-ff-",
+            // Only the two lowest flags have a meaning.
+            "fe-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-fd-",
         ] {
             assert_eq!(TraceContext::parse(later.as_bytes()), known, "{later:?}");
         }
@@ -338,6 +387,7 @@ mod tests {
                 trace_id,
                 span_id,
                 sampled,
+                is_random: span_id % 2 == 0,
                 state,
             }
         })

@@ -2,6 +2,8 @@
 //!
 //! Owns the parsing of `OTEL_TRACES_SAMPLER`; must not know what is traced.
 
+use opentelemetry::trace::SpanKind;
+use opentelemetry_sdk::trace::{Sampler as SdkSampler, SamplingDecision, ShouldSample as _};
 use thiserror::Error;
 
 use crate::propagation::TraceContext;
@@ -23,39 +25,25 @@ pub(crate) struct SamplerError {
     pub expected: &'static str,
 }
 
-/// Decides whether a request is traced. Holds no state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Sampler {
-    /// If there is a parent, its sampled flag decides.
-    parent_based: bool,
-    root: Root,
-}
-
-/// The decision for a trace that starts here, and for every trace if the parent's flag is ignored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Root {
-    Always,
-    Never,
-    /// Records traces whose id, reduced to 63 bits, is below the bound. Hosts with the same ratio make the same
-    /// decision.
-    Below(u64),
-}
+/// Decides whether a request is traced, with a sampler of the SDK.
+#[derive(Debug, Clone)]
+pub(crate) struct Sampler(SdkSampler);
 
 impl Sampler {
     /// Reads the sampler from its two environment variables; `lookup` gives a variable's value, `None` when
     /// unset.
     ///
-    /// Unset and empty mean `parentbased_always_on`, and a ratio of 1.
+    /// Unset and empty mean `parentbased_always_on`, and a ratio of 1. The SDK is not used for reading them, because it
+    /// requires lower case and does not report an invalid value to its caller.
     pub(crate) fn from_env(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, SamplerError> {
         let set = |name| lookup(name).filter(|value: &String| !value.trim().is_empty());
         let name = set(SAMPLER_VAR).unwrap_or_else(|| "parentbased_always_on".to_owned());
-        let (parent_based, root) = match name.trim() {
-            "always_on" => (false, Root::Always),
-            "always_off" => (false, Root::Never),
-            "traceidratio" => (false, Root::below(set(SAMPLER_ARG_VAR))?),
-            "parentbased_always_on" => (true, Root::Always),
-            "parentbased_always_off" => (true, Root::Never),
-            "parentbased_traceidratio" => (true, Root::below(set(SAMPLER_ARG_VAR))?),
+        let lower_case = name.trim().to_ascii_lowercase();
+        let based_on = lower_case.strip_prefix("parentbased_");
+        let root = match based_on.unwrap_or(&lower_case) {
+            "always_on" => SdkSampler::AlwaysOn,
+            "always_off" => SdkSampler::AlwaysOff,
+            "traceidratio" => SdkSampler::TraceIdRatioBased(ratio(set(SAMPLER_ARG_VAR))?),
             _ => {
                 return Err(SamplerError {
                     variable: SAMPLER_VAR,
@@ -65,38 +53,35 @@ impl Sampler {
                 });
             }
         };
-        Ok(Self { parent_based, root })
+        Ok(Self(match based_on {
+            Some(_) => SdkSampler::ParentBased(Box::new(root)),
+            None => root,
+        }))
     }
 
     /// Whether a request is sampled. Without a `parent`, it starts the trace `new_trace`.
     pub(crate) fn decide(&self, parent: Option<&TraceContext>, new_trace: u128) -> bool {
-        match (parent, self.root) {
-            (Some(parent), _) if self.parent_based => parent.sampled,
-            (_, Root::Always) => true,
-            (_, Root::Never) => false,
-            (_, Root::Below(bound)) => {
-                (parent.map_or(new_trace, |parent| parent.trace_id) as u64) >> 1 < bound
-            }
-        }
+        let trace_id = parent.map_or(new_trace, |parent| parent.trace_id).into();
+        let context = parent.map(TraceContext::to_sdk);
+        let result = self
+            .0
+            .should_sample(context.as_ref(), trace_id, "", &SpanKind::Server, &[], &[]);
+        result.decision == SamplingDecision::RecordAndSample
     }
 }
 
-impl Root {
-    fn below(ratio: Option<String>) -> Result<Self, SamplerError> {
-        let Some(value) = ratio else {
-            return Ok(Self::Always);
-        };
-        match value.trim().parse::<f64>() {
-            Ok(1.0) => Ok(Self::Always),
-            // This matches the arithmetic of the SDK's sampler, so that other services sample the same traces.
-            Ok(ratio) if (0.0..1.0).contains(&ratio) => Ok(Self::Below((ratio * (1u64 << 63) as f64) as u64)),
-            _ => Err(SamplerError {
-                variable: SAMPLER_ARG_VAR,
-                value,
-                expected: "a ratio from 0 to 1",
-            }),
-        }
-    }
+fn ratio(value: Option<String>) -> Result<f64, SamplerError> {
+    let Some(value) = value else { return Ok(1.0) };
+    let ratio = value
+        .trim()
+        .parse()
+        .ok()
+        .filter(|ratio| (0.0..=1.0).contains(ratio));
+    ratio.ok_or(SamplerError {
+        variable: SAMPLER_ARG_VAR,
+        value,
+        expected: "a ratio from 0 to 1",
+    })
 }
 
 #[cfg(test)]
@@ -117,12 +102,14 @@ mod tests {
             trace_id,
             span_id: 1,
             sampled,
+            is_random: false,
             state: None,
         };
         // With a ratio of one half, ids whose low 64 bits are in the lower half are recorded.
         let (low, high) = (1, 1 << 63);
         for (name, ratio, alone, unsampled_low, unsampled_high, sampled_low, sampled_high) in [
             ("always_on", "", true, true, true, true, true),
+            ("ALWAYS_OFF", "", false, false, false, false, false),
             ("always_off", "", false, false, false, false, false),
             ("traceidratio", "", true, true, true, true, true),
             ("traceidratio", "0", false, false, false, false, false),
@@ -162,7 +149,9 @@ mod tests {
 
     #[test]
     fn unset_variables_mean_always_on_with_regard_to_the_parent() {
-        assert_eq!(Sampler::from_env(|_| None), sampler("parentbased_always_on", ""));
+        let unset = Sampler::from_env(|_| None).unwrap();
+        assert!(unset.decide(None, 1));
+        assert!(!unset.decide(Some(&TraceContext::root(false)), 1));
     }
 
     #[test]

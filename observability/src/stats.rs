@@ -43,6 +43,8 @@ pub struct Counts {
 #[derive(Debug, Clone)]
 pub struct Total {
     pub(crate) since: SystemTime,
+    /// When the last error was counted.
+    pub last_error: Option<SystemTime>,
     pub(crate) counts: Counts,
 }
 
@@ -187,6 +189,7 @@ mod tests {
     fn totals(actors: u64, calls: u64, since: u64) -> Vec<(Series, Total)> {
         let total = Total {
             since: SystemTime::UNIX_EPOCH + Duration::from_secs(since),
+            last_error: None,
             counts: Counts {
                 calls,
                 ..Counts::default()

@@ -100,10 +100,15 @@ impl TestCollector {
             collected: Arc::default(),
             changed: sender,
         };
-        let traces = TraceServiceServer::new(received.clone()).accept_compressed(CompressionEncoding::Gzip);
-        let metrics =
-            MetricsServiceServer::new(received.clone()).accept_compressed(CompressionEncoding::Gzip);
-        let logs = LogsServiceServer::new(received.clone()).accept_compressed(CompressionEncoding::Gzip);
+        let traces = TraceServiceServer::new(received.clone())
+            .accept_compressed(CompressionEncoding::Gzip)
+            .send_compressed(CompressionEncoding::Gzip);
+        let metrics = MetricsServiceServer::new(received.clone())
+            .accept_compressed(CompressionEncoding::Gzip)
+            .send_compressed(CompressionEncoding::Gzip);
+        let logs = LogsServiceServer::new(received.clone())
+            .accept_compressed(CompressionEncoding::Gzip)
+            .send_compressed(CompressionEncoding::Gzip);
         let mut server = JoinSet::new();
         server.spawn(async move {
             let services = tonic::transport::Server::builder()

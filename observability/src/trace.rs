@@ -2,14 +2,17 @@
 //!
 //! Every span goes to a ring buffer in memory. The spans of a sampled request are exported immediately, with their
 //! attributes. The spans of a failed or slow request are retained for longer and exported afterwards (`retention.rs`).
-//! This module must not know other hosts. The caller of [`Tracer::run`] notifies them.
+//! The control plane is traced separately, in [`step`]. This module must not know other hosts. The caller of [`Tracer::run`] notifies them.
 
+mod command;
 mod guest;
 mod id;
+mod peer;
 mod record;
 mod retention;
 mod ring;
 mod span;
+pub mod step;
 #[cfg(test)]
 mod tests;
 
@@ -17,22 +20,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+pub use self::command::CommandSpan;
 pub use self::guest::{GuestEvent, GuestSpan};
 pub use self::id::{InvocationId, Position};
+pub use self::peer::{Location, Peer};
 pub use self::record::{Kind, Name, SpanRecord, service_name};
 use self::retention::Retention;
 use self::ring::Ring;
 pub use self::span::{Current, Entered, Parent, Span, current};
 use crate::otlp::Queue;
+use crate::propagators::Propagators;
 use crate::sampling::Sampler;
 
 /// How much of traces stays in memory.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TraceSettings {
-    /// The capacity for recent spans. The capacity for spans of failed and slow requests is a quarter of this.
+    /// The capacity for recent spans. Failed and slow requests get a quarter of this, and so do steps.
     pub(crate) spans: usize,
     /// The time from which a request is slow.
     pub(crate) slow: Duration,
+    pub(crate) propagators: Propagators,
 }
 
 impl Default for TraceSettings {
@@ -41,6 +48,7 @@ impl Default for TraceSettings {
             // This takes 5 MB, and holds about one second of spans at full load on two cores.
             spans: 32_768,
             slow: Duration::from_secs(1),
+            propagators: Propagators::default(),
         }
     }
 }
@@ -55,6 +63,8 @@ struct Recorder {
     describes_all: AtomicBool,
     recent: Ring,
     retained: Ring,
+    steps: Ring,
+    propagators: Propagators,
     retention: Retention,
     export: Option<(Sampler, Arc<Queue<SpanRecord>>)>,
 }
@@ -66,6 +76,8 @@ impl Tracer {
             describes_all: AtomicBool::new(false),
             recent: Ring::new(settings.spans),
             retained: Ring::new(settings.spans.div_ceil(4)),
+            steps: Ring::new(settings.spans.div_ceil(4)),
+            propagators: settings.propagators,
             retention: Retention::default(),
             export,
         }))))
@@ -76,6 +88,15 @@ impl Tracer {
         if let Some(recorder) = self.0 {
             recorder.describes_all.store(true, Relaxed);
         }
+    }
+
+    /// Reads the trace context and the baggage of an incoming HTTP request.
+    #[inline]
+    pub fn extract(self, headers: &http::HeaderMap) -> Parent {
+        let propagators = self
+            .0
+            .map_or_else(Propagators::default, |recorder| recorder.propagators);
+        propagators.extract(headers)
     }
 
     /// Starts the span of something that arrives at this host.
@@ -91,6 +112,7 @@ impl Tracer {
         // Spans move from `recent` to `retained`, so searching in this order misses none. Duplicates are removed below.
         let mut found = recorder.recent.find(limit, &wanted);
         found.extend(recorder.retained.find(limit, &wanted));
+        found.extend(recorder.steps.find(limit, &wanted));
         found.sort_unstable_by_key(|span| std::cmp::Reverse((span.start, span.at.span_id)));
         found.dedup_by_key(|span| span.at);
         found.truncate(limit);

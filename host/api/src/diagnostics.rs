@@ -29,6 +29,21 @@ pub struct HostFacts {
     pub time_ms: i64,
     /// Lower bound on how far the host's clock differs from the responding host's clock. Positive if it is ahead.
     pub clock_skew_ms: i64,
+    /// Time since the host's start, in seconds. Versions up to 0.2 report neither this field nor the next four.
+    #[serde(default)]
+    pub uptime_s: Option<u64>,
+    /// Number of processors that the host may use.
+    #[serde(default)]
+    pub processors: Option<usize>,
+    /// Number of processors that the host kept busy during the last few seconds.
+    #[serde(default)]
+    pub processors_used: Option<f64>,
+    /// Resident memory of the host's process.
+    #[serde(default)]
+    pub memory_bytes: Option<u64>,
+    /// Memory that the host's process may use.
+    #[serde(default)]
+    pub memory_limit_bytes: Option<u64>,
     /// Size of the file system that contains the data folder.
     pub disk_bytes: Option<u64>,
     /// Available space on the file system that contains the data folder.

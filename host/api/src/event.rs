@@ -13,7 +13,7 @@ pub struct Event {
     /// The sender that caused the event; `weft` for an automatic action.
     pub by: String,
     /// The kind of object that the event concerns.
-    #[schemars(extend("examples" = ["app", "rollout", "placement", "host", "schedule", "link", "token"]))]
+    #[schemars(extend("examples" = ["app", "rollout", "placement", "host", "outage", "schedule", "link", "token"]))]
     pub kind: String,
     /// Full name of the app; null if it is not about one.
     pub app: Option<String>,

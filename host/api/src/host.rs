@@ -126,6 +126,10 @@ pub struct LogQuery {
     /// Only lines of one request or trace. Give its id or the id of any of its invocations; the first 8 digits are
     /// enough.
     pub invocation: Option<String>,
+    /// Only lines from this time on, as in RFC 3339.
+    pub since: Option<String>,
+    /// Only lines with this level or a more severe level: `error`, `warn`, `info`, `debug` or `trace`.
+    pub level: Option<String>,
     /// Maximum number of past lines from each host.
     pub tail: Option<usize>,
     /// Read the log of this host of the lattice. Each line names the host in `logged_by`.

@@ -13,11 +13,16 @@ pub struct StatsQuery {
     pub until: Option<u64>,
     /// Only the app, actor or provider with this full name, and calls from and to it.
     pub name: Option<String>,
+    /// Only the calls on the host with this name.
+    pub host: Option<String>,
     /// Maximum number of rows in each list; 20 by default. Rows are sorted by most errors, then by most calls.
     pub limit: Option<usize>,
     /// Add the counts of each sample.
     #[serde(default)]
     pub history: bool,
+    /// With `history`: count the operations of providers instead of invocations.
+    #[serde(default)]
+    pub providers: bool,
     /// Count only on the host that receives the request. Hosts set this when they query each other.
     #[serde(default)]
     pub local: bool,
@@ -61,8 +66,12 @@ pub struct StatsRow {
     pub target: Option<String>,
     /// Calls that ended in the window.
     pub calls: u64,
-    /// Calls that failed.
+    /// Calls that failed. A 5xx response is a failure, and so is an error that an actor returns after a provider or a
+    /// callee has failed. A business error is not. Probes are not counted.
     pub errors: u64,
+    /// Milliseconds since the last error; missing if there was none since the hosts started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_error_age_ms: Option<u64>,
     /// Failed calls that were rejected because of overload.
     pub shed: u64,
     /// Calls per second.
@@ -103,4 +112,16 @@ pub struct StatsSample {
     pub errors: u64,
     /// HTTP requests that were answered with a status of 500 or more.
     pub failed_requests: u64,
+    /// Median duration; null if none was measured.
+    #[serde(default)]
+    pub p50_ms: Option<f64>,
+    /// 95th percentile of the duration.
+    #[serde(default)]
+    pub p95_ms: Option<f64>,
+    /// 99th percentile of the duration.
+    #[serde(default)]
+    pub p99_ms: Option<f64>,
+    /// With `local`: the number of calls in each duration bucket.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub buckets: Vec<u64>,
 }

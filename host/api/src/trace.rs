@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 pub struct TracesQuery {
     /// List the invocations of this actor instead of requests and events. A short name works if it is unique.
     pub actor: Option<String>,
+    /// List the operations of the control plane, such as deploys, rollout steps and backups, instead of requests.
+    #[serde(default)]
+    pub control: bool,
     /// Only requests that failed.
     #[serde(default)]
     pub failed: bool,
@@ -52,7 +55,7 @@ pub struct Trace {
     pub unanswered: Vec<String>,
 }
 
-/// An invocation, a call or an operation.
+/// An invocation, a call, an operation, or a step of the control plane.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Span {
     /// Id of its trace.
@@ -69,7 +72,8 @@ pub struct Span {
     pub kind: String,
     /// The host that recorded it.
     pub host: String,
-    /// Full name of the span's actor. For a call between actors, this is the caller.
+    /// Full name of the span's actor. For a call between actors, this is the caller. Empty for a step of the control
+    /// plane.
     pub actor: String,
     /// The method, function, operation or event.
     pub name: String,

@@ -30,8 +30,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wasmtime::component::Linker;
 use weft_capabilities::error_chain;
-use weft_observability::HostMetrics;
 use weft_observability::metrics::Eviction;
+use weft_observability::trace::step::traced;
+use weft_observability::{HostMetrics, step};
 
 use self::lazy::{LazyComponent, Loaded};
 pub use self::stored::{Artifact, BYTES_MAX, Pins};
@@ -514,11 +515,14 @@ impl Components {
             tracing::error!(component = %digest, "a component is damaged on this host's disk: fetching it again; check the disk");
             self.remove(digest);
         }
-        match tokio::time::timeout(FETCH_WAIT, fetch.fetch(digest)).await {
-            Ok(Ok(())) => self.read(digest),
-            Ok(Err(source)) => Err(ArtifactError::Fetch { digest, source }),
-            Err(_) => Err(ArtifactError::Fetching(digest)),
-        }
+        let fetched = async {
+            match tokio::time::timeout(FETCH_WAIT, fetch.fetch(digest)).await {
+                Ok(Ok(())) => self.read(digest),
+                Ok(Err(source)) => Err(ArtifactError::Fetch { digest, source }),
+                Err(_) => Err(ArtifactError::Fetching(digest)),
+            }
+        };
+        traced(step!("fetch artifact", weft.component = %digest), fetched).await
     }
 
     fn read(&self, digest: Digest) -> Result<ComponentBytes, ArtifactError> {

@@ -32,7 +32,7 @@ use crate::error::{CallError, ErrorKind};
 use crate::instance::{LiveInstance, watch_threads};
 use crate::invocation::{Invocation, Metered};
 use crate::link::{Import, Linked};
-use crate::record::{Record, classify};
+use crate::record::{Answer, Record, classify};
 use crate::rollout::CanaryCall;
 use crate::spy::{Capture, json_of_val, json_of_value};
 use crate::step::Step;
@@ -71,6 +71,10 @@ struct Reflected<'a> {
 
 impl<'a> Step for Reflected<'a> {
     type Output = Option<&'a Val>;
+
+    fn answer(result: &Self::Output) -> Answer {
+        Answer::of_result(matches!(result, Some(Val::Result(Err(_)))))
+    }
 
     fn show_arguments(&self) -> Vec<Json> {
         self.params.iter().map(json_of_val).collect()
@@ -122,6 +126,10 @@ pub struct ByValue {
 impl Step for ByValue {
     type Output = Option<Val>;
 
+    fn answer(result: &Self::Output) -> Answer {
+        Answer::of_result(matches!(result, Some(Val::Result(Err(_)))))
+    }
+
     fn show_arguments(&self) -> Vec<Json> {
         self.params.iter().map(json_of_val).collect()
     }
@@ -156,6 +164,10 @@ pub struct RemoteStep {
 impl Step for RemoteStep {
     /// The result, if there is one.
     type Output = Vec<Value>;
+
+    fn answer(result: &Self::Output) -> Answer {
+        Answer::of_result(matches!(result.first(), Some(Value::Result(Err(_)))))
+    }
 
     fn show_arguments(&self) -> Vec<Json> {
         self.args.iter().map(json_of_value).collect()
@@ -350,14 +362,22 @@ async fn resolve_and_run<'a, S: SerializableStep>(
             );
             // Boxing keeps the future of a local call small.
             let called = without_cpu_charge(caller, Box::pin(called)).await;
-            called.map(|(output, ring)| {
-                observed.path = ring;
+            let called = called.inspect_err(|error| remote.record_if_unreached(error, &observed.span));
+            called.map(|(output, answer)| {
+                observed.path = remote::path(answer.ring);
+                if answer.reports_failure {
+                    observed.answer_failed(None);
+                }
                 output
             })
         }
         (None, Linked::Local(target, function)) => {
             let call = caller.child(target, &observed.span, observed.name)?;
-            within_deadline(caller, call, function, step).await
+            let ran = within_deadline(caller, &call, function, step).await;
+            if call.causes.reports_failure() {
+                observed.answer_failed(call.causes.dependency());
+            }
+            ran
         }
         (None, Linked::Remote(_)) => Err(CallError::refused(ErrorKind::Unavailable, None)),
     };
@@ -425,7 +445,7 @@ async fn without_cpu_charge<T>(caller: &Invocation, mut called: Pin<Box<impl Fut
 /// its caller, because the code that runs the caller enforces that deadline.
 async fn within_deadline<S: Step>(
     caller: &Invocation,
-    call: Arc<Invocation>,
+    call: &Arc<Invocation>,
     function: usize,
     step: S,
 ) -> Result<S::Output, CallError> {
@@ -526,6 +546,7 @@ async fn instantiate_and_step<S: Step>(
         );
     }
     let result = step.run(&mut live.store, &instance, &export).await?;
+    record.answer = S::answer(&result);
     if let Some(capture) = &record.capture {
         capture.edit().result = S::show_result(&result);
     }

@@ -135,9 +135,14 @@ impl CallError {
     }
 
     pub(crate) fn set_cause_of(&self, span: &Span) {
+        span.set_cause(&self.cause());
+    }
+
+    /// The first cause of the failure.
+    pub(crate) fn cause(&self) -> &dyn fmt::Display {
         match &self.source {
-            Some(source) => span.set_cause(source.root_cause()),
-            None => span.set_cause(&self.kind),
+            Some(source) => source.root_cause(),
+            None => &self.kind,
         }
     }
 

@@ -13,6 +13,8 @@ use weft_compose::{HostName, Limits};
 use weft_lattice::rpc::{Candidate, Client, Locality, Targets};
 use weft_lattice::stream::Streams;
 use weft_lattice::subject::Address;
+use weft_observability::metrics::CallResult;
+use weft_observability::trace::{Span, service_name};
 
 use crate::actor_info::ActorInfo;
 use crate::error::{CallError, ErrorKind};
@@ -28,6 +30,8 @@ pub struct RemoteActor {
     pub idempotent: Arc<[String]>,
     /// The revision of its app, if hosts may run several.
     pub revision: Option<u64>,
+    /// The revision of its app, for spans.
+    pub app_revision: u64,
     /// The hosts that it runs on.
     pub hosts: Arc<HostGroup>,
 }
@@ -41,6 +45,22 @@ impl RemoteActor {
                 .is_some_and(|(of, name)| name == function && interface.starts_with(of))
         };
         self.idempotent.iter().any(is_it)
+    }
+
+    /// Records a call that failed within `span`, if the call reached no host. No other host can count such a call, and
+    /// an actor that runs nowhere would otherwise have no errors.
+    pub fn record_if_unreached(&self, error: &CallError, span: &Span) {
+        if error.may_have_started || !matches!(error.kind, ErrorKind::Unavailable | ErrorKind::NotFound) {
+            return;
+        }
+        let name = service_name(self.info.name.as_str());
+        span.set_cause(&format_args!(
+            "the actor {name} is unavailable: {}",
+            error.cause()
+        ));
+        if !span.is_probe() {
+            self.info.metrics.count_result(CallResult::Failed);
+        }
     }
 
     /// How to reach it.

@@ -4,6 +4,7 @@
 //! turns requests into invocations, and failures into responses. See [`crate::record`] for the measurements of an
 //! invocation, and [`crate::call`] for calls between actors.
 
+mod causes;
 mod guest_spans;
 mod log;
 mod nested;
@@ -20,6 +21,7 @@ use weft_observability::metrics::nanos;
 pub use weft_observability::trace::InvocationId;
 use weft_observability::trace::{Kind, Name, Span, Tracer};
 
+pub use self::causes::Causes;
 pub(crate) use self::guest_spans::GuestSpans;
 pub use self::log::LogLine;
 use self::nested::{NestedCalls, NewCalls};
@@ -86,6 +88,8 @@ pub struct Invocation {
     pub span: Span,
     /// Its processor time.
     pub cpu: CpuAccount,
+    /// What went wrong while it ran.
+    pub causes: Causes,
     /// The links that it selected by name.
     pub selected: SelectedLinks,
     /// The number of bytes that the guest has written to bodies and that have not been read yet.
@@ -194,12 +198,14 @@ impl Invocation {
         }))
     }
 
-    fn new(state: Arc<Snapshot>, at: ActorIndex, due: Option<Instant>, span: Span) -> Self {
+    fn new(state: Arc<Snapshot>, at: ActorIndex, due: Option<Instant>, mut span: Span) -> Self {
+        span.set_revision(state.actor(at).app_revision);
         let (actor, arrived) = (state.actor(at).actor.info.clone(), span.started());
         let own_deadline = arrived + actor.limits.timeout;
         Self {
             id: span.at().invocation(),
             cpu: CpuAccount::new(actor.limits.cpu_time),
+            causes: Causes::default(),
             selected: SelectedLinks::default(),
             unread_bytes: AtomicUsize::new(0),
             actor,

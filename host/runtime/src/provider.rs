@@ -10,6 +10,7 @@ pub(crate) mod gate;
 pub mod health;
 pub mod key_value;
 pub mod sql;
+pub mod usage;
 
 mod messaging;
 mod nats;

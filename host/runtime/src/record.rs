@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use wasmtime::{PoolConcurrencyLimitError, Store};
-use weft_observability::metrics::{InvocationRecord, Outcome, ShedReason, nanos};
+use weft_observability::metrics::{CallResult, InvocationRecord, Outcome, ShedReason, nanos};
 
 use crate::error::{CallError, ErrorKind};
 use crate::invocation::{Caller, Invocation};
@@ -27,7 +27,27 @@ pub struct Record {
     pub peak_memory: Option<u64>,
     /// Collects the invocation's payloads, if an operator is capturing them.
     pub capture: Option<Arc<Capture>>,
+    /// The kind of answer that it gave.
+    pub answer: Answer,
     written: bool,
+}
+
+/// The kind of answer that an invocation gave.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Answer {
+    /// A value, a response with a status below 500, or no answer at all.
+    Other,
+    /// An error, which is a failure only if a provider or a callee failed during the invocation.
+    Error,
+    /// A response with a 5xx status, or another answer that always reports a failure.
+    Failure,
+}
+
+impl Answer {
+    /// The answer of a function, which returned the `err` case of a `result` if `is_err` is true.
+    pub fn of_result(is_err: bool) -> Self {
+        if is_err { Self::Error } else { Self::Other }
+    }
 }
 
 impl Record {
@@ -40,6 +60,7 @@ impl Record {
             started: None,
             instance: None,
             peak_memory: None,
+            answer: Answer::Other,
             written: false,
         }
     }
@@ -47,7 +68,9 @@ impl Record {
     /// Ends a call that was shed.
     pub fn shed(mut self, reason: ShedReason) -> CallError {
         self.call.actor.metrics.shed(reason);
-        self.call.span.set_cause(&reason.as_str());
+        self.call
+            .span
+            .set_cause(&format_args!("the actor is overloaded ({})", reason.as_str()));
         self.write(Outcome::Overloaded);
         CallError::shed(reason)
     }
@@ -69,10 +92,32 @@ impl Record {
         result
     }
 
+    /// Decides what the caller experienced. If the answer reports a failure, the span becomes an error.
+    fn judge(&self, outcome: Outcome) -> CallResult {
+        match (outcome, self.answer) {
+            (Outcome::Overloaded, _) => return CallResult::Shed,
+            _ if outcome.is_failure() => return CallResult::Failed,
+            (_, Answer::Other) => return CallResult::Ok,
+            (_, Answer::Error | Answer::Failure) => {}
+        }
+        let cause = self.call.causes.dependency();
+        if cause.is_none() && self.answer == Answer::Error {
+            return CallResult::Ok;
+        }
+        cause.inspect(|cause| self.call.span.set_cause(cause));
+        self.call.span.set_failed();
+        self.call.causes.set_reports_failure();
+        CallResult::Failed
+    }
+
     fn write(&mut self, outcome: Outcome) {
         self.written = true;
         let now = Instant::now();
         let call = &self.call;
+        let result = self.judge(outcome);
+        if !call.span.is_probe() {
+            call.actor.metrics.count_result(result);
+        }
         let total = call.span.end(outcome, now);
         let queue = self.admitted.unwrap_or(total.duration);
         call.span.describe(|| {
@@ -89,7 +134,7 @@ impl Record {
             call.span.describe(|| [("weft.caller", caller.as_str().into())]);
         }
         if let Some(capture) = &self.capture {
-            capture.end(outcome, total.duration);
+            capture.end(outcome, result, total.duration);
         }
         self.call.actor.metrics.record(&InvocationRecord {
             outcome,
@@ -161,6 +206,19 @@ pub fn classify(error: wasmtime::Error, store: &Store<InstanceState>) -> CallErr
         kind,
         // An instance that got no memory at all has not run.
         may_have_started: !memory.is_shed || memory.used() > 0,
-        source: Some(error),
+        source: Some(match state.call().causes.take_panic() {
+            Some(panic) => caused_by(&error, panic),
+            None => error,
+        }),
     }
+}
+
+/// Returns the chain of `trap` with the message of a panic as its first cause.
+#[cold]
+fn caused_by(trap: &wasmtime::Error, panic: String) -> wasmtime::Error {
+    let chain: Vec<String> = trap.chain().map(ToString::to_string).collect();
+    chain
+        .into_iter()
+        .rev()
+        .fold(wasmtime::Error::msg(panic), wasmtime::Error::context)
 }

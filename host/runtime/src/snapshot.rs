@@ -23,6 +23,8 @@ use crate::routes::Routes;
 pub struct ActorState {
     /// The actor.
     pub actor: Arc<Actor>,
+    /// The revision of its app, or 0 if the actor is not deployed.
+    pub app_revision: u64,
     /// Its links.
     pub links: LinkTable,
     /// This actor on other hosts, for calls that find no free slot here.

@@ -15,6 +15,7 @@ use serde_json::{Map, Value as Json};
 use tokio::sync::mpsc;
 use weft_compose::ActorName;
 use weft_observability::Outcome;
+use weft_observability::metrics::CallResult;
 
 pub use self::json::{PAYLOAD_LEN_MAX, json_of_bytes};
 pub(crate) use self::json::{json_of_val, json_of_value};
@@ -52,7 +53,8 @@ pub struct Captured {
     pub function: String,
     pub arguments: Map<String, Json>,
     pub result: Option<Json>,
-    pub outcome: Outcome,
+    /// `ok`, `cancelled`, or how it failed.
+    pub outcome: &'static str,
     pub duration: Duration,
 }
 
@@ -121,7 +123,7 @@ impl Capture {
                 function: String::new(),
                 arguments: Map::new(),
                 result: None,
-                outcome: Outcome::Cancelled,
+                outcome: Outcome::Cancelled.as_str(),
                 duration: Duration::ZERO,
             });
             Arc::new(Self { captured, spies })
@@ -133,7 +135,13 @@ impl Capture {
         self.captured.lock()
     }
 
-    pub(crate) fn end(&self, outcome: Outcome, duration: Duration) {
+    pub(crate) fn end(&self, outcome: Outcome, result: CallResult, duration: Duration) {
+        let reports_failure = result == CallResult::Failed && !outcome.is_failure();
+        let outcome = if reports_failure {
+            "error"
+        } else {
+            outcome.as_str()
+        };
         let mut captured = self.edit();
         (captured.outcome, captured.duration) = (outcome, duration);
     }

@@ -4,6 +4,7 @@ use serde_json::Value as Json;
 use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance};
 
+use crate::record::Answer;
 use crate::store::InstanceState;
 
 /// The action that a call performs on an instance of the callee.
@@ -18,6 +19,11 @@ pub trait Step: Send {
         instance: &Instance,
         export: &ComponentExportIndex,
     ) -> impl Future<Output = wasmtime::Result<Self::Output>> + Send;
+
+    /// The kind of answer that a result is.
+    fn answer(_: &Self::Output) -> Answer {
+        Answer::Other
+    }
 
     /// The arguments, for an operator who is capturing the call.
     fn show_arguments(&self) -> Vec<Json> {

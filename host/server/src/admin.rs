@@ -43,6 +43,7 @@ mod secrets;
 pub mod server;
 mod spy;
 mod stats;
+mod steps;
 mod stores;
 mod tokens;
 mod traces;
@@ -181,6 +182,7 @@ pub(crate) fn serve_admin(
         admin,
         lattice::forward_to_controller,
     ));
+    let router = router.layer(middleware::from_fn(steps::trace));
     let router = router.layer(middleware::from_fn(scope::check));
 
     let socket = data.admin_socket();

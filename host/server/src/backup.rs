@@ -31,6 +31,8 @@ use weft_capabilities::BlobStore;
 use weft_compose::capability::has_files;
 use weft_compose::record::ProviderRecord;
 use weft_compose::{Capability, HostName, ProviderName};
+use weft_observability::step;
+use weft_observability::trace::step::traced;
 use weft_runtime::provider::{Backend, data_path, files};
 
 use self::archive::Header;
@@ -208,7 +210,12 @@ impl Backups {
     }
 
     /// Writes a backup of a provider's store into `pipe`.
-    async fn write_archive(&self, job: &Arc<Job>, at: Timestamp, mut pipe: PipeWriter) -> io::Result<()> {
+    async fn write_archive(&self, job: &Arc<Job>, at: Timestamp, pipe: PipeWriter) -> io::Result<()> {
+        let step = step!("backup", weft.provider = job.provider.as_str());
+        traced(step, self.copy_and_write(job, at, pipe)).await
+    }
+
+    async fn copy_and_write(&self, job: &Arc<Job>, at: Timestamp, mut pipe: PipeWriter) -> io::Result<()> {
         let (record, staging) = self.copy(job).await?;
         let job = job.clone();
         let written = spawn_blocking(move || {

@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, watch};
 use tokio::time::timeout;
+use weft_capabilities::error_chain;
 use weft_compose::capability::is_single_host;
 use weft_compose::deploy::{self, Change, CurrentApp, Stored, rollout};
 use weft_compose::diff::{Line, Sign};
@@ -40,7 +41,8 @@ use weft_compose::rollout::Phase;
 use weft_compose::trigger::DeclaredTrigger;
 use weft_compose::{ActorName, AppName, FaultKind, HostName, LinkTarget, Manifest, ProviderName, Trigger};
 use weft_lattice::control::{CommitError, ControlStore, Entry, Expected, Index, ReadError, Transaction};
-use weft_observability::HostMetrics;
+use weft_observability::trace::step::{traced, traced_as};
+use weft_observability::{HostMetrics, step};
 use weft_runtime::artifact::lazy::LazyComponent;
 use weft_runtime::artifact::{ArtifactError, Components, Pins};
 use weft_runtime::component::ComponentBytes;
@@ -53,11 +55,11 @@ pub(crate) use self::outcome::{DeployOptions, Deployed, Planned};
 use self::schema::Databases;
 use crate::config::{Deployment, SchemaFiles};
 use crate::desired::{Desired, read_all};
-use crate::events;
 use crate::ingress::invoker::Invoker;
 use crate::locks::Locks;
 use crate::mesh::Mesh;
 use crate::progress::{Condition, Progress};
+use crate::{commit_trace, events};
 
 /// Maximum number of attempts to commit a change that conflicts with concurrent changes. Each attempt sees a later
 /// state, so repeated conflicts indicate a writer that never stops.
@@ -157,14 +159,14 @@ impl Deployer {
         migrations: SchemaFiles,
         by: &str,
     ) -> Result<Deployed, DeployError> {
-        let components = self.load(manifest, files, &BTreeMap::new()).await?;
         // Skip the rollout, because the host is not serving yet and no calls can fail.
         let options = DeployOptions {
             immediate: true,
             migrations,
             ..DeployOptions::default()
         };
-        self.deploy_loaded(manifest, components, by, options).await
+        self.load_and_deploy(manifest, files, &BTreeMap::new(), by, options)
+            .await
     }
 
     /// Deploys an app whose components are already stored. `digests` identifies the components that the manifest refers
@@ -179,8 +181,31 @@ impl Deployer {
         by: &str,
         options: DeployOptions,
     ) -> Result<Deployed, DeployError> {
-        let components = self.load(manifest, BTreeMap::new(), digests).await?;
-        self.deploy_loaded(manifest, components, by, options).await
+        self.load_and_deploy(manifest, BTreeMap::new(), digests, by, options)
+            .await
+    }
+
+    async fn load_and_deploy(
+        &self,
+        manifest: &Manifest,
+        files: BTreeMap<String, ComponentBytes>,
+        digests: &BTreeMap<String, Digest>,
+        by: &str,
+        options: DeployOptions,
+    ) -> Result<Deployed, DeployError> {
+        let step = step!(
+            "deploy",
+            weft.app = manifest.app.value.as_str(),
+            weft.dry_run = options.dry_run
+        );
+        let deployed = async {
+            let components = self.load(manifest, files, digests).await?;
+            self.deploy_loaded(manifest, components, by, options).await
+        };
+        // Further lines quote the manifest, which may contain a password.
+        let first_line =
+            |error: &DeployError| error_chain(error).lines().next().unwrap_or_default().to_owned();
+        traced_as(step, deployed, first_line).await
     }
 
     /// Deploys an app whose components are loaded. Keeps `components` alive until the reconciler has loaded them too.
@@ -461,7 +486,11 @@ impl Deployer {
         let started = Instant::now();
         let mut transaction = events::with_summary(transaction(change, by), app, &change.summary);
         repeat::identify(&mut transaction);
-        let committed = self.control.commit(transaction).await;
+        let commit = async {
+            commit_trace::attach(&mut transaction);
+            self.control.commit(transaction).await
+        };
+        let committed = traced(step!("commit", weft.app = app.map(AppName::as_str)), commit).await;
         self.metrics.committed(committed.is_ok(), started.elapsed());
         committed
     }
@@ -489,7 +518,7 @@ impl Deployer {
     async fn conditions_at(&self, index: Index) -> Vec<Condition> {
         let mut progress = self.progress.clone();
         let reached = progress.wait_for(|progress| progress.applied >= index);
-        match tokio::time::timeout(APPLY_TIMEOUT, reached).await {
+        match traced(step!("wait until applied"), timeout(APPLY_TIMEOUT, reached)).await {
             Ok(Ok(progress)) => [progress.conditions.clone(), progress.unplaced()].concat(),
             _ => vec![Condition {
                 app: None,

@@ -17,9 +17,11 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 use weft_compose::ActorName;
 use weft_control::Store;
-use weft_observability::{HostMetrics, Telemetry};
+use weft_observability::trace::step::fail;
+use weft_observability::{HostMetrics, Telemetry, step};
 use weft_runtime::error::CallError;
 
 use self::control::{ControlPlane, Records};
@@ -269,6 +271,15 @@ impl Host {
     ///
     /// Dropping the future skips the waits.
     pub async fn drain(self) -> bool {
+        let step = step!("drain");
+        let finished = Box::pin(self.stop_in_stages()).instrument(step.clone()).await;
+        if !finished {
+            fail(&step, "work was still running when the drain timed out");
+        }
+        finished
+    }
+
+    async fn stop_in_stages(self) -> bool {
         let Self {
             status,
             services,

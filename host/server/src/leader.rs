@@ -6,6 +6,7 @@
 
 mod backups;
 mod hosts;
+mod outages;
 mod placements;
 pub(crate) mod rollouts;
 pub(crate) mod schedules;
@@ -55,6 +56,7 @@ impl Leader {
                 self.drive_rollouts(),
                 self.tick_schedules(),
                 self.make_backups(),
+                self.record_outages(),
                 self.trim_events()
             )
         };

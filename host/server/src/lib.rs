@@ -19,6 +19,7 @@ pub mod backup;
 pub mod build;
 mod capacity;
 pub mod command;
+mod commit_trace;
 pub mod config;
 mod copy;
 pub mod data;

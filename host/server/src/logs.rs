@@ -41,6 +41,10 @@ struct Buffer {
 pub(crate) struct LogRecord {
     /// The actor it is about, if it is about one.
     pub actor: Option<Arc<str>>,
+    /// When it was logged.
+    pub at: jiff::Timestamp,
+    /// Its severity.
+    pub level: tracing::Level,
     /// The span that it was logged in.
     pub span: Option<Current>,
     /// The line as a JSON object, without a line break.
@@ -92,10 +96,8 @@ pub struct LogLayer(LogBuffer);
 
 impl<S: Subscriber> Layer<S> for LogLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut fields = Fields::default();
-        fields
-            .0
-            .insert("timestamp".to_owned(), jiff::Timestamp::now().to_string().into());
+        let (mut fields, at) = (Fields::default(), jiff::Timestamp::now());
+        fields.0.insert("timestamp".to_owned(), at.to_string().into());
         fields
             .0
             .insert("level".to_owned(), event.metadata().level().as_str().into());
@@ -110,6 +112,8 @@ impl<S: Subscriber> Layer<S> for LogLayer {
         let actor = fields.0.get("actor").and_then(Value::as_str).map(Arc::from);
         self.0.push(LogRecord {
             actor,
+            at,
+            level: *event.metadata().level(),
             span,
             json: Value::Object(fields.0).to_string().into(),
         });

@@ -102,7 +102,7 @@ impl Member {
     }
 
     /// Whether the member is neither leaving nor lost.
-    fn is_available(&self) -> bool {
+    pub(crate) fn is_available(&self) -> bool {
         self.standing != Standing::Leaving && !self.is_lost()
     }
 }

@@ -34,6 +34,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 use weft_capabilities::sql::schema::Migration;
 use weft_capabilities::{Backoff, TablesError, error_chain};
 use weft_compose::capability::{has_files, is_single_host};
@@ -43,6 +44,8 @@ use weft_compose::record::{AppRecord, ProviderRecord};
 use weft_compose::{HostName, ProviderName, key};
 use weft_lattice::control::{CommitError, ControlStore, Expected, ReadError, Transaction};
 use weft_lattice::envelope::Standing;
+use weft_observability::step;
+use weft_observability::trace::step::traced_as;
 
 pub(crate) use self::begin::{BeginError, MigrationOptions};
 use self::data::tables_of;
@@ -332,6 +335,14 @@ impl Migrator {
         };
         let mut write =
             Transaction::by(record.by.clone()).expect(&migration_key, Expected::Modified(entry.modified));
+        let step = |action| {
+            step!(
+                "migration step",
+                weft.provider = name.as_str(),
+                weft.action = action,
+                weft.pass = record.pass
+            )
+        };
         let put = match self.with_companions(&record, next(&record, &seen)) {
             Action::Wait(reason) => {
                 // Waits while writes are paused are too short to report.
@@ -341,12 +352,16 @@ impl Migrator {
                 return Ok(true);
             }
             Action::Check => {
-                pass.checked = Some(self.check(&record, entry.modified).await);
+                pass.checked = Some(
+                    self.check(&record, entry.modified)
+                        .instrument(step("check"))
+                        .await,
+                );
                 return Ok(true);
             }
             Action::Copy => {
                 self.migrations.set_waiting(name, None);
-                let copied = self.copy(&record, pass).await;
+                let copied = traced_as(step("copy"), self.copy(&record, pass), ToString::to_string).await;
                 pass.copied = check_refused(copied, &mut pass.refused)?;
                 self.migrations
                     .update(name, |report| report.was_copied |= pass.copied);
@@ -354,7 +369,8 @@ impl Migrator {
             }
             Action::Drain => {
                 let left = PAUSE_TIMEOUT.saturating_sub(paused_since.elapsed());
-                match timeout(left, self.drain(&record, pass.copies_file)).await {
+                let drained = self.drain(&record, pass.copies_file);
+                match timeout(left, traced_as(step("drain"), drained, ToString::to_string)).await {
                     Ok(drained) => match check_refused(drained, &mut pass.refused) {
                         Ok(drained) => pass.drained = drained,
                         Err(error) => {

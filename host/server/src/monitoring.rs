@@ -6,7 +6,7 @@ mod readings;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
@@ -17,9 +17,9 @@ use weft_compose::ProviderName;
 use weft_observability::stats::{History, STEP_S, Sample, Series, Total};
 use weft_observability::trace::Tracer;
 use weft_observability::{HostMetrics, Telemetry};
-use weft_runtime::clock::unix_seconds;
+use weft_runtime::clock::{process_cpu_time, unix_seconds};
 use weft_runtime::provider::data_path;
-use weft_runtime::system::may_swap;
+use weft_runtime::system::{SystemFacts, may_swap};
 
 use crate::data::DataDir;
 use crate::deploy::Deployer;
@@ -36,6 +36,13 @@ const TICKS_PER_ROUND: u64 = 12;
 const RECENT_ROUNDS: usize = 15;
 /// Stores that are asked at once.
 const STORES_AT_ONCE: usize = 16;
+
+/// The resident memory of this process, in bytes.
+fn resident_memory() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(resident.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+}
 
 pub(crate) struct Monitoring {
     status: Arc<HostStatus>,
@@ -54,6 +61,8 @@ struct Measured {
     stores: BTreeMap<ProviderName, Option<Usage>>,
     clock_skew: Option<Duration>,
     servers_heard: Option<usize>,
+    /// The number of processors that the host kept busy during the last tick.
+    processors_used: Option<f64>,
     /// The NATS counters of recent rounds, newest first.
     nats: VecDeque<NatsFacts>,
     marks: Marks,
@@ -131,9 +140,17 @@ impl Monitoring {
         }
     }
 
-    /// The samples of the last hour, up to this moment.
-    pub(crate) fn samples(&self) -> Vec<Arc<Sample>> {
-        self.history.lock().samples(seconds_now() + 1, &self.totals())
+    /// The samples of the last hour up to this moment, and the time of the last error of each series.
+    pub(crate) fn samples(&self) -> (Vec<Arc<Sample>>, BTreeMap<Series, SystemTime>) {
+        // The lock comes first, so that no sample ends between the reading of the totals and their use.
+        let history = self.history.lock();
+        let totals = self.totals();
+        let samples = history.samples(seconds_now() + 1, &totals);
+        drop(history);
+        let last_errors = totals
+            .into_iter()
+            .filter_map(|(series, total)| Some((series, total.last_error?)));
+        (samples, last_errors.collect())
     }
 
     fn totals(&self) -> Vec<(Series, Total)> {
@@ -150,7 +167,10 @@ impl Monitoring {
     async fn measure(&self) {
         let mut measured = Measured::default();
         for tick in 0.. {
+            let (began, cpu_before) = (Instant::now(), process_cpu_time());
             tokio::time::sleep(TICK).await;
+            let cpu_used = process_cpu_time().saturating_sub(cpu_before);
+            measured.processors_used = Some(cpu_used.div_duration_f64(began.elapsed()));
             let is_round = tick % TICKS_PER_ROUND == 0;
             let mut names: Vec<_> = self.deployer.progress().guards.keys().cloned().collect();
             measured
@@ -215,7 +235,14 @@ impl Monitoring {
     pub(crate) fn facts(&self) -> HostFacts {
         let disk = Disk::of(&self.data);
         let certificates = self.certificates.iter().flat_map(|all| all.expiries());
+        let system = SystemFacts::read();
+        let processors_used = self.measured.lock().processors_used;
         HostFacts {
+            uptime_s: self.status.describe().uptime_s,
+            processors: Some(system.cpus),
+            processors_used,
+            memory_bytes: resident_memory(),
+            memory_limit_bytes: system.memory,
             host: self.status.host_id.clone(),
             time_ms: Timestamp::now().as_millisecond(),
             clock_skew_ms: 0,

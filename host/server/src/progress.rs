@@ -101,7 +101,7 @@ impl Progress {
         self.live.iter().flat_map(|live| live.unplaced(self)).collect()
     }
 
-    /// The numbers of each provider that is open on this host, for metrics.
+    /// The numbers of each provider, for metrics. A provider that this host could not open is reported as down.
     pub(crate) fn provider_reports(&self) -> Vec<ProviderReport> {
         let reports = self.guards.iter().map(|(name, guard)| {
             let stats = guard.health.stats();
@@ -114,7 +114,20 @@ impl Progress {
                 refused: stats.refused,
             }
         });
-        reports.collect()
+        let unopened = self
+            .desired
+            .providers
+            .keys()
+            .filter(|name| !self.guards.contains_key(*name));
+        let unopened = unopened.map(|name| ProviderReport {
+            provider: name.as_str().into(),
+            up: false,
+            circuit_open: false,
+            writes_paused: false,
+            downs: 0,
+            refused: 0,
+        });
+        reports.chain(unopened).collect()
     }
 }
 

@@ -33,6 +33,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinError;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 use weft_capabilities::{Backoff, error_chain};
 use weft_compose::capability::{LATTICE, OUTSIDE, is_single_host};
 use weft_compose::migration::BackendConfig;
@@ -40,12 +41,14 @@ use weft_compose::record::{ActorRecord, ProviderRecord};
 use weft_compose::{ActorName, AppName, ProviderName};
 use weft_http::HttpClient;
 use weft_lattice::control::{ControlStore, Index, ReadError, Watch};
-use weft_observability::HostMetrics;
+use weft_observability::trace::step::{fail, follow, traced_as};
+use weft_observability::{HostMetrics, step};
 use weft_runtime::actor::Actor;
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::artifact::Components;
 use weft_runtime::instance::idle::ReusableSlots;
+use weft_runtime::provider::usage::peer_of;
 use weft_runtime::provider::{Backend, MEMORY, Provider, ProviderError, SecretValues, data_path, has_data};
 use weft_runtime::quota::{Quota, Quotas};
 use weft_runtime::snapshot::Snapshot;
@@ -55,6 +58,7 @@ use self::placing::PlacementTracker;
 use self::rollouts::Rollouts;
 pub(crate) use self::scope::link_subject;
 use crate::command::ProviderProcesses;
+use crate::commit_trace;
 use crate::desired::Desired;
 use crate::ingress::invoker::Invoker;
 use crate::ingress::triggers::{Context, Triggers};
@@ -268,9 +272,23 @@ impl Reconciler {
         self.http.close().await;
     }
 
-    /// One round. `true` if it found no conditions.
+    /// Runs one round, as part of the trace of the last change that it applies. `true` if it found no conditions.
     async fn reconcile(&mut self) -> Result<(Index, bool), ReadError> {
         let desired = Arc::new(self.desired().await?);
+        let index = desired.index;
+        let step = step!("reconcile", weft.control.index = %index);
+        let applied = {
+            let progress = self.progress.borrow();
+            (progress.rounds > 0).then_some(progress.desired.index)
+        };
+        if let Some(applied) = applied {
+            follow(&step, &commit_trace::between(&*self.control, applied, index));
+        }
+        Ok((index, self.apply(desired).instrument(step).await))
+    }
+
+    /// Applies `desired`. Returns `true` if it found no conditions.
+    async fn apply(&mut self, desired: Arc<Desired>) -> bool {
         let mut found = Vec::new();
         for (key, reason) in &desired.unreadable {
             found.push(NewCondition {
@@ -288,6 +306,9 @@ impl Reconciler {
             commands.follow(&desired);
         }
         let migrations_applied = self.apply_migrations(&desired, &mut found).await;
+        for (record, provider) in self.providers.values() {
+            provider.guard.health.set_peer(peer_of(record));
+        }
         self.serve_providers(&desired);
         if let Some(mesh) = &self.mesh {
             // Before actors are loaded, which can take long: other hosts call the providers meanwhile.
@@ -339,7 +360,7 @@ impl Reconciler {
                 mesh: self.mesh.as_ref().map(Arc::downgrade),
             })),
         });
-        Ok((index, succeeded))
+        succeeded
     }
 
     /// The current desired state.
@@ -389,9 +410,23 @@ impl Reconciler {
                 found.push(failed(reason));
                 continue;
             }
+            let step = step!(
+                "open provider",
+                weft.provider = name.as_str(),
+                weft.backend = record.backend
+            );
+            let failed = |error: &dyn std::error::Error| {
+                let reason = redacted(error_chain(error), &used);
+                fail(&step, &reason);
+                failed(reason)
+            };
             let opened = match self.take_target(record).or_else(|| self.reuse_retiring(record)) {
                 Some(provider) => Ok(Ok(provider)),
-                None => self.open_provider(record, &used, false).await,
+                None => {
+                    self.open_provider(record, &used, false)
+                        .instrument(step.clone())
+                        .await
+                }
             };
             match opened {
                 Ok(Ok(mut provider)) => {
@@ -408,8 +443,8 @@ impl Reconciler {
                         self.retire(before);
                     }
                 }
-                Ok(Err(error)) => found.push(failed(redacted(error_chain(&error), &used))),
-                Err(error) => found.push(failed(redacted(error_chain(&error), &used))),
+                Ok(Err(error)) => found.push(failed(&error)),
+                Err(error) => found.push(failed(&error)),
             }
         }
     }
@@ -628,6 +663,15 @@ impl Reconciler {
     }
 
     async fn load(&self, record: &ActorRecord) -> Result<Actor, String> {
+        let step = step!(
+            "load actor",
+            weft.actor = record.name.as_str(),
+            weft.component = record.component
+        );
+        traced_as(step, self.new_actor(record), String::clone).await
+    }
+
+    async fn new_actor(&self, record: &ActorRecord) -> Result<Actor, String> {
         let digest = record.component.parse().map_err(|error| error_chain(&error))?;
         let component = self
             .components

@@ -118,12 +118,20 @@ pub struct Call {
 pub struct Answer {
     /// The results, as CBOR.
     pub body: Bytes,
+    /// See [`Reply::reports_failure`].
+    pub reports_failure: bool,
     /// The host that ran it.
     pub host: Address,
     /// How far away that host is.
     pub ring: Ring,
     /// The number of hosts that were tried.
     pub attempts: u32,
+}
+
+/// The part of an [`Answer`] that a reply contains.
+struct Returned {
+    body: Bytes,
+    reports_failure: bool,
 }
 
 /// The next step after a failed attempt.
@@ -277,9 +285,13 @@ impl Client {
             tried.push(at);
             let row = &targets.rows[at];
             let (mut failure, next) = match self.try_at(row, &mut pending, stream.as_ref(), more).await {
-                Ok(body) => {
+                Ok(Returned {
+                    body,
+                    reports_failure,
+                }) => {
                     break Ok(Answer {
                         body,
+                        reports_failure,
                         host: row.peer.address.clone(),
                         ring: row.ring,
                         attempts: u32::try_from(tried.len()).unwrap_or(u32::MAX),
@@ -315,7 +327,7 @@ impl Client {
         pending: &mut PendingCall,
         stream: Option<&Binder>,
         more: bool,
-    ) -> Result<Bytes, (Failure, Next)> {
+    ) -> Result<Returned, (Failure, Next)> {
         let first = self.send(row, pending, stream, more, None).await;
         let Err((_, Next::Same(stamp))) = first else {
             return first;
@@ -336,7 +348,7 @@ impl Client {
         stream: Option<&Binder>,
         more: bool,
         echo_ms: Option<u64>,
-    ) -> Result<Bytes, (Failure, Next)> {
+    ) -> Result<Returned, (Failure, Next)> {
         let shared = &self.0.shared;
         let left = pending.deadline.saturating_duration_since(Instant::now());
         let remaining_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
@@ -500,7 +512,12 @@ impl Shared {
         may
     }
 
-    fn read_reply(&self, row: &Row, pending: &PendingCall, reply: &Bytes) -> Result<Bytes, (Failure, Next)> {
+    fn read_reply(
+        &self,
+        row: &Row,
+        pending: &PendingCall,
+        reply: &Bytes,
+    ) -> Result<Returned, (Failure, Next)> {
         let reply = Reply::decode(reply).map_err(|error| {
             let failure = Failure::started(
                 FailureKind::Unavailable,
@@ -523,7 +540,12 @@ impl Shared {
             return Err((failure, Next::Nothing));
         }
         let failure = match reply.outcome {
-            Ok(body) => return Ok(body),
+            Ok(body) => {
+                return Ok(Returned {
+                    body,
+                    reports_failure: reply.reports_failure,
+                });
+            }
             Err(failure) => failure,
         };
         let next = match (failure.kind, reply.clock_ms) {

@@ -4,6 +4,7 @@
 //! and checks that the subject allows the target. An admitted call is registered, so that a cancel or the loss of the
 //! calling host can abort it. A call that completes in its first poll needs no task.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -325,6 +326,7 @@ impl Server {
             clock_ms,
             batches: clock_ms.is_some(),
             leaving: self.is_draining(),
+            reports_failure: REPORTS_FAILURE.try_with(Cell::get).unwrap_or_default(),
         }
     }
 
@@ -536,7 +538,7 @@ impl Server {
         });
         let computes = self.0.service.computes();
         let server = self.clone();
-        async move {
+        let answer = async move {
             let call = async move {
                 if computes {
                     // Yield before the timeout is first polled, because it registers a timer as soon as the call is
@@ -561,8 +563,8 @@ impl Server {
             };
             drop(ends);
             Some(server.encode_reply(id, outcome, clock_ms))
-        }
-        .boxed()
+        };
+        REPORTS_FAILURE.scope(Cell::new(false), answer).boxed()
     }
 
     fn cancel(&self, id: InvocationId) {
@@ -576,6 +578,17 @@ impl Server {
         let now = self.0.clock.now_ms();
         call_table.of_hosts.check_duplicate(id, false, LATE_MAX_MS, now);
     }
+}
+
+tokio::task_local! {
+    /// The value of [`Reply::reports_failure`] for the call that is being handled.
+    static REPORTS_FAILURE: Cell<bool>;
+}
+
+/// Sets [`Reply::reports_failure`] for the call that is being handled. A service calls it in the future that it
+/// returned for the call.
+pub fn report_failure() {
+    let _ = REPORTS_FAILURE.try_with(|flag| flag.set(true));
 }
 
 /// The targets that a request may reach.

@@ -34,6 +34,8 @@ pub(crate) fn request() -> Request {
         stream: None,
         hops: 1,
         trace: Some(Trace {
+            baggage: Bytes::new(),
+            is_probe: false,
             parent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".to_owned(),
             state: "vendor=1".to_owned(),
             span: None,
@@ -92,6 +94,7 @@ pub(crate) fn reply() -> Reply {
         clock_ms: None,
         batches: false,
         leaving: false,
+        reports_failure: false,
     }
 }
 
@@ -107,6 +110,7 @@ pub(crate) fn failed_reply() -> Reply {
         clock_ms: None,
         batches: false,
         leaving: false,
+        reports_failure: false,
     }
 }
 
@@ -262,6 +266,12 @@ fn requests() -> impl Strategy<Value = Request> {
             stream: traced.then_some(StreamId(id)),
             hops,
             trace: traced.then(|| Trace {
+                baggage: if hops % 2 == 0 {
+                    Bytes::new()
+                } else {
+                    vec![b'b'; 2_000].into()
+                },
+                is_probe: hops % 3 == 0,
                 span: (parent.is_empty() || hops % 2 == 0).then_some((id, sent_ms)),
                 parent,
                 state,
@@ -289,6 +299,7 @@ fn replies() -> impl Strategy<Value = Reply> {
         clock_ms: (load % 2 == 0).then_some(load.into()),
         batches: load % 5 == 0,
         leaving: load % 3 == 0,
+        reports_failure: load % 3 == 0,
     })
 }
 

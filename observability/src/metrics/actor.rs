@@ -13,10 +13,10 @@ use super::guest::GuestMetrics;
 use super::guest::export::GuestSeries;
 use super::http_series::HttpSeries;
 use super::instrument::{Counter, Histogram, Timing};
-use super::latency::Latencies;
+use super::latency::{LastError, Latencies, Latency};
 use super::nanos;
 use super::operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
-use super::outcome::{DiscardReason, MessageOutcome, Outcome, ShedReason};
+use super::outcome::{CallResult, DiscardReason, MessageOutcome, Outcome, ShedReason};
 use super::snapshot::{Attributes, Family, Point, PointValue, Value};
 use crate::attributes::*;
 use crate::stats::{Counts, Series, Total};
@@ -49,6 +49,10 @@ pub struct ActorMetrics {
     name: Option<Arc<str>>,
     since: SystemTime,
     finished: [Counter; Outcome::ALL.len()],
+    results: [Counter; CallResult::ALL.len()],
+    /// HTTP requests that succeeded, and those that failed.
+    requests: [Counter; 2],
+    last_error: LastError,
     shed: [Counter; ShedReason::ALL.len()],
     calls: [[Counter; Outcome::ALL.len()]; CallPath::ALL.len()],
     log_lines: [Counter; 2],
@@ -99,6 +103,9 @@ impl ActorMetrics {
             name: name.map(Arc::from),
             since: SystemTime::now(),
             finished: Default::default(),
+            results: Default::default(),
+            requests: Default::default(),
+            last_error: Default::default(),
             shed: Default::default(),
             calls: Default::default(),
             log_lines: Default::default(),
@@ -145,6 +152,14 @@ impl ActorMetrics {
         }
     }
 
+    /// Counts a call of real traffic, by the result that its caller got.
+    pub fn count_result(&self, result: CallResult) {
+        self.results[result as usize].add(1);
+        if result != CallResult::Ok {
+            self.last_error.set();
+        }
+    }
+
     /// Records an HTTP request that this actor answered, or that failed before it got there. `duration` is from the
     /// head of the request to the head of the response.
     pub fn record_http(&self, method: &http::Method, status: u16, duration: impl Into<Timing>) {
@@ -154,6 +169,7 @@ impl ActorMetrics {
 
     /// Records the duration of an HTTP request under the host name and path of its route.
     pub fn record_route(&self, route: [&str; 2], status: u16, duration: Timing) {
+        self.requests[usize::from(status >= 500)].add(1);
         self.measures()
             .routes
             .of(route, self.names())
@@ -168,6 +184,15 @@ impl ActorMetrics {
             .record(has_failed, duration);
     }
 
+    /// Counts a call to `callee` as an error, because its answer reported a failure. Call it in addition to
+    /// [`Self::record_call`].
+    pub fn count_failed_answer(&self, callee: &str) {
+        self.measures()
+            .callees
+            .of(["", callee], self.names())
+            .count_failed_answer();
+    }
+
     /// The host-wide count of callees and routes that have series. `None` if this actor uses the shared histograms.
     fn names(&self) -> Option<&AtomicUsize> {
         self.own.get()?.as_ref().map(|_| &self.shared.names)
@@ -175,20 +200,19 @@ impl ActorMetrics {
 
     /// The totals of this actor's invocations, routes and calls.
     pub(super) fn totals(&self) -> Vec<(Series, Total)> {
-        let (Some(actor), Some(own)) = (&self.name, self.own.get()) else {
+        let [ok, failed, shed] = self.results.each_ref().map(Counter::value);
+        let is_used = self.own.get().is_some() || failed > 0;
+        let Some(actor) = self.name.as_ref().filter(|_| is_used) else {
             return Vec::new();
         };
-        let mut counts = Counts::default();
-        for (outcome, count) in Outcome::ALL
-            .into_iter()
-            .zip(self.finished.iter().map(Counter::value))
-        {
-            counts.calls += count;
-            counts.errors += if outcome.is_failure() { count } else { 0 };
-        }
-        counts.shed = self.finished[Outcome::Overloaded as usize].value();
+        let mut counts = Counts {
+            calls: ok + failed + shed,
+            errors: failed + shed,
+            shed,
+            ..Counts::default()
+        };
         let mut totals = Vec::new();
-        if let Some(own) = own {
+        if let Some(own) = self.own() {
             own.duration
                 .iter()
                 .filter_map(Histogram::value)
@@ -208,6 +232,7 @@ impl ActorMetrics {
             Series::Actor(actor.clone()),
             Total {
                 since: self.since,
+                last_error: self.last_error.get(),
                 counts,
             },
         ));
@@ -341,6 +366,32 @@ impl ActorMetrics {
         } else {
             Vec::new()
         }
+    }
+
+    /// Emits every series even if it is zero, so that an alert sees the first failure as an increase.
+    fn result_points<const N: usize>(
+        &self,
+        outcomes: [&'static str; N],
+        counters: &[Counter; N],
+    ) -> Vec<Point> {
+        let is_shown = self.name.is_some() || counters.iter().any(|counter| counter.value() > 0);
+        let shown = outcomes.into_iter().zip(counters).filter(|_| is_shown);
+        let point = |(outcome, count): (&'static str, &Counter)| {
+            self.point(
+                vec![(WEFT_OUTCOME, Value::Static(outcome))],
+                PointValue::Number(count.value()),
+            )
+        };
+        shown.map(point).collect()
+    }
+
+    fn call_error_points(&self) -> Vec<Point> {
+        let callees = self.own().into_iter().flat_map(|own| own.callees.all());
+        let point = |(name, latency): (Option<&Arc<str>>, &Latency)| {
+            let attributes = vec![(WEFT_CALLEE, Value::Shared(name?.clone()))];
+            Some(self.point(attributes, PointValue::Number(latency.total().counts.errors)))
+        };
+        callees.filter_map(point).collect()
     }
 
     fn finished_points(&self) -> Vec<Point> {
@@ -484,6 +535,13 @@ pub(super) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> {
         }),
         family(&INVOCATION_DURATION, &ActorMetrics::duration_points),
         family(&INVOCATION_COUNT, &ActorMetrics::finished_points),
+        family(&ACTOR_RESULTS, &|actor| {
+            actor.result_points(CallResult::ALL.map(CallResult::as_str), &actor.results)
+        }),
+        family(&HTTP_RESULTS, &|actor| {
+            actor.result_points(["ok", "failed"], &actor.requests)
+        }),
+        family(&CALL_ERRORS, &ActorMetrics::call_error_points),
         family(&INVOCATION_CPU_TIME, &|actor| {
             actor.measured(|own| &own.cpu_time, vec![])
         }),
@@ -699,7 +757,8 @@ pub(super) mod tests {
             text.lines()
                 .filter(|line| line.contains(&format!("\"{beyond}\"")))
                 .count(),
-            Outcome::ALL.len()
+            // The last two series are those of `weft.http.results`.
+            Outcome::ALL.len() + CallResult::ALL.len() + 2
         );
 
         // Dropping an actor frees its histograms for the next actor that is called for the first time.

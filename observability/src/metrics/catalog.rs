@@ -43,6 +43,9 @@ catalog! {
         HTTP_ROUTE_DURATION: Histogram, SECONDS, "weft.http.route.duration", [WEFT_ACTOR, HTTP_ROUTE, WEFT_OUTCOME],
             "Time from the request headers to the response headers, by route. The outcome is `failed` for a status of \
              500 or higher, and otherwise `ok`.";
+        HTTP_RESULTS: Counter, count("{request}"), "weft.http.results", [WEFT_ACTOR, WEFT_OUTCOME],
+            "Requests for the routes of an actor: `failed` for a status of 500 or higher, and otherwise `ok`. Both \
+             series exist as soon as the actor is deployed.";
         HTTP_ACTIVE_REQUESTS: UpDownCounter, count("{request}"), "http.server.active_requests", [],
             "Requests in progress.";
         HTTP_REQUESTS_REJECTED: Counter, count("{request}"), "weft.http.requests.rejected", [WEFT_REASON],
@@ -70,6 +73,13 @@ catalog! {
         INVOCATION_COUNT: Counter, count("{invocation}"), "weft.invocation.count", [WEFT_ACTOR, WEFT_OUTCOME],
             "Invocations that ended, by outcome. Counted for every actor, even if its histograms are in the overflow \
              series.";
+        ACTOR_RESULTS: Counter, count("{call}"), "weft.actor.results", [WEFT_ACTOR, WEFT_OUTCOME],
+            "Calls to an actor as its callers experience them, without probes: `ok`, `shed` because of overload, or \
+             `failed`. A call has failed if the invocation did not finish, if it responded with a 5xx status, if it \
+             returned an error after a provider or a callee had failed, or if no host runs the actor. All three \
+             series exist as soon as the actor is deployed.";
+        CALL_ERRORS: Counter, count("{call}"), "weft.call.errors", [WEFT_ACTOR, WEFT_CALLEE],
+            "Calls to another actor that failed or were shed, as `weft.actor.results` defines it.";
         CALL_COUNT: Counter, count("{call}"), "weft.call.count", [WEFT_ACTOR, WEFT_CALL_PATH, WEFT_OUTCOME],
             "Calls from this actor to other actors, by distance: `local` (same host), `zone`, `region`, `far`. Outcomes as for invocations.";
         CALL_DURATION: Histogram, SECONDS, "weft.call.duration", [WEFT_ACTOR, WEFT_CALLEE, WEFT_OUTCOME],
@@ -117,7 +127,7 @@ catalog! {
         PROVIDER_COUNT: Gauge, count("{provider}"), "weft.provider.count", [],
             "Providers that are open on this host.";
         PROVIDER_UP: Gauge, count("{provider}"), "weft.provider.up", [WEFT_PROVIDER],
-            "1 while the provider answers this host, else 0. At most 1,024 providers have series.";
+            "1 while the provider answers this host, and 0 if it does not answer or cannot be opened. At most 1,024 providers have series.";
         PROVIDER_DURATION: Histogram, SECONDS, "weft.provider.duration", [WEFT_PROVIDER, WEFT_OUTCOME],
             "Time of an operation of the provider: `ok`, or `failed` because of a backend error. An operation on \
              another host's store is measured on both hosts.";
@@ -251,7 +261,7 @@ catalog! {
         DISK_AVAILABLE: Gauge, Unit::Bytes, "weft.disk.available", [],
             "Bytes that the host can still write to the file system with the data folder.";
         TELEMETRY_ITEMS: Counter, count("{item}"), "weft.telemetry.items", [WEFT_SIGNAL, WEFT_OUTCOME],
-            "Spans (`traces`) and lines (`logs`) for the OTLP receiver: `exported`, or `dropped` because the receiver \
+            "Spans (`traces`), lines (`logs`) and data points (`metrics`) for the OTLP receiver: `exported`, or `dropped` because the receiver \
              is down, is too slow or rejects them.";
         TRACE_RETENTION: Counter, count("{request}"), "weft.trace.retention", [WEFT_OUTCOME],
             "Failed and slow requests whose trace was `retained`, or `skipped` because their actor had more than 10 in a second.";

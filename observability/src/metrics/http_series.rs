@@ -26,7 +26,7 @@ const METHODS: [&str; 10] = [
 ];
 
 /// The name of a method in metrics and spans.
-pub(crate) fn method_name(method: &http::Method) -> &'static str {
+pub fn method_name(method: &http::Method) -> &'static str {
     METHODS[known_method(method) as usize]
 }
 

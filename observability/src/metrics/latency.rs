@@ -1,11 +1,11 @@
 //! Histograms of durations, split by success and failure, and bounded sets of such histograms by name.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use super::buckets::CALL_NANOS;
-use super::instrument::{Histogram, HistogramValue, Timing};
+use super::instrument::{Counter, Histogram, HistogramValue, Timing};
 use crate::stats::{Counts, Total};
 
 /// The maximum number of callees of one actor that have series. The same limit applies to its routes.
@@ -18,6 +18,25 @@ pub struct Latency {
     pub(super) since: SystemTime,
     ok: Histogram,
     failed: Histogram,
+    /// Calls in `ok` whose answer reported a failure.
+    failed_answers: Counter,
+    last_error: LastError,
+}
+
+/// The time of the last error of a series.
+#[derive(Default)]
+pub(super) struct LastError(AtomicU64);
+
+impl LastError {
+    pub(super) fn set(&self) {
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        self.0.store(super::nanos(now.unwrap_or_default()), Relaxed);
+    }
+
+    pub(super) fn get(&self) -> Option<SystemTime> {
+        let nanos = Some(self.0.load(Relaxed)).filter(|nanos| *nanos > 0)?;
+        Some(SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos))
+    }
 }
 
 impl Default for Latency {
@@ -26,13 +45,26 @@ impl Default for Latency {
             since: SystemTime::now(),
             ok: Histogram::new(CALL_NANOS),
             failed: Histogram::new(CALL_NANOS),
+            failed_answers: Counter::default(),
+            last_error: LastError::default(),
         }
     }
 }
 
 impl Latency {
     pub fn record(&self, has_failed: bool, timing: Timing) {
-        if has_failed { &self.failed } else { &self.ok }.record_time(timing);
+        if has_failed {
+            self.failed.record_time(timing);
+            self.last_error.set();
+        } else {
+            self.ok.record_time(timing);
+        }
+    }
+
+    /// Counts a call as an error although it was recorded as `ok`, because its answer reported a failure.
+    pub(super) fn count_failed_answer(&self) {
+        self.failed_answers.add(1);
+        self.last_error.set();
     }
 
     /// Both outcomes from the first call on, so that the first failure is an increase.
@@ -50,13 +82,14 @@ impl Latency {
         let (ok, failed) = (self.ok.value_or_zero(), self.failed.value_or_zero());
         let mut counts = Counts {
             calls: ok.count() + failed.count(),
-            errors: failed.count(),
+            errors: failed.count() + self.failed_answers.value(),
             ..Counts::default()
         };
         counts.add_buckets(&ok.buckets);
         counts.add_buckets(&failed.buckets);
         Total {
             since: self.since,
+            last_error: self.last_error.get(),
             counts,
         }
     }

@@ -56,6 +56,29 @@ impl Outcome {
     }
 }
 
+/// The result of a call to an actor, as its caller experiences it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum CallResult {
+    /// The actor answered, perhaps with a business error such as "not found".
+    Ok,
+    Failed,
+    /// The call was rejected because of overload.
+    Shed,
+}
+
+impl CallResult {
+    pub const ALL: [Self; 3] = [Self::Ok, Self::Failed, Self::Shed];
+
+    /// The value of the attribute `weft.outcome`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Failed => "failed",
+            Self::Shed => "shed",
+        }
+    }
+}
+
 /// Why admission refused an invocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ShedReason {

@@ -130,7 +130,7 @@ pub(crate) fn otlp_requests(
 ) -> Vec<ExportMetricsServiceRequest> {
     let request = |families: Vec<Family>| ExportMetricsServiceRequest {
         resource_metrics: vec![ResourceMetrics {
-            resource: Some(source.resource(None)),
+            resource: Some(source.of_metrics(None)),
             scope_metrics: vec![ScopeMetrics {
                 scope: Some(source.scope()),
                 metrics: families

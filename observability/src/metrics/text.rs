@@ -1,6 +1,7 @@
 //! Renders metrics as text for Prometheus, and maps OpenTelemetry's names and units to Prometheus conventions.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 use super::guest::export::{self, GuestSeries};
@@ -80,6 +81,23 @@ pub(super) fn prometheus_word(name: &str) -> String {
     name.replace(|c: char| !c.is_ascii_alphanumeric(), "_")
 }
 
+/// Converts attributes to valid and distinct labels, as OpenTelemetry's specification for Prometheus says.
+fn resource_labels(resource: &[(String, String)]) -> BTreeMap<String, String> {
+    let mut labels = BTreeMap::<String, String>::new();
+    for (key, value) in resource {
+        let mut name = prometheus_word(key);
+        // Prometheus reserves names that begin with two underscores.
+        if name.starts_with(|first: char| first.is_ascii_digit()) || name.starts_with("__") {
+            name.insert_str(0, "key_");
+        }
+        let joined = labels
+            .remove(&name)
+            .map_or_else(|| value.clone(), |before| format!("{before};{value}"));
+        labels.insert(name, joined);
+    }
+    labels
+}
+
 fn write_text(
     out: &mut String,
     format: TextFormat,
@@ -88,9 +106,9 @@ fn write_text(
     resource: &[(String, String)],
 ) -> fmt::Result {
     out.push_str("# HELP target_info Target metadata\n# TYPE target_info gauge\ntarget_info{");
-    for (i, (name, value)) in resource.iter().enumerate() {
+    for (i, (name, value)) in resource_labels(resource).iter().enumerate() {
         let comma = if i == 0 { "" } else { "," };
-        write!(out, "{comma}{}=\"{}\"", prometheus_word(name), Escaped(value))?;
+        write!(out, "{comma}{name}=\"{}\"", Escaped(value))?;
     }
     out.push_str("} 1\n");
     for family in families.iter().filter(|family| !family.points.is_empty()) {

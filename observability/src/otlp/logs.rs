@@ -1,99 +1,152 @@
 //! Log lines in OTLP, with the trace and the service of the invocation that they come from.
+//!
+//! `opentelemetry-appender-tracing` converts each line to a record of the SDK. [`LogQueues`] adds the ids of the current
+//! request, and separates the host's own lines from the lines of actors.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use opentelemetry::logs::{AnyValue, LogRecord as _};
+use opentelemetry::{InstrumentationScope, TraceFlags};
+use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs, SeverityNumber};
+use opentelemetry_proto::tonic::common::v1::any_value;
+use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
+use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::logs::{LogProcessor, SdkLogRecord, SdkLoggerProvider};
 use prost::Message as _;
-use tracing::{Event, Level, Subscriber};
-use tracing_subscriber::layer::{Context, Layer};
+use tracing_subscriber::{Layer, Registry};
 
-use super::{Export, Item, Queue, Source, any_value, attributes, unix_nanos};
+use super::Source;
+use super::queue::{Item, Queue};
+use super::sender::{Encode, Export};
 use crate::attributes::WEFT_ACTOR;
-use crate::logs::Fields;
-use crate::metrics::Value;
+use crate::logs::FIELD_LEN_MAX;
 use crate::trace::current;
 
-/// Queues each line that is logged.
-pub(crate) struct LogLayer(pub(crate) Arc<Queue<Line>>);
+/// The queues of the lines that wait for their export.
+#[derive(Debug)]
+pub(crate) struct LogQueues {
+    pub(super) host: Arc<Queue<SdkLogRecord>>,
+    pub(super) actors: Arc<Queue<ActorLine>>,
+}
 
-pub(crate) struct Line {
-    actor: Option<String>,
+/// A line that an actor wrote, or that the host wrote about an actor.
+pub(super) struct ActorLine {
+    actor: String,
+    revision: u32,
     record: LogRecord,
 }
 
-impl<S: Subscriber> Layer<S> for LogLayer {
-    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        self.0.push(|| line(event));
+impl LogQueues {
+    /// The layer that queues each line that is logged.
+    pub(crate) fn into_layer(self) -> Box<dyn Layer<Registry> + Send + Sync> {
+        let provider = SdkLoggerProvider::builder().with_log_processor(self).build();
+        OpenTelemetryTracingBridge::new(&provider).boxed()
     }
 }
 
-fn line(event: &Event<'_>) -> Line {
-    let (mut fields, level) = (Fields::of(event), *event.metadata().level());
-    let severity = match level {
-        Level::ERROR => SeverityNumber::Error,
-        Level::WARN => SeverityNumber::Warn,
-        Level::INFO => SeverityNumber::Info,
-        Level::DEBUG => SeverityNumber::Debug,
-        Level::TRACE => SeverityNumber::Trace,
-    };
-    let now = unix_nanos(SystemTime::now());
-    let mut record = LogRecord {
-        time_unix_nano: now,
-        observed_time_unix_nano: now,
-        severity_number: severity.into(),
-        severity_text: level.to_string(),
-        body: fields.take("message").as_ref().map(any_value),
-        ..Default::default()
-    };
-    if let Some(span) = current() {
-        record.trace_id = span.trace_id.to_be_bytes().into();
-        record.span_id = span.at.span_id.to_be_bytes().into();
-        record.flags = span.is_sampled.into();
-        fields.take("trace_id");
-        fields
-            .0
-            .push(("root_id", span.at.root.to_string().as_str().into()));
+impl LogProcessor for LogQueues {
+    fn emit(&self, line: &mut SdkLogRecord, _: &InstrumentationScope) {
+        // The bridge names each line after its place in the source code, which would make it an event.
+        line.set_event_name("");
+        line.set_timestamp(SystemTime::now());
+        line.add_attribute(
+            "target",
+            line.target().map(ToString::to_string).unwrap_or_default(),
+        );
+        let span = current();
+        if let Some(span) = span {
+            let flags = TraceFlags::default().with_sampled(span.is_sampled);
+            line.set_trace_context(span.trace_id.into(), span.at.span_id.into(), Some(flags));
+            line.add_attribute("root_id", span.at.root.to_string());
+        }
+        let actor = line.attributes_iter().find_map(|(key, value)| match value {
+            AnyValue::String(actor) if key.as_str() == "actor" => Some(actor.to_string()),
+            _ => None,
+        });
+        match actor {
+            Some(actor) => self
+                .actors
+                .push(|| ActorLine::new(line, actor, span.map_or(0, |span| span.revision))),
+            None => self.host.push(|| line.clone()),
+        }
     }
-    let actor = fields.take("actor");
-    fields.0.extend(actor.clone().map(|actor| (WEFT_ACTOR, actor)));
-    fields
-        .0
-        .push(("target", Value::Static(event.metadata().target())));
-    record.attributes = attributes(fields.0);
-    Line {
-        actor: actor.map(|actor| actor.to_string()),
-        record,
+
+    fn force_flush(&self) -> OTelSdkResult {
+        Ok(())
+    }
+
+    /// Does nothing, because the tasks of the queues export what is left.
+    fn shutdown_with_timeout(&self, _: Duration) -> OTelSdkResult {
+        Ok(())
     }
 }
 
-impl Item for Line {
-    const SIGNAL: &str = "logs";
-    const PROCESSOR: &str = "BLRP";
+impl Item for SdkLogRecord {
+    fn bytes(&self) -> usize {
+        let values = self.attributes_iter().map(|(_, value)| value).chain(self.body());
+        let len = |value: &AnyValue| match value {
+            AnyValue::String(text) => text.as_str().len(),
+            _ => 0,
+        };
+        // The constant covers the key and the encoding.
+        values.map(|value| len(value) + 64).sum()
+    }
+}
 
+impl ActorLine {
+    fn new(line: &SdkLogRecord, actor: String, revision: u32) -> Self {
+        let mut record = LogRecord::from(line);
+        record.attributes.retain(|attribute| attribute.key != "trace_id");
+        for attribute in record
+            .attributes
+            .iter_mut()
+            .filter(|attribute| attribute.key == "actor")
+        {
+            WEFT_ACTOR.clone_into(&mut attribute.key);
+        }
+        let attributes = record.attributes.iter_mut().map(|attribute| &mut attribute.value);
+        for value in attributes.chain([&mut record.body]).flatten() {
+            if let Some(any_value::Value::StringValue(text)) = &mut value.value {
+                text.truncate(text.floor_char_boundary(FIELD_LEN_MAX));
+            }
+        }
+        Self {
+            actor,
+            revision,
+            record,
+        }
+    }
+}
+
+impl Item for ActorLine {
     fn bytes(&self) -> usize {
         self.record.encoded_len()
     }
+}
 
-    fn export(batch: &[Self], source: &Source) -> Export {
+impl Encode for ActorLine {
+    fn encode(batch: &[Self], source: &Source) -> Export {
         let mut by_actor = BTreeMap::<_, Vec<LogRecord>>::new();
         for line in batch {
             by_actor
-                .entry(line.actor.as_deref())
+                .entry((&*line.actor, line.revision))
                 .or_default()
                 .push(line.record.clone());
         }
-        let resources = by_actor.into_iter().map(|(actor, log_records)| ResourceLogs {
-            resource: Some(source.resource(actor)),
-            scope_logs: vec![ScopeLogs {
-                scope: Some(source.scope()),
-                log_records,
+        let resources = by_actor
+            .into_iter()
+            .map(|((actor, revision), log_records)| ResourceLogs {
+                resource: Some(source.of_actor(actor, revision)),
+                scope_logs: vec![ScopeLogs {
+                    scope: Some(source.scope()),
+                    log_records,
+                    ..Default::default()
+                }],
                 ..Default::default()
-            }],
-            ..Default::default()
-        });
+            });
         Export::Logs(ExportLogsServiceRequest {
             resource_logs: resources.collect(),
         })

@@ -2,8 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,30 +9,27 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Client, Export, Source};
+use super::report::{Delivery, Report};
 use crate::InitError;
 use crate::environment::Environment;
 
 /// A batch ends at this size, well below the 4 MiB that a gRPC receiver accepts.
 const BATCH_BYTES_MAX: usize = 2 << 20;
-/// The pauses in seconds before a batch is sent again: together, time for a receiver to restart.
-const RETRY_PAUSES_S: [u64; 4] = [1, 2, 4, 8];
 /// The pause after a batch was dropped, so that a receiver that rejects everything cannot cause a busy loop.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// The longest queue that can be configured: gigabytes.
 const LEN_MAX: usize = 1 << 24;
 
 /// A span or a log line.
-pub(crate) trait Item: Sized + Send + Sync + 'static {
-    /// The name of its signal.
-    const SIGNAL: &str;
-    /// The name of its batch processor in environment variables.
-    const PROCESSOR: &str;
-
+pub(crate) trait Item: Send + Sync + 'static {
     /// Its approximate size in a request.
     fn bytes(&self) -> usize;
+}
 
-    fn export(batch: &[Self], source: &Source) -> Export;
+/// Sends batches to a receiver.
+pub(super) trait Sink<T> {
+    /// Sends a batch, and retries after temporary failures. After `stop`, it makes no further attempt.
+    fn send(&self, batch: Vec<T>, stop: &CancellationToken) -> impl Future<Output = Delivery> + Send;
 }
 
 #[derive(Clone, Copy)]
@@ -73,25 +68,29 @@ pub(crate) struct Queue<T> {
     items: Mutex<VecDeque<T>>,
     /// Notified when the first item arrives, and when a batch becomes full.
     grown: Notify,
-    exported: AtomicU64,
-    dropped: AtomicU64,
+    report: Arc<Report>,
+}
+
+impl<T> std::fmt::Debug for Queue<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.report.fmt(f)
+    }
 }
 
 impl<T: Item> Queue<T> {
-    pub(crate) fn new(settings: QueueSettings) -> Arc<Self> {
+    pub(crate) fn new(settings: QueueSettings, report: Arc<Report>) -> Arc<Self> {
         Arc::new(Self {
             settings,
             items: Mutex::default(),
             grown: Notify::new(),
-            exported: AtomicU64::new(0),
-            dropped: AtomicU64::new(0),
+            report,
         })
     }
 
     /// Adds an item, which is only made if there is room. Each thread may exceed the limit by one.
     pub(crate) fn push(&self, item: impl FnOnce() -> T) {
         if self.len() >= self.settings.len {
-            self.dropped.fetch_add(1, Relaxed);
+            self.report.overflowed();
             return;
         }
         let item = item();
@@ -102,41 +101,18 @@ impl<T: Item> Queue<T> {
         }
     }
 
-    pub(super) fn counts(&self) -> [(&'static str, u64); 2] {
-        [
-            ("exported", self.exported.load(Relaxed)),
-            ("dropped", self.dropped.load(Relaxed)),
-        ]
-    }
-
     /// Sends batches until `stop`, and then what is left.
-    pub(super) async fn export(
-        self: Arc<Self>,
-        mut client: Client,
-        source: Arc<Source>,
-        stop: CancellationToken,
-    ) {
-        let pause = async |time| stop.run_until_cancelled(sleep(time)).await.is_some();
+    pub(super) async fn export(self: Arc<Self>, sink: impl Sink<T>, stop: CancellationToken) {
         loop {
             stop.run_until_cancelled(self.due()).await;
             let batch = self.take_batch();
             if batch.is_empty() {
                 return;
             }
-            let mut sent = client.send(T::export(&batch, &source)).await;
-            for seconds in RETRY_PAUSES_S {
-                if !sent.as_ref().is_err_and(|error| error.is_temporary)
-                    || !pause(Duration::from_secs(seconds)).await
-                {
-                    break;
-                }
-                sent = client.send(T::export(&batch, &source)).await;
-            }
             let len = batch.len() as u64;
-            let dropped = sent.as_ref().map_or(len, |rejected| len.min(*rejected));
-            self.dropped.fetch_add(dropped, Relaxed);
-            self.exported.fetch_add(len - dropped, Relaxed);
-            if sent.is_err() && !pause(FAILURE_PAUSE).await {
+            let delivery = sink.send(batch, &stop).await;
+            self.report.finished(len, &delivery);
+            if delivery.is_err() && stop.run_until_cancelled(sleep(FAILURE_PAUSE)).await.is_none() {
                 return;
             }
         }

@@ -7,34 +7,49 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link, SpanKind};
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+use opentelemetry_sdk::trace::SpanData;
 
-use super::{Export, Item, Source, attributes, unix_nanos};
+use super::queue::Item;
+use super::sender::{Encode, Export};
+use super::{Source, attributes, unix_nanos};
 use crate::trace::{Kind, SpanRecord};
 
-impl Item for SpanRecord {
-    const SIGNAL: &str = "traces";
-    const PROCESSOR: &str = "BSP";
+/// The estimated size of a span. A fixed estimate is enough, because the strings in a span have bounded lengths.
+const SPAN_BYTES: usize = 2_048;
 
+impl Item for SpanData {
     fn bytes(&self) -> usize {
-        // A fixed estimate is enough, because the strings in a span have bounded lengths.
-        2_048
+        SPAN_BYTES
     }
+}
 
-    fn export(batch: &[Self], source: &Source) -> Export {
+impl Item for SpanRecord {
+    fn bytes(&self) -> usize {
+        SPAN_BYTES
+    }
+}
+
+impl Encode for SpanRecord {
+    fn encode(batch: &[Self], source: &Source) -> Export {
         let now = (Instant::now(), SystemTime::now());
-        let mut by_actor = BTreeMap::<&str, Vec<Span>>::new();
+        let mut by_actor = BTreeMap::<(&str, u32), Vec<Span>>::new();
         for record in batch {
-            by_actor.entry(&record.actor).or_default().push(span(record, now));
+            by_actor
+                .entry((&record.actor, record.revision))
+                .or_default()
+                .push(span(record, now));
         }
-        let resources = by_actor.into_iter().map(|(actor, spans)| ResourceSpans {
-            resource: Some(source.resource(Some(actor))),
-            scope_spans: vec![ScopeSpans {
-                scope: Some(source.scope()),
-                spans,
+        let resources = by_actor
+            .into_iter()
+            .map(|((actor, revision), spans)| ResourceSpans {
+                resource: Some(source.of_actor(actor, revision)),
+                scope_spans: vec![ScopeSpans {
+                    scope: Some(source.scope()),
+                    spans,
+                    ..Default::default()
+                }],
                 ..Default::default()
-            }],
-            ..Default::default()
-        });
+            });
         Export::Traces(ExportTraceServiceRequest {
             resource_spans: resources.collect(),
         })
@@ -63,7 +78,7 @@ fn span(record: &SpanRecord, now: (Instant, SystemTime)) -> Span {
             .map(|details| details.state.clone())
             .unwrap_or_default(),
         flags: record.is_sampled.into(),
-        name: record.name.to_string(),
+        name: record.conventional_name(),
         kind: kind.into(),
         start_time_unix_nano: unix_nanos(start),
         end_time_unix_nano: unix_nanos(start + record.duration),
@@ -94,7 +109,7 @@ fn span(record: &SpanRecord, now: (Instant, SystemTime)) -> Span {
                 ..Default::default()
             })
             .collect(),
-        status: record.is_error().then(|| Status {
+        status: (record.is_error() || record.is_client_error()).then(|| Status {
             code: StatusCode::Error.into(),
             message: record.cause().unwrap_or_default().to_owned(),
         }),

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::Position;
 use super::guest::GuestDetails;
+use super::peer::{Peer, operation_attributes};
+use crate::attributes::{HTTP_METHOD_OTHER, HTTP_REQUEST_METHOD, HTTP_ROUTE};
 use crate::metrics::{Operation, Outcome, Value, method_name};
 
 /// The role of a span, as in OpenTelemetry.
@@ -43,11 +45,14 @@ pub enum Name {
     Request(&'static str),
     /// A function, in the form `interface/function`.
     Function(Arc<str>),
-    Operation(Operation),
+    /// An operation of a capability, with the provider that served it if that is known.
+    Operation(Operation, Option<Arc<Peer>>),
     /// An event of a trigger.
     Event(Arc<str>),
     /// A name that a guest chose for its own span.
     Guest(Arc<str>),
+    /// A step of the control plane, such as a deploy.
+    Step(Arc<str>),
 }
 
 impl Name {
@@ -64,8 +69,10 @@ impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Request(method) => f.write_str(method),
-            Self::Function(name) | Self::Event(name) | Self::Guest(name) => f.write_str(name),
-            Self::Operation(operation) => write!(f, "{} {}", operation.capability(), operation.as_str()),
+            Self::Function(name) | Self::Event(name) | Self::Guest(name) | Self::Step(name) => {
+                f.write_str(name)
+            }
+            Self::Operation(operation, _) => write!(f, "{} {}", operation.capability(), operation.as_str()),
         }
     }
 }
@@ -78,7 +85,8 @@ pub struct SpanRecord {
     /// 0 if it has no parent.
     pub parent_id: u64,
     pub kind: Kind,
-    /// The actor that it belongs to: for a call, the caller.
+    /// The actor that it belongs to: for a call, the caller. For a step, this is the app, actor or provider that the
+    /// step concerns, and is empty if the step names none.
     pub actor: Arc<str>,
     pub name: Name,
     pub start: Instant,
@@ -86,6 +94,10 @@ pub struct SpanRecord {
     pub outcome: Outcome,
     /// The status of the HTTP response; 0 if there is none.
     pub status: u16,
+    /// The revision of the actor's app, or 0 if it is unknown.
+    pub revision: u32,
+    /// Whether its answer reports a failure, although it ended normally.
+    pub(super) has_failed: bool,
     /// Whether this span is where a request or an event entered the lattice.
     pub is_entry: bool,
     pub is_sampled: bool,
@@ -97,6 +109,8 @@ pub struct SpanRecord {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Details {
     pub(crate) attributes: Vec<(&'static str, Value)>,
+    /// The attributes of a step, whose names come from the SDK.
+    pub(crate) of_step: Vec<(String, Value)>,
     pub(crate) cause: String,
     /// W3C's `tracestate`.
     pub(crate) state: String,
@@ -105,12 +119,45 @@ pub(crate) struct Details {
 
 impl SpanRecord {
     pub fn is_error(&self) -> bool {
-        self.outcome.is_failure() || self.status >= 500
+        self.outcome.is_failure() || self.status >= 500 || self.has_failed
+    }
+
+    /// Whether it is an outgoing HTTP request with a 4xx status. OpenTelemetry's conventions mark such a span as an
+    /// error, although it is not a failure of the server.
+    pub(crate) fn is_client_error(&self) -> bool {
+        matches!(self.name, Name::Operation(..)) && (400..500).contains(&self.status)
+    }
+
+    /// Whether it is a step of the control plane.
+    pub fn is_step(&self) -> bool {
+        matches!(self.name, Name::Step(_))
+    }
+
+    /// The span's name by OpenTelemetry's conventions, such as `GET /orders` or `get shop/goods`.
+    pub(crate) fn conventional_name(&self) -> String {
+        let attribute = |wanted| {
+            let mut all = self.details.iter().flat_map(|details| &details.attributes);
+            all.find(|(key, _)| *key == wanted)
+                .map(|(_, value)| value.to_string())
+        };
+        let http = |method: &str| method.replace(HTTP_METHOD_OTHER, "HTTP");
+        match (&self.name, attribute(HTTP_ROUTE)) {
+            (Name::Request(method), Some(route)) => format!("{} {route}", http(method)),
+            (Name::Request(method), None) => http(method),
+            (Name::Operation(Operation::HttpRequest, _), _) => {
+                http(&attribute(HTTP_REQUEST_METHOD).unwrap_or_else(|| HTTP_METHOD_OTHER.to_owned()))
+            }
+            (Name::Operation(operation, Some(peer)), _) => {
+                format!("{} {}", operation.as_str(), service_name(&peer.provider))
+            }
+            (name, _) => name.to_string(),
+        }
     }
 
     /// Whether it is the span of an invocation.
     pub fn is_invocation(&self) -> bool {
-        !matches!(self.kind, Kind::Client | Kind::Producer) && !matches!(self.name, Name::Guest(_))
+        !matches!(self.kind, Kind::Client | Kind::Producer)
+            && !matches!(self.name, Name::Guest(_) | Name::Step(_))
     }
 
     /// Why it failed, if that is known.
@@ -126,7 +173,10 @@ impl SpanRecord {
 
     /// All attributes, by OpenTelemetry's conventions.
     pub fn attributes(&self) -> Vec<(&str, Value)> {
-        let mut all = vec![("weft.actor", Value::Shared(self.actor.clone()))];
+        let mut all = Vec::new();
+        if !self.is_step() {
+            all.push(("weft.actor", Value::Shared(self.actor.clone())));
+        }
         if self.is_invocation() {
             all.push((
                 "faas.invocation_id",
@@ -146,16 +196,20 @@ impl SpanRecord {
                     ("rpc.method", function.into()),
                 ]);
             }
-            Name::Operation(operation) => all.extend([
-                ("weft.capability", Value::Static(operation.capability())),
-                ("weft.operation", Value::Static(operation.as_str())),
-            ]),
+            Name::Operation(operation, peer) => all.extend(operation_attributes(*operation, peer.as_deref())),
+            Name::Step(_) => {
+                let of_step = self.details.iter().flat_map(|details| &details.of_step);
+                all.extend(of_step.map(|(key, value)| (key.as_str(), value.clone())));
+            }
             Name::Event(_) | Name::Guest(_) => {}
         }
         if self.status != 0 {
             all.push(("http.response.status_code", Value::Int(self.status.into())));
         }
-        all.extend(self.error_type().map(|kind| ("error.type", kind.as_str().into())));
+        let error_type = self
+            .error_type()
+            .or_else(|| self.is_client_error().then(|| self.status.to_string()));
+        all.extend(error_type.map(|kind| ("error.type", kind.as_str().into())));
         all.extend(self.cause().map(|cause| ("error.message", cause.into())));
         all.extend(
             self.details
@@ -179,7 +233,8 @@ impl SpanRecord {
     pub fn error_type(&self) -> Option<String> {
         self.is_error().then(|| match self.name {
             _ if self.status >= 500 => self.status.to_string(),
-            Name::Operation(_) | Name::Guest(_) => "error".to_owned(),
+            Name::Operation(..) | Name::Guest(_) => "error".to_owned(),
+            _ if !self.outcome.is_failure() => "error".to_owned(),
             _ => self.outcome.as_str().to_owned(),
         })
     }

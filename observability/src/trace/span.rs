@@ -7,15 +7,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use http::HeaderMap;
 use parking_lot::Mutex;
 
 use super::guest::{GuestDetails, GuestSpan, NAME_LEN_MAX};
-use super::{Kind, Name, Position, Recorder, SpanRecord};
+use super::{Kind, Name, Peer, Position, Recorder, SpanRecord};
 use crate::metrics::{Outcome, Timing, Value};
+use crate::propagators::Propagators;
 use crate::{TraceContext, truncated};
 
 /// The longest cause and the longest text of an attribute, in bytes: guests and clients write them.
-const TEXT_LEN_MAX: usize = 512;
+pub(super) const TEXT_LEN_MAX: usize = 512;
 
 /// The trace context that arrived with a request, a call or a message.
 #[derive(Debug, Clone, Default)]
@@ -24,11 +26,18 @@ pub struct Parent {
     pub trace: Option<TraceContext>,
     /// The sender's span, if that is a host of the lattice.
     pub at: Option<Position>,
+    /// Its W3C baggage, as [`crate::baggage_of`] returns it.
+    pub baggage: Option<Arc<str>>,
+    /// Whether a probe of a rollout caused it, instead of real traffic.
+    pub is_probe: bool,
 }
 
 impl From<Option<TraceContext>> for Parent {
     fn from(trace: Option<TraceContext>) -> Self {
-        Self { trace, at: None }
+        Self {
+            trace,
+            ..Self::default()
+        }
     }
 }
 
@@ -38,8 +47,21 @@ pub struct Span {
     /// The context that the request came with, or that it got by being sampled.
     trace: Option<Arc<TraceContext>>,
     is_sampled: bool,
+    inherited: Inherited,
     start: Instant,
     recording: Option<(&'static Recorder, Mutex<SpanRecord>)>,
+}
+
+/// The values that a span passes on to the spans within it.
+#[derive(Clone)]
+struct Inherited {
+    baggage: Option<Arc<str>>,
+    propagators: Propagators,
+    /// The revision of the actor's app, or 0 if it is unknown.
+    revision: u32,
+    is_probe: bool,
+    /// Whether hosts decide which requests are sampled. They do so only if they export spans.
+    has_sampler: bool,
 }
 
 impl Span {
@@ -63,16 +85,19 @@ impl Span {
             Some(trace) if remote_id == sender_id => trace.sampled,
             trace => sampler.decide(trace.as_ref(), at.root.0),
         });
-        let new = || TraceContext {
-            trace_id: at.root.0,
-            span_id: at.span_id,
-            sampled: true,
-            state: None,
-        };
+        let new = || TraceContext::new(at.root.0, at.span_id, true);
+        let propagators = recorder.map_or_else(Propagators::default, |recorder| recorder.propagators);
         let mut span = Self {
             at,
             trace: parent.trace.or_else(|| is_sampled.then(new)).map(Arc::new),
             is_sampled,
+            inherited: Inherited {
+                baggage: parent.baggage.filter(|_| propagators.baggage),
+                propagators,
+                revision: 0,
+                is_probe: parent.is_probe,
+                has_sampler: export.is_some(),
+            },
             start,
             recording: None,
         };
@@ -93,6 +118,7 @@ impl Span {
             at: self.at.next(),
             trace: self.trace.clone(),
             is_sampled: self.is_sampled,
+            inherited: self.inherited.clone(),
             start,
             recording: None,
         };
@@ -103,6 +129,29 @@ impl Span {
             ));
         }
         span
+    }
+
+    /// Sets the revision of the app, for this span and for the spans that start within it.
+    #[inline]
+    pub fn set_revision(&mut self, revision: u64) {
+        self.inherited.revision = revision.try_into().unwrap_or_default();
+    }
+
+    /// Records the provider that serves this operation.
+    pub fn set_peer(&self, peer: Arc<Peer>) {
+        if let Some((_, record)) = &self.recording
+            && let Name::Operation(_, known) = &mut record.lock().name
+        {
+            *known = Some(peer);
+        }
+    }
+
+    /// Makes the span an error although it ends normally, because its answer reports a failure. Call it before
+    /// [`Self::end`].
+    pub fn set_failed(&self) {
+        if let Some((_, record)) = &self.recording {
+            record.lock().has_failed = true;
+        }
     }
 
     /// Makes the guest's span `id` the parent of this span.
@@ -161,6 +210,8 @@ impl Span {
             duration: Duration::ZERO,
             outcome: Outcome::Cancelled,
             status: 0,
+            revision: 0,
+            has_failed: false,
             is_entry: false,
             is_sampled: self.is_sampled,
             retains: None,
@@ -200,6 +251,30 @@ impl Span {
         Some(context)
     }
 
+    /// Writes the trace context and the baggage into the headers of an HTTP request that is sent within this span.
+    pub fn inject(&self, headers: &mut HeaderMap) {
+        // The receiver learns of a decision against sampling too, so that it does not record a part of the trace.
+        let declined = || TraceContext::new(self.at.root.0, self.at.span_id, false);
+        let context = self
+            .context()
+            .or_else(|| self.inherited.has_sampler.then(declined));
+        self.inherited
+            .propagators
+            .inject(context.as_ref(), self.baggage(), headers);
+    }
+
+    /// The W3C baggage that its request arrived with.
+    #[inline]
+    pub fn baggage(&self) -> Option<&str> {
+        self.inherited.baggage.as_deref()
+    }
+
+    /// Whether a probe of a rollout caused it, instead of real traffic.
+    #[inline]
+    pub fn is_probe(&self) -> bool {
+        self.inherited.is_probe
+    }
+
     /// Adds attributes, if it is sampled or has turned out to be worth retaining. Call it after it has ended.
     pub fn describe<const N: usize>(&self, attributes: impl FnOnce() -> [(&'static str, Value); N]) {
         let Some((recorder, record)) = &self.recording else {
@@ -207,13 +282,14 @@ impl Span {
         };
         let mut record = record.lock();
         if self.is_described(recorder, &record) {
-            let bounded = attributes().map(|(key, value)| match value {
-                Value::Shared(text) if text.len() > TEXT_LEN_MAX => {
-                    (key, truncated(&text, TEXT_LEN_MAX).as_str().into())
-                }
-                value => (key, value),
-            });
-            record.details.get_or_insert_default().attributes.extend(bounded);
+            add_attributes(&mut record, attributes());
+        }
+    }
+
+    /// Like [`Self::describe`], but adds the attributes to any span. It allocates memory.
+    pub fn set_attributes<const N: usize>(&self, attributes: [(&'static str, Value); N]) {
+        if let Some((_, record)) = &self.recording {
+            add_attributes(&mut record.lock(), attributes);
         }
     }
 
@@ -269,9 +345,20 @@ impl Span {
             at: self.at,
             trace_id: self.trace_id().unwrap_or(self.at.root.0),
             is_sampled: self.is_sampled,
+            revision: self.inherited.revision,
         };
         Entered(CURRENT.replace(Some(current)), PhantomData)
     }
+}
+
+fn add_attributes<const N: usize>(record: &mut SpanRecord, attributes: [(&'static str, Value); N]) {
+    let bounded = attributes.map(|(key, value)| match value {
+        Value::Shared(text) if text.len() > TEXT_LEN_MAX => {
+            (key, truncated(&text, TEXT_LEN_MAX).as_str().into())
+        }
+        value => (key, value),
+    });
+    record.details.get_or_insert_default().attributes.extend(bounded);
 }
 
 impl Drop for Span {
@@ -286,6 +373,7 @@ impl Drop for Span {
             return;
         };
         let mut record = record.into_inner();
+        record.revision = self.inherited.revision;
         if let Some((_, queue)) = recorder.export.as_ref().filter(|_| self.is_sampled) {
             if let Some(state) = self
                 .trace
@@ -310,13 +398,15 @@ pub struct Current {
     pub at: Position,
     pub trace_id: u128,
     pub is_sampled: bool,
+    /// The revision of the actor's app, or 0 if it is unknown.
+    pub revision: u32,
 }
 
 thread_local!(static CURRENT: Cell<Option<Current>> = const { Cell::new(None) });
 
-/// The span that was [entered](Span::enter) last on this thread.
+/// The span that was [entered](Span::enter) last on this thread, or else the current step of the control plane.
 pub fn current() -> Option<Current> {
-    CURRENT.get()
+    CURRENT.get().or_else(super::step::current)
 }
 
 /// Restores the previous span when it is dropped. It is not `Send`, so a task can't hold it while it waits.

@@ -8,9 +8,19 @@ const SLOW: Duration = Duration::from_secs(3_600);
 fn tracer(spans: usize, sampler: Option<&str>) -> Tracer {
     let export = sampler.map(|name| {
         let lookup = |variable: &str| Some(if variable.ends_with("ARG") { "0.1" } else { name }.to_owned());
-        (Sampler::from_env(lookup).unwrap(), Queue::new(Default::default()))
+        (
+            Sampler::from_env(lookup).unwrap(),
+            Queue::new(Default::default(), Default::default()),
+        )
     });
-    Tracer::new(TraceSettings { spans, slow: SLOW }, export)
+    Tracer::new(
+        TraceSettings {
+            spans,
+            slow: SLOW,
+            ..TraceSettings::default()
+        },
+        export,
+    )
 }
 
 fn start(tracer: Tracer, parent: Parent) -> Span {
@@ -111,6 +121,7 @@ fn other_hosts_follow_the_sampling_decision_of_the_edge() {
             Parent {
                 trace: first.context(),
                 at: Some(first.at()),
+                ..Parent::default()
             },
         );
         assert_eq!(second.is_sampled(), edge == "always_on");

@@ -66,7 +66,8 @@ async fn span_continues_the_incoming_trace_and_passes_it_on() {
     assert!(server.raw.contains("a=1,b=2"));
     let resource = server.resource;
     assert_eq!(resource["service.name"], "hello/hello");
-    assert_eq!(resource["service.version"], "1.2.3");
+    assert_eq!(resource["service.version"], "7");
+    assert_eq!(resource["weft.version"], "1.2.3");
     assert_eq!(resource["service.instance.id"], "host-1");
     assert_eq!(resource["service.namespace"], "test");
 }

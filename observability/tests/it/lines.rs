@@ -43,7 +43,9 @@ async fn a_json_line_has_the_ids_of_the_span_that_it_comes_from() {
     assert_eq!(inside["trace_id"], format!("{:032x}", parent.trace_id));
     assert_eq!(inside["span_id"], format!("{:016x}", ids.span_id));
 
-    let exported = collector.lines();
+    // The lines of the host and of actors are sent in separate requests.
+    let mut exported = collector.lines();
+    exported.sort_by_key(|line| line.trace_id);
     let seen = exported
         .iter()
         .map(|line| (&*line.body, line.trace_id, &*line.attributes["service.name"]));

@@ -41,9 +41,11 @@ fn start(
 /// Starts the span of a request.
 fn request(telemetry: &Telemetry, parent: Option<TraceContext>) -> Span {
     let (actor, now) = ("default/hello/hello".into(), std::time::Instant::now());
-    telemetry
+    let mut span = telemetry
         .tracer()
-        .start(parent.into(), Kind::Server, &actor, Name::Request("GET"), now)
+        .start(parent.into(), Kind::Server, &actor, Name::Request("GET"), now);
+    span.set_revision(7);
+    span
 }
 
 /// Collects the log output.

@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
-use http_body_util::{BodyExt as _, Empty};
+use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::net::TcpListener;
@@ -20,7 +22,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::either::Either;
 use weft_observability::{LogFormat, Telemetry};
-use weft_servers::{Certificate, Tinyproxy};
+use weft_servers::{Certificate, Tinyproxy, eventually};
 
 use crate::{request, start};
 
@@ -29,6 +31,22 @@ const PROTOCOL: &str = "OTEL_EXPORTER_OTLP_PROTOCOL";
 /// In place of a status: the receiver never answers, or closes each connection.
 const HANGS: u16 = 0;
 const CLOSES: u16 = 1;
+/// In place of a status: the receiver rejects one item of each request, in a compressed response.
+const REJECTS: u16 = 2;
+
+#[cfg(test)]
+fn rejection() -> Full<Bytes> {
+    let partial_success = Some(ExportTracePartialSuccess {
+        rejected_spans: 1,
+        error_message: "too old".to_owned(),
+    });
+    let plain = ExportTraceServiceResponse { partial_success }.encode_to_vec();
+    let mut compressed = Vec::new();
+    flate2::read::GzEncoder::new(&*plain, flate2::Compression::fast())
+        .read_to_end(&mut compressed)
+        .unwrap();
+    compressed.into()
+}
 
 struct Receiver {
     port: u16,
@@ -53,12 +71,16 @@ impl Receiver {
                 let (head, body) = request.into_parts();
                 let body = body.collect().await.unwrap_or_default().to_bytes();
                 stored.lock().push(Request::from_parts(head, body));
-                Ok::<_, Infallible>(
-                    Response::builder()
+                let response = match status {
+                    REJECTS => Response::builder()
+                        .header("content-encoding", "gzip")
+                        .body(rejection()),
+                    status => Response::builder()
                         .status(status)
-                        .body(Empty::<Bytes>::new())
-                        .unwrap(),
-                )
+                        .header("retry-after", if status == 429 { "3" } else { "" })
+                        .body(Full::default()),
+                };
+                Ok::<_, Infallible>(response.unwrap())
             }
         });
         let mut task = JoinSet::new();
@@ -267,5 +289,64 @@ async fn receiver_behind_a_proxy_gets_the_client_certificate() {
                 proxy.log()
             );
         }
+    }
+}
+
+/// Ends the span of a step or of a request, which are exported by different code.
+fn end_span(is_step: bool, telemetry: &Telemetry) {
+    if is_step {
+        drop(weft_observability::step!("deploy"));
+    } else {
+        drop(request(telemetry, None));
+    }
+}
+
+#[cfg(test)]
+fn traces_only(receiver: &Receiver) -> (Telemetry, tracing::Dispatch, crate::Lines) {
+    let address = format!("http://127.0.0.1:{}/v1/traces", receiver.port);
+    let variables = [
+        ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &*address),
+        (PROTOCOL, "http/protobuf"),
+        ("OTEL_BSP_SCHEDULE_DELAY", "50"),
+    ];
+    start(&variables, LogFormat::Text).unwrap()
+}
+
+#[tokio::test]
+async fn partial_success_is_counted_and_its_message_is_logged() {
+    for is_step in [true, false] {
+        let receiver = Receiver::start(REJECTS, None).await;
+        let (telemetry, dispatch, lines) = traces_only(&receiver);
+        let _logs = tracing::dispatcher::set_default(&dispatch);
+        (0..3).for_each(|_| end_span(is_step, &telemetry));
+        eventually("two spans are accepted", async || {
+            count(&telemetry, "traces", "exported") == Some(2)
+        })
+        .await;
+        assert_eq!(count(&telemetry, "traces", "dropped"), Some(1));
+        assert!(lines.text().contains("too old"), "{}", lines.text());
+        assert_eq!(receiver.requests.lock().len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn throttled_batch_is_sent_again_after_the_requested_pause() {
+    for is_step in [true, false] {
+        let receiver = Receiver::start(429, None).await;
+        let (telemetry, dispatch, _) = traces_only(&receiver);
+        let _logs = tracing::dispatcher::set_default(&dispatch);
+        let started = std::time::Instant::now();
+        end_span(is_step, &telemetry);
+        eventually("the first attempt arrives", async || {
+            !receiver.requests.lock().is_empty()
+        })
+        .await;
+        receiver.status.store(200, Relaxed);
+        eventually("the span is accepted", async || {
+            count(&telemetry, "traces", "exported") == Some(1)
+        })
+        .await;
+        assert!(started.elapsed() >= Duration::from_secs(3));
+        assert_eq!(count(&telemetry, "traces", "dropped"), Some(0));
     }
 }

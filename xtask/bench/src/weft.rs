@@ -137,6 +137,7 @@ impl Weft {
             ensure!(faults.is_empty(), "{}", faults.join("; "));
             states.push(ActorState {
                 actor,
+                app_revision: 1,
                 links,
                 elsewhere: None,
                 allow_from: Vec::new(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, to_bytes};
@@ -26,11 +27,13 @@ use weft_api::{Problem, Pushed};
 use weft_host::admin::problem::DETAIL;
 use weft_host::data::{admin_socket, socket_address};
 use weft_host::mesh::LatticeSettings;
+use weft_observability::trace::CommandSpan;
 use weft_runtime::component::COMPONENT_LEN_MAX;
 
 use super::lattice::LatticeConnection;
 use super::lattice_args::LatticeArgs;
 use crate::failure::{Exit, Failure};
+use crate::output::{Output, print_stderr};
 
 /// The longest accepted line of a log. Hosts truncate guests' lines far below this length.
 const LINE_LEN_MAX: usize = 1 << 20;
@@ -183,6 +186,9 @@ fn tcp_endpoint(server: &str) -> Result<Endpoint, Failure> {
     Ok(Endpoint::Tcp(address.to_owned(), header.ok_or_else(missing)?))
 }
 
+/// A command that takes this long prints the id of its trace.
+const SLOW_COMMAND: Duration = Duration::from_secs(5);
+
 /// How the client connects.
 pub(crate) enum Endpoint {
     /// To a host, over the socket in its data folder.
@@ -220,6 +226,8 @@ impl<T: DeserializeOwned> Answer<T> {
 pub(crate) struct AdminClient {
     pub(crate) endpoint: Endpoint,
     pub(crate) runtime: Runtime,
+    /// The trace that the client's changes belong to, and whether a host has answered one of them.
+    pub(crate) trace: Option<(CommandSpan, AtomicBool)>,
 }
 
 impl AdminClient {
@@ -233,7 +241,37 @@ impl AdminClient {
             .enable_all()
             .build()
             .map_err(|error| Failure::new(Exit::Failed, &error))?;
-        Ok(Self { endpoint, runtime })
+        Ok(Self {
+            endpoint,
+            runtime,
+            trace: None,
+        })
+    }
+
+    /// Runs the command `name`, and makes all its changes one trace. If the command fails or is slow, a line of text
+    /// tells how to see the trace.
+    pub(crate) fn traced<T>(
+        &mut self,
+        name: &str,
+        output: Output,
+        command: impl FnOnce(&Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        self.trace = Some((CommandSpan::start(name.to_owned()), AtomicBool::new(false)));
+        let result = command(self);
+        if let Some((span, _)) = self
+            .trace
+            .take()
+            .filter(|(_, is_answered)| is_answered.load(Ordering::Relaxed))
+        {
+            if output == Output::Text && (result.is_err() || span.elapsed() >= SLOW_COMMAND) {
+                let id = span.context().trace_id;
+                print_stderr(&format!(
+                    "to see the steps on each host, run `weft trace {id:032x}`"
+                ));
+            }
+            self.runtime.block_on(span.export(result.is_err()));
+        }
+        result
     }
 
     /// Sends a `GET` and reads the response.
@@ -412,6 +450,16 @@ impl AdminClient {
         body: Bytes,
         read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
+        let is_change = request.method_ref().is_some_and(|method| !method.is_safe());
+        let trace = self.trace.as_ref().filter(|_| is_change);
+        let request = match trace {
+            Some((span, _)) => request.header("traceparent", span.context().to_string()),
+            None => request,
+        };
+        let read = async |response| {
+            trace.inspect(|(_, is_answered)| is_answered.store(true, Ordering::Relaxed));
+            read(response).await
+        };
         self.runtime
             .block_on(self.endpoint.exchange(request, body, None, read))
     }

@@ -228,6 +228,10 @@ async fn controller(
     }
     let lattice = &settings.lattice;
     let found = found.map_err(|failure: CallFailure| {
+        if !connection.transport.is_connected() {
+            let text = "the connection to NATS is lost, so the state of the hosts is unknown: check the NATS server";
+            return Failure::text(Exit::Unreachable, text);
+        }
         Failure::text(
             Exit::Unreachable,
             format!(

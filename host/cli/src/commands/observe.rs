@@ -5,6 +5,7 @@ pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod get;
 pub(crate) mod logs;
+mod problems;
 pub(crate) mod profile;
 pub(crate) mod spy;
 pub(crate) mod top;

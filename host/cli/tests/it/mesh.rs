@@ -29,6 +29,7 @@ mod rollouts;
 mod schedules;
 mod schema;
 mod secrets;
+mod signals;
 mod start_and_stop;
 mod stores;
 mod tokens;

@@ -153,7 +153,7 @@ async fn trace_continues_through_host_and_guest_and_is_exported_over_otlp() {
         .unwrap();
     let seen = send(weft.http, traced).await;
     let span = collector
-        .wait_for_span("GET", WAIT_MAX)
+        .wait_for_span("GET /", WAIT_MAX)
         .await
         .expect("no span came");
     assert_eq!(

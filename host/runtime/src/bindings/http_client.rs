@@ -3,9 +3,11 @@
 //! This module passes a guest's request to the platform's client, and converts the client's errors for the guest.
 //! Without a link, every request is denied.
 
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use futures::TryFutureExt as _;
 use http::{HeaderName, Request, Uri};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
@@ -14,7 +16,8 @@ use wasmtime_wasi_http::p3::bindings::http::client::HostWithStore as _;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttp, WasiHttpHooks, WasiHttpView};
 use weft_compose::AllowPattern;
 use weft_http::{HttpError, Options, Policy, Verdict};
-use weft_observability::metrics::Operation;
+use weft_observability::metrics::{Operation, Value, method_name};
+use weft_observability::trace::Span;
 
 use super::function::begin_async;
 use super::operation::Running;
@@ -140,18 +143,22 @@ impl WasiHttpHooks for HttpHooks {
         let to = request.uri().clone();
         let sent = async move {
             let running = Running::start(&call, Operation::HttpRequest);
-            if let Some(context) = running.span.context() {
-                context.inject(request.headers_mut());
-            }
-            let response = running.run(send(&call, import, request, options)).await;
+            running.span.inject(request.headers_mut());
+            describe(&running.span, &call, request.method(), &to);
+            let failed = |error| RequestFailure { to: &to, error };
+            let response = running
+                .run(send(&call, import, request, options).map_err(failed))
+                .await;
             if let Ok((response, _)) = &response {
-                running
-                    .span
-                    .respond(response.status().as_u16(), std::time::Instant::now());
+                let status = response.status();
+                running.span.respond(status.as_u16(), std::time::Instant::now());
+                if status.is_server_error() {
+                    let cause = format!("{} responded with {status}", server(&to));
+                    running.span.set_cause(&cause);
+                    call.causes.dependency_failed(&cause);
+                }
             }
-            running
-                .span
-                .describe(|| [("server.address", to.host().unwrap_or_default().into())]);
+            let response = response.map_err(|failure| failure.error);
             response.map_err(|error| {
                 log_denial(&call, &to, &error);
                 to_guest(error)
@@ -159,6 +166,50 @@ impl WasiHttpHooks for HttpHooks {
         };
         Box::new(sent)
     }
+}
+
+/// A request that got no response. Its text names the server.
+struct RequestFailure<'a> {
+    to: &'a Uri,
+    error: HttpError,
+}
+
+impl fmt::Display for RequestFailure<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", server(self.to), self.error)
+    }
+}
+
+fn port(to: &Uri) -> u16 {
+    to.port_u16()
+        .unwrap_or(if to.scheme_str() == Some("http") { 80 } else { 443 })
+}
+
+fn server(to: &Uri) -> String {
+    format!("{}:{}", to.host().unwrap_or_default(), port(to))
+}
+
+/// Adds the attributes of OpenTelemetry's conventions to the span of a request. They are added even if the request is
+/// not sampled, so that the trace of a slow request names the server. That costs little beside a network round trip.
+fn describe(span: &Span, call: &Invocation, method: &http::Method, to: &Uri) {
+    // A query often contains a key. A path may be a secret too, such as the address of a webhook.
+    let links = &call.target().links;
+    let has_secrets = !links.secrets.is_empty() || !links.env.is_empty();
+    let path = if has_secrets { "/REDACTED" } else { to.path() };
+    let query = to.query().map_or("", |_| "?REDACTED");
+    let url = format!(
+        "{}://{}{path}{query}",
+        to.scheme_str().unwrap_or("https"),
+        server(to)
+    );
+    let address = Value::from(to.host().unwrap_or_default());
+    span.set_attributes([
+        ("http.request.method", Value::Static(method_name(method))),
+        ("url.full", url.as_str().into()),
+        ("server.address", address.clone()),
+        ("server.port", Value::Int(port(to).into())),
+        ("peer.service", address),
+    ]);
 }
 
 async fn send(

@@ -11,8 +11,9 @@ mod streams;
 use std::time::{Duration, Instant};
 
 use wasmtime::component::{ComponentType, Lift, Linker, Lower};
-use weft_capabilities::messaging::{Message, MessagingError};
+use weft_capabilities::messaging::{HEADERS_LEN_MAX, Message, MessagingError};
 use weft_compose::Capability;
+use weft_observability::baggage_of;
 use weft_observability::metrics::Operation;
 use weft_observability::trace::{Parent, Position, Span};
 
@@ -34,6 +35,10 @@ const REPLY_WAIT: Duration = Duration::from_secs(10);
 const TRACEPARENT: &str = "traceparent";
 /// The header with vendor-specific trace context.
 const TRACESTATE: &str = "tracestate";
+/// The header of the W3C's baggage.
+const BAGGAGE: &str = "baggage";
+/// The size of all headers up to which baggage is added. It is well below the limit for the headers of a message.
+const HEADERS_BYTES_WITH_BAGGAGE_MAX: usize = 12 << 10;
 /// The header with the ids of the publisher's request and span, sampled or not.
 const SPAN: &str = "x-weft-span";
 
@@ -163,6 +168,12 @@ where
     F: Future<Output = Result<T, MessagingError>>,
 {
     let running = Running::start(call, operation);
+    running.span.describe(|| {
+        [
+            ("messaging.destination.name", message.subject.as_str().into()),
+            ("messaging.message.body.size", (message.body.len() as u64).into()),
+        ]
+    });
     running
         .run(async {
             let link = links.messaging.as_ref().ok_or_else(|| {
@@ -176,6 +187,7 @@ where
                 quota.try_message().map_err(SendError::Quota)?;
             }
             message.headers.extend(trace_headers(&running.span));
+            add_baggage(&mut message, &running.span);
             Ok(by(link, message).await?)
         })
         .await
@@ -202,11 +214,29 @@ fn trace_headers(span: &Span) -> Vec<(String, String)> {
     set.map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
+/// Adds the request's baggage, unless the guest has set its own. A client's baggage must not make a message exceed the
+/// limits on its headers, so it is left out in that case.
+fn add_baggage(message: &mut Message, span: &Span) {
+    let Some(baggage) = span.baggage().filter(|_| message.header(BAGGAGE).is_none()) else {
+        return;
+    };
+    let used: usize = message
+        .headers
+        .iter()
+        .map(|(name, value)| name.len() + value.len())
+        .sum();
+    if message.headers.len() < HEADERS_LEN_MAX && used + baggage.len() <= HEADERS_BYTES_WITH_BAGGAGE_MAX {
+        message.headers.push((BAGGAGE.to_owned(), baggage.to_owned()));
+    }
+}
+
 /// The span that a message was sent in. Invalid headers are ignored.
 pub fn parent_of(message: &Message) -> Parent {
     let header = |name| message.header(name).unwrap_or_default();
     Parent {
         trace: context_of(header(TRACEPARENT), header(TRACESTATE)),
         at: Position::parse(header(SPAN)),
+        baggage: baggage_of(header(BAGGAGE)),
+        is_probe: false,
     }
 }

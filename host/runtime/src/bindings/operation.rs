@@ -10,6 +10,7 @@ use weft_observability::trace::{Kind, Name, Span, current};
 use weft_remote::called_by;
 
 use crate::invocation::Invocation;
+use crate::provider::usage::{Noted, noting};
 
 /// Runs one operation of `call`. A provider on another host gets the caller's name.
 pub(super) async fn observed<T, E: Display>(
@@ -36,7 +37,7 @@ impl<'a> Running<'a> {
         } else {
             Kind::Client
         };
-        let span = call.child_span(kind, &Name::Operation(operation));
+        let span = call.child_span(kind, &Name::Operation(operation, None));
         Self {
             call,
             operation,
@@ -50,42 +51,51 @@ impl<'a> Running<'a> {
         future: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let mut future = std::pin::pin!(future);
+        let mut noted = None;
         let result = std::future::poll_fn(|cx| {
             let _entered = self.span.enter();
-            future.as_mut().poll(cx)
+            let (polled, note) = noting(|| future.as_mut().poll(cx));
+            if let Some(peer) = note.peer {
+                self.span.set_peer(peer);
+            }
+            noted = note.error.or(noted.take());
+            polled
         })
         .await;
-        self.end(result.as_ref().err().map(|error| error as &dyn Display));
+        self.end(result.as_ref().err().map(|error| (error as &dyn Display, noted)));
         result
     }
 
-    fn end(&self, error: Option<&dyn Display>) {
+    /// Records the end of the operation. An error comes with what its provider noted about it.
+    fn end(&self, error: Option<(&dyn Display, Option<Noted>)>) {
         let (of_span, outcome) = match error {
             None => (Outcome::Ok, OperationOutcome::Ok),
-            Some(error) => {
-                self.span.set_cause(error);
-                (Outcome::Unavailable, OperationOutcome::Error)
+            Some((error, Some(Noted::Expected))) => {
+                self.span
+                    .describe(|| [("weft.result", error.to_string().as_str().into())]);
+                (Outcome::Ok, OperationOutcome::Error)
             }
+            Some((_, Some(Noted::Failure(cause)))) => self.fail(&cause),
+            Some((error, None)) => self.fail(error),
         };
         self.call
             .actor
             .metrics
             .operation(self.operation, outcome, self.span.end(of_span, Instant::now()));
     }
+
+    fn fail(&self, cause: &dyn Display) -> (Outcome, OperationOutcome) {
+        self.span.set_cause(cause);
+        self.call.causes.dependency_failed(cause);
+        (Outcome::Unavailable, OperationOutcome::Error)
+    }
 }
 
 /// The trace for a provider in another process, if the current operation is sampled.
 pub fn current_trace() -> Option<Trace> {
     let span = current().filter(|span| span.is_sampled)?;
-    let context = TraceContext {
-        trace_id: span.trace_id,
-        span_id: span.at.span_id,
-        sampled: true,
-        state: None,
-    };
     Some(Trace {
-        parent: context.to_string(),
-        state: String::new(),
-        span: None,
+        parent: TraceContext::new(span.trace_id, span.at.span_id, true).to_string(),
+        ..Trace::default()
     })
 }

@@ -104,6 +104,9 @@ impl Lines {
     fn emit(&mut self, source: Source) {
         let line = &mut self.started[source as usize];
         if let Some(call) = &self.call {
+            if matches!(source, Source::Stderr) {
+                call.causes.read_stderr(line);
+            }
             let (source, level) = match source {
                 Source::Stdout => ("stdout", tracing::Level::INFO),
                 Source::Stderr => ("stderr", tracing::Level::WARN),

@@ -4,6 +4,7 @@ use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance};
 use wasmtime_wasi::I32Exit;
 
+use crate::record::Answer;
 use crate::step::Step;
 use crate::store::InstanceState;
 
@@ -17,6 +18,14 @@ pub struct RunCommand;
 
 impl Step for RunCommand {
     type Output = i32;
+
+    fn answer(result: &Self::Output) -> Answer {
+        if *result == 0 {
+            Answer::Other
+        } else {
+            Answer::Failure
+        }
+    }
 
     fn show_result(code: &i32) -> Option<serde_json::Value> {
         Some((*code).into())

@@ -35,6 +35,17 @@ impl<'a> Observed<'a> {
         }
     }
 
+    /// Records that the callee returned an error that reports a failure. A callee on another host sends no `cause`.
+    #[cold]
+    pub(super) fn answer_failed(&self, cause: Option<String>) {
+        let Some(callee) = self.callee else { return };
+        let cause = cause.unwrap_or_else(|| format!("the actor {} failed", service_name(&callee.caller)));
+        self.span.set_failed();
+        self.span.set_cause(&cause);
+        self.caller.causes.dependency_failed(&cause);
+        self.caller.actor.metrics.count_failed_answer(&callee.caller);
+    }
+
     pub(super) fn end(&mut self, error: Option<&CallError>) {
         self.ended = Some(match error {
             Some(error) => (error.kind.outcome(), error.end_span(&self.span)),

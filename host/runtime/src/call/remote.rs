@@ -27,7 +27,7 @@ pub(super) async fn run<S: SerializableStep>(
     signature: &LazySignature,
     span: &Span,
     step: S,
-) -> Result<(S::Output, CallPath), CallError> {
+) -> Result<(S::Output, rpc::Answer), CallError> {
     let types = signature
         .get()
         .map_err(|error| CallError::refused(ErrorKind::Denied, Some(error.into())))?;
@@ -56,7 +56,7 @@ pub(super) async fn run<S: SerializableStep>(
         source: Some(error.into()),
         ..CallError::started(ErrorKind::Unavailable)
     })?;
-    Ok((output, path(answer.ring)))
+    Ok((output, answer))
 }
 
 /// The call path for metrics, from the distance of the host that answered.

@@ -18,6 +18,7 @@ mod conversion;
 use super::{ImportedFunction, SerializableStep, call};
 use crate::bindings::function::{HeapLen, begin_async};
 use crate::component::imports::Function;
+use crate::record::Answer;
 use crate::spy::json_of_value;
 use crate::step::Step;
 use crate::store::{InstanceState, current_call};
@@ -37,6 +38,10 @@ where
     R: ComponentNamedList + Lift + CodecValues + Send + Sync + 'static,
 {
     type Output = R;
+
+    fn answer(result: &Self::Output) -> Answer {
+        Answer::of_result(result.is_err())
+    }
 
     fn show_arguments(&self) -> Vec<Json> {
         self.params

@@ -13,8 +13,9 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use weft_observability::HostMetrics;
 use weft_observability::metrics::CompileOutcome;
+use weft_observability::trace::step::traced;
+use weft_observability::{HostMetrics, step};
 
 use super::ComponentBytes;
 use super::abi::rename_candidates;
@@ -96,6 +97,17 @@ impl Compiler {
     /// # Errors
     /// [`CompileError`].
     pub async fn compile(
+        &self,
+        profile: Profile,
+        component: &ComponentBytes,
+        output: &Path,
+    ) -> Result<(), CompileError> {
+        let step =
+            step!("compile", weft.component = %component.digest, weft.component.size = component.bytes.len());
+        traced(step, self.compile_in_turn(profile, component, output)).await
+    }
+
+    async fn compile_in_turn(
         &self,
         profile: Profile,
         component: &ComponentBytes,

@@ -10,14 +10,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use weft_capabilities::{Backoff, BlobError, KeyValueError, MessagingError, SqlError, error_chain};
 use weft_compose::ProviderName;
 use weft_observability::metrics::Latency;
+use weft_observability::trace::{Location, Peer};
 use weft_sqlite::DISK_FULL;
 
+use super::usage::{Noted, note_error, note_peer};
 use crate::clock::unix_seconds;
 
 /// The time limit of a health check: a second more than a statement waits for a connection when all are busy.
@@ -61,6 +64,11 @@ pub trait BackendError {
         self.backend_status()
     }
 
+    /// Whether the error is an answer that actors expect, such as "no such object", and not a failure.
+    fn is_expected(&self) -> bool {
+        false
+    }
+
     /// The cause, for operators.
     fn reason(&self) -> String;
 
@@ -99,6 +107,13 @@ impl BackendError for KeyValueError {
 }
 
 impl BackendError for BlobError {
+    fn is_expected(&self) -> bool {
+        matches!(
+            self,
+            Self::NoSuchContainer | Self::ContainerExists | Self::NoSuchObject | Self::OutOfRange { .. }
+        )
+    }
+
     fn backend_status(&self) -> BackendStatus {
         match self {
             Self::AccessDenied => BackendStatus::Denied,
@@ -153,6 +168,10 @@ impl BackendError for MessagingError {
 }
 
 impl BackendError for SqlError {
+    fn is_expected(&self) -> bool {
+        matches!(self, Self::Constraint { .. })
+    }
+
     fn backend_status(&self) -> BackendStatus {
         match self {
             Self::Unavailable { .. } | Self::MayHaveCommitted | Self::Backend { .. } => {
@@ -221,6 +240,8 @@ impl HealthState {
 /// The health of one provider on this host.
 pub struct Health {
     name: ProviderName,
+    /// The provider as spans and conditions describe it.
+    peer: ArcSwap<Peer>,
     state: Mutex<HealthState>,
     /// Whether the circuit is open: calls fail at once.
     open: AtomicBool,
@@ -265,8 +286,14 @@ pub struct HealthStats {
 impl Health {
     /// The health of a provider that was not checked yet.
     pub fn new(name: ProviderName) -> Arc<Self> {
+        let peer = Peer {
+            provider: name.as_str().into(),
+            backend: "unknown".into(),
+            location: Location::Unknown,
+        };
         Arc::new(Self {
             name,
+            peer: ArcSwap::from_pointee(peer),
             state: Mutex::new(HealthState::Unknown),
             open: AtomicBool::new(false),
             answered: AtomicBool::new(false),
@@ -278,6 +305,28 @@ impl Health {
             failure_logged: Mutex::new(None),
             starts_until: OnceLock::new(),
         })
+    }
+
+    /// The provider's name, backend and location.
+    pub fn peer(&self) -> Arc<Peer> {
+        self.peer.load_full()
+    }
+
+    /// Sets the provider's backend and location, which change when its data is migrated.
+    pub fn set_peer(&self, peer: Peer) {
+        if **self.peer.load() != peer {
+            self.peer.store(peer.into());
+        }
+    }
+
+    /// Names this provider in the span of the operation that is running.
+    pub(super) fn note_use(&self) {
+        note_peer(self.peer());
+    }
+
+    fn note_failure(&self, reason: &str) {
+        self.note_use();
+        note_error(Noted::Failure(format!("{}: {reason}", self.peer.load())));
     }
 
     fn lock(&self) -> MutexGuard<'_, HealthState> {
@@ -324,12 +373,16 @@ impl Health {
 
     /// Whether a call must fail at once. Checked before each call, and counts those that fail.
     pub fn refuses(&self) -> bool {
-        let refuses = self.is_open() && matches!(&*self.lock(), HealthState::Down { .. });
-        if refuses {
-            self.refused.fetch_add(1, Relaxed);
-            self.latency.record(true, Duration::ZERO.into());
+        if !self.is_open() {
+            return false;
         }
-        refuses
+        let HealthState::Down { reason, .. } = &*self.lock() else {
+            return false;
+        };
+        self.refused.fetch_add(1, Relaxed);
+        self.latency.record(true, Duration::ZERO.into());
+        self.note_failure(reason);
+        true
     }
 
     /// Runs an operation, records its result and duration, and removes details that guests must not see.
@@ -337,6 +390,7 @@ impl Health {
         &self,
         operation: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
+        self.note_use();
         let mut timer = Timer {
             latency: &self.latency,
             started: Instant::now(),
@@ -352,6 +406,11 @@ impl Health {
 
     /// Records the result of a call.
     pub fn record<T, E: BackendError>(&self, result: &Result<T, E>) {
+        match result {
+            Ok(_) => {}
+            Err(error) if error.is_expected() => note_error(Noted::Expected),
+            Err(error) => self.note_failure(&cut(error.reason())),
+        }
         match result.as_ref().map_err(|error| (error.backend_status(), error)) {
             Ok(_) | Err((BackendStatus::Answers, _)) => {
                 // Storing for each call would make all threads contend for one cache line.

@@ -59,6 +59,7 @@ impl Messaging for Guarded {
     ) -> BoxFuture<'a, Result<Message, MessagingError>> {
         async move {
             self.check_circuit()?;
+            self.health.note_use();
             self.record_result(self.broker.request(scope, message, timeout).await)
         }
         .boxed()

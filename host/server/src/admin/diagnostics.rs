@@ -46,7 +46,7 @@ pub(super) async fn read(
             let silent = (
                 "host",
                 "not checked, because the host did not respond".to_owned(),
-                "see `weft get hosts`; if the host is running, upgrade it",
+                "check the host's process and its connection to NATS; a host of version 0.1 can't be checked",
             );
             match answer {
                 Ok(facts) => hosts.push(facts),

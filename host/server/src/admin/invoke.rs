@@ -19,7 +19,6 @@ use wasmtime::component::{Val, wasm_wave};
 use weft_api::Called;
 use weft_compose::InterfacePattern;
 use weft_compose::fault::Suggestion;
-use weft_observability::TraceContext;
 use weft_observability::trace::{Kind, Name};
 use weft_runtime::artifact::lazy::LazyComponent;
 use weft_runtime::call::{ByValue, run};
@@ -98,7 +97,7 @@ pub(super) async fn call(
         has_result: export.results().next().is_some(),
     };
     let (parent, function) = (
-        TraceContext::extract(&headers).into(),
+        admin.services.tracer.extract(&headers),
         Name::function(interface, &request.function),
     );
     let span = admin

@@ -1,5 +1,6 @@
 //! Responses with a JSON object on each line, merged from several hosts.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use super::access::Sender;
 use super::scope::Scope;
 use super::{Admin, lattice};
 use crate::mesh::service::HOST_TARGET;
-use crate::mesh::{Mesh, NAMESPACE};
+use crate::mesh::{Member, Mesh, NAMESPACE};
 
 /// How long another host may take to start its response.
 const HOST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,6 +30,9 @@ const HOSTS_MAX: usize = 64;
 const LINE_LEN_MAX: usize = 1 << 20;
 /// After this idle time, an empty line is sent as a keep-alive, because only a write reveals a disconnected reader.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
+
+/// The interval at which a stream looks for hosts that have started.
+const NEW_HOSTS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Lines, each with its line break.
 pub(super) type Lines = BoxStream<'static, Bytes>;
@@ -79,6 +83,30 @@ impl Remote {
                 .map(|host| self.lines(mesh, path(&host), host)),
         );
         stream::select_all(all).boxed()
+    }
+
+    /// The lines of the hosts that start or restart from now on. The stream never ends.
+    pub(super) fn of_later_hosts(
+        &self,
+        mesh: &Arc<Mesh>,
+        path: impl Fn(&HostName) -> String + Send + 'static,
+    ) -> Lines {
+        // A host gets a new address each time that it starts.
+        let address = |member: &Member| member.host.address.to_string();
+        let (remote, mesh) = (self.clone(), mesh.clone());
+        let mut known: BTreeSet<String> = mesh.members().iter().map(address).collect();
+        let checks = stream::repeat(()).then(|()| tokio::time::sleep(NEW_HOSTS_INTERVAL));
+        let started = checks.flat_map(move |()| {
+            let members = mesh.members();
+            let before = std::mem::replace(&mut known, members.iter().map(address).collect());
+            let started = members.iter().filter(|member| !before.contains(&address(member)));
+            let hosts = started.filter_map(|member| member.host.name.parse::<HostName>().ok());
+            let lines = hosts
+                .filter(|host| *host != mesh.name)
+                .map(|host| remote.lines(&mesh, path(&host), host));
+            stream::iter(lines.collect::<Vec<_>>())
+        });
+        started.boxed().flatten_unordered(HOSTS_MAX).boxed()
     }
 
     /// The lines of another host. If reading fails, the last line says why.

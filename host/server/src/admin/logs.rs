@@ -36,6 +36,14 @@ pub(super) async fn read(
             .map(|actor| actor_of(&admin, &scope, actor))
             .transpose()?,
         tail: query.tail,
+        since: parsed(
+            query.since.as_deref(),
+            "`since` must be a time such as 2026-03-01T12:00:00Z",
+        )?,
+        level: parsed(
+            query.level.as_deref(),
+            "`level` must be error, warn, info, debug or trace",
+        )?,
         id: query.invocation.as_deref().map(IdPattern::parse).transpose()?,
         scope: scope.clone(),
     };
@@ -45,18 +53,18 @@ pub(super) async fn read(
         scope,
         sender,
     };
-    let path = |host: &HostName| {
-        let (host, actor) = (
-            Some(host.to_string()),
-            wanted.actor.as_ref().map(ToString::to_string),
-        );
+    let forwarded = LogQuery {
+        actor: wanted.actor.as_ref().map(ToString::to_string),
+        hosts: false,
+        ..query.clone()
+    };
+    let path = move |host: &HostName| {
+        let host = Some(host.to_string());
         with_query(
             "/v1/logs",
             &LogQuery {
                 host,
-                actor,
-                hosts: false,
-                ..query.clone()
+                ..forwarded.clone()
             },
         )
     };
@@ -68,11 +76,11 @@ pub(super) async fn read(
             remote.lines(mesh, path(&host), host)
         }
         (None, Some(host)) => return Err(unknown(&host)),
-        (Some(mesh), None) if query.hosts => remote.with_others(
-            mesh,
-            local_lines(&admin, &wanted, Some(own.as_str().into())),
-            path,
-        ),
+        (Some(mesh), None) if query.hosts => {
+            let own = local_lines(&admin, &wanted, Some(own.as_str().into()));
+            let later = query.follow.then(|| remote.of_later_hosts(mesh, path.clone()));
+            stream::select_all(later.into_iter().chain([remote.with_others(mesh, own, path)])).boxed()
+        }
         (None, None) if query.hosts => local_lines(&admin, &wanted, Some(own.as_str().into())),
         (_, None) => {
             let lines = local_lines(&admin, &wanted, None);
@@ -87,12 +95,20 @@ pub(super) async fn read(
     Ok(respond(&admin, query.follow, lines))
 }
 
+/// Parses an optional parameter. `expected` is the message if it is invalid.
+fn parsed<T: std::str::FromStr>(text: Option<&str>, expected: &str) -> Result<Option<T>, Problem> {
+    let parsed = text.map(|text| text.trim().parse()).transpose();
+    parsed.map_err(|_| Problem::new(StatusCode::BAD_REQUEST, "request", expected))
+}
+
 /// Which lines are requested from each host.
 #[derive(Clone)]
 struct LogFilter {
     follow: bool,
     actor: Option<ActorName>,
     tail: Option<usize>,
+    since: Option<jiff::Timestamp>,
+    level: Option<tracing::Level>,
     scope: Scope,
     id: Option<IdPattern>,
 }
@@ -103,6 +119,8 @@ impl LogFilter {
         let of = self.actor.as_ref();
         of.is_none_or(|of| actor == Some(of.as_str()))
             && self.scope.can_see_actor(actor)
+            && self.since.is_none_or(|since| record.at >= since)
+            && self.level.is_none_or(|level| record.level <= level)
             && self.id.is_none_or(|id| {
                 record
                     .span

@@ -47,9 +47,20 @@ pub(super) async fn gather<T: DeserializeOwned>(
     sender: &Sender,
     path: &str,
 ) -> (Vec<T>, Vec<String>) {
+    gather_from(admin, scope, sender, path, None).await
+}
+
+/// Like [`gather`], but asks only the host `only` if it is given.
+pub(super) async fn gather_from<T: DeserializeOwned>(
+    admin: &Admin,
+    scope: &Scope,
+    sender: &Sender,
+    path: &str,
+    only: Option<&str>,
+) -> (Vec<T>, Vec<String>) {
     let (mut answers, mut unanswered) = (Vec::new(), Vec::new());
     if let Some(mesh) = &admin.status.mesh {
-        for (host, answer) in ask(mesh, (scope, sender.as_str()), path, FROM_MEMORY).await {
+        for (host, answer) in ask_some(mesh, (scope, sender.as_str()), path, FROM_MEMORY, only).await {
             match answer {
                 Some(answer) => answers.push(answer),
                 None => unanswered.push(host),
@@ -63,14 +74,25 @@ pub(super) async fn gather<T: DeserializeOwned>(
 /// Sends a `GET` of `path` to each other host. The result is `None` for a host that does not respond within `timeout`.
 pub(super) async fn ask<T: DeserializeOwned>(
     mesh: &Arc<Mesh>,
+    who: (&Scope, &str),
+    path: &str,
+    timeout: Duration,
+) -> Vec<(String, Option<T>)> {
+    ask_some(mesh, who, path, timeout, None).await
+}
+
+async fn ask_some<T: DeserializeOwned>(
+    mesh: &Arc<Mesh>,
     (scope, sender): (&Scope, &str),
     path: &str,
     timeout: Duration,
+    only: Option<&str>,
 ) -> Vec<(String, Option<T>)> {
     let members = mesh.members();
     let others = members
         .iter()
         .filter(|member| member.host.name != mesh.name.as_str())
+        .filter(|member| only.is_none_or(|only| member.host.name == only))
         .map(|member| member.host.name.clone());
     // A host that was restarted is a member twice for some seconds.
     let others: std::collections::BTreeSet<String> = others.collect();

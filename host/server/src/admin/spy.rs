@@ -104,7 +104,7 @@ fn shown(call: Captured, skipped: u64, host: &str, redactor: &Redactor) -> Strin
             .result
             .map(|result| redactor.field(label.as_ref().unwrap_or(&call.function), result, 0)),
         function: call.function,
-        outcome: call.outcome.as_str().to_owned(),
+        outcome: call.outcome.to_owned(),
         duration_us: u64::try_from(call.duration.as_micros()).unwrap_or(u64::MAX),
         skipped,
     };

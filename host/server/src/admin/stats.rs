@@ -27,13 +27,14 @@ pub(super) async fn read(
         return Ok(Json(sums.finish(query.limit.filter(|limit| *limit == 0))));
     }
     let limit = query.limit.unwrap_or(20);
+    let only = query.host.clone();
     let path = with_query("/v1/stats", &StatsQuery { local: true, ..query });
-    let (others, unanswered) = other_hosts::gather(&admin, &scope, &sender, &path).await;
+    let (others, unanswered) =
+        other_hosts::gather_from(&admin, &scope, &sender, &path, only.as_deref()).await;
     others.into_iter().for_each(|other| sums.add(other));
-    Ok(Json(Stats {
-        unanswered,
-        ..sums.finish(Some(limit))
-    }))
+    let mut stats = sums.finish(Some(limit));
+    stats.history.iter_mut().for_each(|sample| sample.buckets.clear());
+    Ok(Json(Stats { unanswered, ..stats }))
 }
 
 #[derive(Default)]
@@ -45,7 +46,14 @@ struct Sums {
     routes: Rows,
     calls: Rows,
     providers: Rows,
-    history: BTreeMap<u64, StatsSample>,
+    history: BTreeMap<u64, Interval>,
+}
+
+/// The sums of one 10-second interval.
+#[derive(Default)]
+struct Interval {
+    counts: Counts,
+    failed_requests: u64,
 }
 
 /// Sums by name and target.
@@ -57,6 +65,7 @@ struct Sum {
     /// Calls per second. Rates are summed per host, because a host that started during the window covers less of it.
     rate: f64,
     load: Option<Load>,
+    last_error_age_ms: Option<u64>,
 }
 
 fn row<'a>(rows: &'a mut Rows, name: &str, target: Option<&str>) -> &'a mut Sum {
@@ -72,10 +81,14 @@ impl Sums {
                 .as_deref()
                 .is_none_or(|only| name == only || app_of(name) == only)
         };
-        let is_wanted = |name: &str| scope.can_see_actor(Some(name)) && is_named(name);
+        let is_here = query
+            .host
+            .as_ref()
+            .is_none_or(|host| *host == admin.status.host_id);
+        let is_wanted = |name: &str| is_here && scope.can_see_actor(Some(name)) && is_named(name);
         let now = jiff::Timestamp::now().as_millisecond() as f64 / 1e3;
         let until = query.until.unwrap_or(u64::MAX).min(now as u64 + 1);
-        let mut samples = admin.services.monitoring.samples();
+        let (mut samples, last_errors) = admin.services.monitoring.samples();
         samples.retain(|sample| sample.end + window_s > until && sample.start < until);
         let mut sums = Self {
             start: samples.first().map_or(until, |first| first.start),
@@ -84,15 +97,12 @@ impl Sums {
         };
         let seconds = (now.min(sums.end as f64) - sums.start as f64).max(1.0);
         for sample in &samples {
-            let (mut invocations, mut failed_requests) = (Counts::default(), 0);
+            let mut interval = Interval::default();
             for (series, counts) in &sample.counts {
                 let sum = match series {
-                    Series::Actor(actor) if is_wanted(actor) => {
-                        invocations.add(counts);
-                        row(&mut sums.actors, actor, None)
-                    }
+                    Series::Actor(actor) if is_wanted(actor) => row(&mut sums.actors, actor, None),
                     Series::Route(actor, route) if is_wanted(actor) => {
-                        failed_requests += counts.errors;
+                        interval.failed_requests += counts.errors;
                         row(&mut sums.routes, actor, Some(route))
                     }
                     Series::Call(caller, callee) if is_wanted(caller) || is_wanted(callee) => {
@@ -105,9 +115,17 @@ impl Sums {
                 };
                 sum.counts.add(counts);
                 sum.rate += counts.calls as f64 / seconds;
+                let age = last_errors.get(series).map(|at| at.elapsed().unwrap_or_default());
+                sum.last_error_age_ms = age.and_then(|age| age.as_millis().try_into().ok());
+                if matches!(
+                    (series, query.providers),
+                    (Series::Actor(_), false) | (Series::Provider(_), true)
+                ) {
+                    interval.counts.add(counts);
+                }
             }
             if query.history {
-                steps(sample, &invocations, failed_requests).for_each(|step| sums.add_sample(&step));
+                steps(sample, &interval).for_each(|step| sums.add_sample(&step));
             }
         }
         for actor in admin
@@ -169,6 +187,7 @@ impl Sums {
                     counts,
                     rate: one.rate,
                     load: one.load,
+                    last_error_age_ms: one.last_error_age_ms,
                 });
             }
         }
@@ -177,9 +196,9 @@ impl Sums {
 
     fn add_sample(&mut self, sample: &StatsSample) {
         let sum = self.history.entry(sample.end).or_default();
-        sum.end = sample.end;
-        sum.calls = sum.calls.saturating_add(sample.calls);
-        sum.errors = sum.errors.saturating_add(sample.errors);
+        sum.counts.calls = sum.counts.calls.saturating_add(sample.calls);
+        sum.counts.errors = sum.counts.errors.saturating_add(sample.errors);
+        sum.counts.add_buckets(&sample.buckets);
         sum.failed_requests = sum.failed_requests.saturating_add(sample.failed_requests);
     }
 
@@ -209,7 +228,11 @@ impl Sums {
             routes: list(self.routes),
             calls: list(self.calls),
             providers: list(self.providers),
-            history: self.history.into_values().collect(),
+            history: self
+                .history
+                .into_iter()
+                .map(|(end, interval)| interval.into_sample(end))
+                .collect(),
             omitted,
             unanswered: Vec::new(),
         }
@@ -220,6 +243,11 @@ impl Sum {
     fn add(&mut self, other: &Self) {
         self.counts.add(&other.counts);
         self.rate += other.rate;
+        self.last_error_age_ms = self
+            .last_error_age_ms
+            .into_iter()
+            .chain(other.last_error_age_ms)
+            .min();
         if let Some(other) = other.load {
             let load = self.load.get_or_insert_default();
             load.in_flight = load.in_flight.saturating_add(other.in_flight);
@@ -235,11 +263,7 @@ impl Sum {
             shed,
             buckets,
         } = self.counts;
-        let [p50_ms, p95_ms, p99_ms] = [0.5, 0.95, 0.99].map(|share| {
-            self.counts
-                .quantile(share)
-                .map(|time| time.as_micros() as f64 / 1e3)
-        });
+        let [p50_ms, p95_ms, p99_ms] = percentiles(&self.counts);
         StatsRow {
             name,
             target,
@@ -251,6 +275,7 @@ impl Sum {
             p99_ms,
             rate: (self.rate * 1e4).round() / 1e4,
             load: self.load,
+            last_error_age_ms: self.last_error_age_ms,
             buckets: if with_buckets && calls > 0 {
                 buckets.into()
             } else {
@@ -264,16 +289,42 @@ fn app_of(name: &str) -> &str {
     name.rsplit_once('/').unwrap_or_default().0
 }
 
+/// The 50th, 95th and 99th percentile of the durations, in milliseconds.
+fn percentiles(counts: &Counts) -> [Option<f64>; 3] {
+    [0.5, 0.95, 0.99].map(|share| counts.quantile(share).map(|time| time.as_micros() as f64 / 1e3))
+}
+
+impl Interval {
+    fn into_sample(self, end: u64) -> StatsSample {
+        let [p50_ms, p95_ms, p99_ms] = percentiles(&self.counts);
+        StatsSample {
+            end,
+            calls: self.counts.calls,
+            errors: self.counts.errors,
+            failed_requests: self.failed_requests,
+            p50_ms,
+            p95_ms,
+            p99_ms,
+            buckets: p50_ms.map(|_| self.counts.buckets.into()).unwrap_or_default(),
+        }
+    }
+}
+
 /// The counts of a sample, spread evenly over its steps.
-fn steps(sample: &Sample, counts: &Counts, failed_requests: u64) -> impl Iterator<Item = StatsSample> {
+fn steps(sample: &Sample, sums: &Interval) -> impl Iterator<Item = StatsSample> {
     let last = sample.end.div_ceil(STEP_S);
     let len = last
         .saturating_sub(sample.start / STEP_S)
         .clamp(1, RETAINED_S / STEP_S);
-    (0..len).map(move |step| StatsSample {
-        end: last.saturating_sub(step) * STEP_S,
-        calls: (counts.calls + step) / len,
-        errors: (counts.errors + step) / len,
-        failed_requests: (failed_requests + step) / len,
+    (0..len).map(move |step| {
+        let share = |count: u64| (count + step) / len;
+        StatsSample {
+            end: last.saturating_sub(step) * STEP_S,
+            calls: share(sums.counts.calls),
+            errors: share(sums.counts.errors),
+            failed_requests: share(sums.failed_requests),
+            buckets: sums.counts.buckets.map(share).into(),
+            ..StatsSample::default()
+        }
     })
 }

@@ -2,6 +2,7 @@
 
 mod tree;
 
+use std::collections::HashSet;
 use std::time::{Duration, Instant, SystemTime};
 
 use axum::Json;
@@ -70,6 +71,10 @@ pub(super) async fn list(
     Checked(Query(query)): Checked<Query<TracesQuery>>,
 ) -> Result<Json<Traces>, Problem> {
     let limit = up_to("limit", query.limit.unwrap_or(50), LISTED_MAX)?;
+    if query.control && query.actor.is_some() {
+        let detail = "the operations of the control plane can't be filtered by actor";
+        return Err(Problem::new(StatusCode::BAD_REQUEST, "request", detail));
+    }
     let actor = query
         .actor
         .map(|name| actor_of(&admin, &scope, &name))
@@ -77,9 +82,10 @@ pub(super) async fn list(
         .map(String::from);
     let over = Duration::from_micros(query.over_us.unwrap_or_default());
     let traces = find(&admin, &scope, limit, |span| {
-        let is_listed = actor.as_deref().map_or(span.is_entry, |actor| {
-            span.is_invocation() && *span.actor == *actor
-        });
+        let is_listed = match actor.as_deref() {
+            Some(actor) => span.is_invocation() && *span.actor == *actor,
+            None => span.is_entry && span.is_step() == query.control,
+        };
         is_listed && span.duration >= over && (span.is_error() || !query.failed)
     });
     let mut listed = Traces {
@@ -96,11 +102,13 @@ pub(super) async fn list(
             },
         );
         let (others, unanswered) = other_hosts::gather::<Traces>(&admin, &scope, &sender, &path).await;
+        // A host of an older version ignores `control`, and lists its requests.
+        let others = others.into_iter().flat_map(|other| other.traces);
         listed
             .traces
-            .extend(others.into_iter().flat_map(|other| other.traces));
+            .extend(others.filter(|span| span.actor.is_empty() == query.control));
         // A forwarded request has a span on both hosts. Keep only the parent.
-        let ids: std::collections::HashSet<_> = listed
+        let ids: HashSet<_> = listed
             .traces
             .iter()
             .map(|span| Some(span.span_id.clone()))
@@ -145,9 +153,12 @@ pub(super) async fn gather(
 
 /// Returns this host's spans that match `wanted` and are visible in `scope`.
 fn find(admin: &Admin, scope: &Scope, limit: usize, wanted: impl Fn(&SpanRecord) -> bool) -> Vec<Span> {
-    let found = admin.services.tracer.find(limit, |span| {
-        wanted(span) && scope.can_see_actor(Some(&span.actor))
+    let mut found = admin.services.tracer.find(limit, |span| {
+        wanted(span) && (span.actor.is_empty() || scope.can_see_actor(Some(&span.actor)))
     });
+    if scope.namespace().is_some() {
+        found = without_foreign_steps(found);
+    }
     let now = (Instant::now(), SystemTime::now());
     let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
     let span = |record: &SpanRecord| Span {
@@ -158,7 +169,11 @@ fn find(admin: &Admin, scope: &Scope, limit: usize, wanted: impl Fn(&SpanRecord)
         depth: 0,
         kind: record.kind.as_str().to_owned(),
         host: admin.status.host_id.clone(),
-        actor: record.actor.to_string(),
+        actor: if record.is_step() {
+            String::new()
+        } else {
+            record.actor.to_string()
+        },
         name: record.name.to_string(),
         start_us: micros(
             record
@@ -179,6 +194,19 @@ fn find(admin: &Admin, scope: &Scope, limit: usize, wanted: impl Fn(&SpanRecord)
             .collect(),
     };
     found.iter().map(span).collect()
+}
+
+/// Removes the steps that name no namespace, unless they lie within a step of the reader's namespace. `spans` must
+/// contain no span that names another namespace, and must be sorted with the newest first.
+fn without_foreign_steps(mut spans: Vec<SpanRecord>) -> Vec<SpanRecord> {
+    let mut visible = HashSet::new();
+    for span in spans.iter().rev() {
+        if !span.actor.is_empty() || visible.contains(&span.parent_id) {
+            visible.insert(span.at.span_id);
+        }
+    }
+    spans.retain(|span| visible.contains(&span.at.span_id));
+    spans
 }
 
 #[cfg(test)]

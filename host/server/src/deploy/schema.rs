@@ -16,6 +16,8 @@ use weft_compose::encoding::VERSION;
 use weft_compose::migration::Step;
 use weft_compose::{Capability, HostName, Manifest, ProviderName, ProviderRecord};
 use weft_lattice::control::Transaction;
+use weft_observability::step;
+use weft_observability::trace::step::traced_as;
 use weft_runtime::digest::Digest;
 use weft_runtime::provider::{Backend, Provider, data_path};
 
@@ -129,6 +131,22 @@ impl Deployer {
 
     /// Runs migrations in the database of `record`, on the host that can open it.
     pub(crate) async fn migrate(
+        &self,
+        record: &ProviderRecord,
+        desired: &Desired,
+        new_home: Option<&HostName>,
+        request: &MigrateSchema,
+    ) -> Result<MigratedSchema, String> {
+        let step = step!("migrate schema", weft.provider = record.name.as_str());
+        traced_as(
+            step,
+            self.migrate_on_its_host(record, desired, new_home, request),
+            ToString::to_string,
+        )
+        .await
+    }
+
+    async fn migrate_on_its_host(
         &self,
         record: &ProviderRecord,
         desired: &Desired,

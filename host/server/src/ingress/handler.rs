@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use weft_observability::metrics::{Timing, Value};
 use weft_observability::trace::{Kind, Name, Span, Tracer};
-use weft_observability::{HostMetrics, Outcome, TraceContext};
+use weft_observability::{HostMetrics, Outcome};
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::callee::{ActorIndex, Callee};
 use weft_runtime::group::RemoteActor;
@@ -187,19 +187,17 @@ impl Handler {
         }
         let target = RequestTarget::of(state, route.target);
         let info = target.info(state);
-        let parent = TraceContext::extract(&head.headers).into();
-        let span = self.tracer.start(
+        let parent = self.tracer.extract(&head.headers);
+        let mut span = self.tracer.start(
             parent,
             Kind::Server,
             &info.caller,
             Name::request(&head.method),
             arrived,
         );
-        if span.is_sampled()
-            && let Some(context) = span.context()
-        {
-            // The guest passes this header on, so the trace continues through it.
-            context.inject(&mut head.headers);
+        if span.is_sampled() {
+            // The guest passes these headers on, so the trace continues through it.
+            span.inject(&mut head.headers);
         }
         let path = head.uri.path_and_query().cloned();
         let respond = move |span: &Span, response: Response<ResponseBody>| {
@@ -229,6 +227,7 @@ impl Handler {
             }
             // Boxed, because the future is large and few requests need it.
             RequestTarget::Remote(remote) => Either::Right(Box::pin(async move {
+                span.set_revision(remote.app_revision);
                 respond(&span, forwarded(remote, &span, secure, request).await)
             })),
         }
@@ -247,6 +246,7 @@ async fn forwarded(
             response
         }
         Err(error) => {
+            remote.record_if_unreached(&error, span);
             error.end_span(span);
             let _entered = span.enter();
             tracing::debug!(

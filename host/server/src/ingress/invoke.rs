@@ -32,7 +32,7 @@ use weft_runtime::engine::EPOCH_TICK;
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::instance::{LiveInstance, watch_threads};
 use weft_runtime::invocation::{COMPUTED_LONG, Invocation, Metered};
-use weft_runtime::record::{Record, classify};
+use weft_runtime::record::{Answer, Record, classify};
 use weft_runtime::service::{self, shared};
 use weft_runtime::spy::Capture;
 
@@ -139,6 +139,8 @@ struct CellState {
     response: Option<GuestResponse>,
     /// Whether the guest has given a response, even if that was taken since.
     answered: bool,
+    /// Whether its response has a 5xx status.
+    is_server_error: bool,
     /// Why the guest's answer is not a valid response.
     refusal: Option<String>,
 }
@@ -165,6 +167,9 @@ impl ResponseCell {
         };
         let mut state = self.0.lock();
         state.answered = refusal.is_none();
+        state.is_server_error = response
+            .as_ref()
+            .is_ok_and(|response| response.status().as_u16() >= 500);
         state.refusal = refusal;
         state.response = Some(response.ok());
     }
@@ -181,6 +186,14 @@ impl ResponseCell {
 
     fn take(&self) -> Option<GuestResponse> {
         self.0.lock().response.take()
+    }
+
+    fn answer(&self) -> Answer {
+        if self.0.lock().is_server_error {
+            Answer::Failure
+        } else {
+            Answer::Other
+        }
     }
 
     fn is_answered(&self) -> bool {
@@ -514,6 +527,7 @@ async fn run_guest(
     } else {
         live.store.data().memory.peak()
     });
+    record.answer = cell.answer();
     record.finish(result)
 }
 
@@ -551,6 +565,7 @@ async fn run_shared(
         spawn,
     )
     .await;
+    record.answer = cell.answer();
     record.finish(served.and_then(|()| {
         if cell.is_answered() {
             Ok(())

@@ -17,7 +17,7 @@ use weft_compose::call::ActorCall;
 use weft_compose::{ActorName, manifest};
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc;
-use weft_observability::trace::{Kind, Name, Tracer};
+use weft_observability::trace::{Kind, Name, Parent, Tracer};
 use weft_observability::{HostMetrics, Outcome};
 use weft_runtime::actor::Actor;
 use weft_runtime::actor_info::ActorInfo;
@@ -135,7 +135,8 @@ impl Invoker {
         let at = state
             .find(actor)
             .ok_or(CallError::refused(ErrorKind::Unavailable, None))?;
-        self.command(&own_call(self.tracer, state, at, "command")).await
+        self.command(&own_call(self.tracer, Parent::default(), state, at, "command"))
+            .await
     }
 
     async fn command(&self, call: &Arc<Invocation>) -> Result<i32, CallError> {
@@ -163,7 +164,11 @@ impl Invoker {
             Purpose::Probe => ("probe", "other"),
             Purpose::Schedule => ("schedule", "timer"),
         };
-        let call = own_call(self.tracer, state, at, name);
+        let parent = Parent {
+            is_probe: matches!(purpose, Purpose::Probe),
+            ..Parent::default()
+        };
+        let call = own_call(self.tracer, parent, state, at, name);
         let result = match what {
             ActorCall::Http { method, path } => self.request(&call, (method, path), name).await,
             ActorCall::Function { interface, .. }
@@ -250,7 +255,7 @@ impl Invoker {
         // Load the component first, so that loading does not count against the actor's timeout.
         let loaded = state.actor(at).actor.component.get().await;
         let _loaded = loaded.map_err(|error| failed(&error.into()))?;
-        let call = own_call(Tracer::default(), state, at, "instantiate");
+        let call = own_call(Tracer::default(), Parent::default(), state, at, "instantiate");
         let made = self.tasks.run(&call, call::instantiate(call.clone())).await;
         made.map_err(|error| failed(&error))
     }
@@ -272,6 +277,7 @@ impl Invoker {
                 self.slots.clone(),
                 ReusableSlots::of_pool(0),
             )),
+            app_revision: 0,
             links: LinkTable::default(),
             elsewhere: None,
             allow_from: Vec::new(),
@@ -283,10 +289,16 @@ impl Invoker {
     }
 }
 
-fn own_call(tracer: Tracer, state: Arc<Snapshot>, at: ActorIndex, name: &str) -> Arc<Invocation> {
+fn own_call(
+    tracer: Tracer,
+    parent: Parent,
+    state: Arc<Snapshot>,
+    at: ActorIndex,
+    name: &str,
+) -> Arc<Invocation> {
     let actor = &state.actor(at).actor.info.caller;
     let span = tracer.start(
-        None.into(),
+        parent,
         Kind::Internal,
         actor,
         Name::Event(name.into()),

@@ -14,6 +14,8 @@ use weft_api::{Rollout, RolloutHost, Rollouts};
 use weft_compose::rollout::{Counts, Phase, RolloutRecord};
 use weft_compose::{ActorName, AppName, HostName};
 use weft_lattice::control::CommitError;
+use weft_observability::step;
+use weft_observability::trace::step::{fail, traced};
 
 use super::{AT_ONCE, Leader, POLL_INTERVAL, logged};
 use crate::deploy::DeployError;
@@ -71,6 +73,25 @@ impl Leader {
     }
 
     async fn advance(
+        &self,
+        rollout: (&AppName, &RolloutRecord),
+        transition: &Transition,
+        why: &str,
+    ) -> Result<(), DeployError> {
+        let (app, record) = rollout;
+        let step = step!(
+            "rollout step",
+            weft.app = app.as_str(),
+            weft.revision = record.revision,
+            weft.reason = why
+        );
+        if matches!(transition, Transition::Undo(Phase::Failed)) {
+            fail(&step, &format!("the revision was rolled back: {why}"));
+        }
+        traced(step, self.commit_transition(rollout, transition, why)).await
+    }
+
+    async fn commit_transition(
         &self,
         rollout: (&AppName, &RolloutRecord),
         transition: &Transition,

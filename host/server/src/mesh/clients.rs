@@ -32,9 +32,10 @@ impl HostService {
         invocation.caller = format!("{CLIENT_CALLER}{}", declared(&invocation.caller));
         // Nested calls have their own share of the pool, which a client must not get by claiming to make one.
         invocation.hops = 0;
-        // A client must not claim to be part of another request.
+        // A client must not claim to be part of another request, or hide its calls from the error rates.
         if let Some(trace) = &mut invocation.trace {
             trace.span = None;
+            trace.is_probe = false;
         }
         let state = self.state.load_full();
         let mesh = self.mesh.clone();

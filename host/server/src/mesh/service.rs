@@ -391,6 +391,9 @@ impl HostService {
             .run(&call, call::run(call.clone(), position, step))
             .await
             .map_err(|error| failure_of(&error))?;
+        if call.causes.reports_failure() {
+            rpc::report_failure();
+        }
         let encoded = types.encode_result(&result);
         encoded.map_err(|error| Failure::started(FailureKind::Unavailable, error.to_string()))
     }

@@ -10,7 +10,7 @@ use weft_observability::metrics::{Readings, nanos};
 use weft_runtime::clock::process_cpu_time;
 use weft_runtime::system::SystemFacts;
 
-use super::{Disk, Monitoring};
+use super::{Disk, Monitoring, resident_memory};
 use crate::mesh::{LEVEL, Mesh, seconds_now};
 use crate::progress::Progress;
 
@@ -95,17 +95,9 @@ impl Monitoring {
 }
 
 fn report_process(system: &SystemFacts, disk: Option<Disk>, out: &mut Readings) {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let resident_kib = status.lines().find_map(|line| {
-        line.strip_prefix("VmRSS:")?
-            .split_whitespace()
-            .next()?
-            .parse::<u64>()
-            .ok()
-    });
     for (metric, number) in [
         (&PROCESS_CPU_TIME, Some(nanos(process_cpu_time()))),
-        (&PROCESS_MEMORY, resident_kib.map(|kib| kib << 10)),
+        (&PROCESS_MEMORY, resident_memory()),
         (&PROCESS_MEMORY_LIMIT, system.memory),
         (
             &PROCESS_FILES,
@@ -122,7 +114,15 @@ fn report_process(system: &SystemFacts, disk: Option<Disk>, out: &mut Readings) 
 }
 
 fn report_conditions(progress: &Progress, out: &mut Readings) {
-    let mut counts = BTreeMap::<_, u64>::new();
+    // The alert for backups uses these series, so they exist before a backup fails.
+    let backups = progress.desired.scheduled_backups();
+    let backups = backups.map(|(_, record)| {
+        (
+            format!("backup of {}", record.provider),
+            Some(record.provider.app_name()),
+        )
+    });
+    let mut counts: BTreeMap<_, u64> = backups.map(|key| (key, 0)).collect();
     for condition in progress.all_conditions() {
         *counts.entry((condition.subject, condition.app)).or_default() += 1;
     }

@@ -100,7 +100,10 @@ impl ConditionSource for LiveConditions {
                 conditions.push(Condition {
                     app: Some(name.app_name()),
                     subject: format!("provider {name}"),
-                    reason: format!("the provider's backend does not answer: {reason}"),
+                    reason: format!(
+                        "the provider's backend does not answer: {}: {reason}",
+                        guard.health.peer().backend_text()
+                    ),
                     since,
                     attempts: Some(guard.health.failed_checks()),
                 });

@@ -29,7 +29,7 @@ impl Reconciler {
         let remote = |record: &ActorRecord, here: Option<&Actor>| {
             let name = &record.name;
             self.remote(
-                record,
+                (record, app_revision(desired, name)),
                 here,
                 self.placing.hosts(name),
                 revision_to_name(desired, &name.app_name()),
@@ -161,9 +161,12 @@ impl Reconciler {
         for (name, own) in &revision.actors {
             if let Some(actor) = own.loaded.as_ref().filter(|_| !self.has_left(desired, name)) {
                 actors.insert(name.clone(), (index[name], &actor.component.description));
-            } else if let Some(remote) =
-                self.remote(&own.record, None, own.hosts.clone(), Some(revision.number))
-            {
+            } else if let Some(remote) = self.remote(
+                (&own.record, revision.number),
+                None,
+                own.hosts.clone(),
+                Some(revision.number),
+            ) {
                 remotes.insert(name.clone(), state.add_remote(remote));
             }
         }
@@ -186,7 +189,13 @@ impl Reconciler {
             ..*current
         };
         let states = here().map(|(own, actor)| ActorState {
-            elsewhere: self.remote(&own.record, Some(actor), own.hosts.clone(), Some(revision.number)),
+            elsewhere: self.remote(
+                (&own.record, revision.number),
+                Some(actor),
+                own.hosts.clone(),
+                Some(revision.number),
+            ),
+            app_revision: revision.number,
             ..self.linked(desired, (&own.record, &own.links), actor, &targets, found)
         });
         state.add_actors(states.collect());
@@ -248,6 +257,7 @@ impl Reconciler {
         found.extend(missing.map(|fault| failed(format!("secrets of {name}"), fault.clone())));
         ActorState {
             actor: actor.clone(),
+            app_revision: app_revision(desired, name),
             links,
             elsewhere: None,
             allow_from: record.allow_from.clone(),
@@ -258,7 +268,7 @@ impl Reconciler {
     /// if this host runs it too.
     fn remote(
         &self,
-        record: &ActorRecord,
+        (record, app_revision): (&ActorRecord, u64),
         here: Option<&Actor>,
         hosts: Hosts,
         revision: Option<u64>,
@@ -276,6 +286,7 @@ impl Reconciler {
             idempotent: record.idempotent.clone().into(),
             info: here.map_or_else(info, |actor| actor.info.clone()),
             revision,
+            app_revision,
         }))
     }
 }
@@ -357,4 +368,9 @@ fn route(record: &RouteRecord, target: Callee) -> Result<Route, String> {
         spin_headers: record.spin_headers,
         target,
     })
+}
+
+/// The current revision of the app of `actor`.
+fn app_revision(desired: &Desired, actor: &ActorName) -> u64 {
+    desired.apps.get(&actor.app_name()).map_or(0, |app| app.revision)
 }

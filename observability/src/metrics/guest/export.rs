@@ -144,7 +144,7 @@ impl GuestSeries {
         });
         ExportMetricsServiceRequest {
             resource_metrics: vec![ResourceMetrics {
-                resource: Some(source.resource(Some(&self.actor))),
+                resource: Some(source.of_metrics(Some(&self.actor))),
                 scope_metrics: vec![ScopeMetrics {
                     scope: Some(source.scope()),
                     metrics: metrics.collect(),

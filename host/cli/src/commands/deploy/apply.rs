@@ -87,9 +87,19 @@ enum Skipped {
 }
 
 pub(crate) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
-    let client = deploy.host.client()?;
+    let mut client = deploy.host.client()?;
+    // A rollout is not part of this trace, because the leader traces each of its steps separately.
+    let Changed { rollout, index, .. } =
+        client.traced("weft deploy", output, |client| apply(client, deploy, output))?;
+    match rollout.filter(|_| !(deploy.dry_run || deploy.detach)) {
+        Some(started) => super::rollout::follow(&client, &started, index, deploy.paused, output),
+        None => Ok(()),
+    }
+}
+
+fn apply(client: &AdminClient, deploy: &Deploy, output: Output) -> Result<Changed, Failure> {
     let mut request = request(
-        &client,
+        client,
         (&deploy.file, &deploy.overrides),
         &deploy.registries,
         output,
@@ -106,16 +116,12 @@ pub(crate) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
             force: deploy.force,
             leave_behind: deploy.leave_behind,
         };
-        crate::commands::operate::provider::migrate_data(&client, &request, &options, output)?;
+        crate::commands::operate::provider::migrate_data(client, &request, &options, output)?;
     }
     let deploying = || client.send(Method::POST, "/v1/deploy", &request);
-    let changed = with_progress("deploying", output, deploying)?;
+    let changed: Answer<Changed> = with_progress("deploying", output, deploying)?;
     show(&changed, output)?;
-    let Changed { rollout, index, .. } = changed.read()?;
-    match rollout.filter(|_| !(deploy.dry_run || deploy.detach)) {
-        Some(started) => super::rollout::follow(&client, &started, index, deploy.paused, output),
-        None => Ok(()),
-    }
+    changed.read()
 }
 
 /// Uploads the components that the host is missing, and returns the request that deploys the app or component in

@@ -14,7 +14,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{Method, Request, StatusCode, Uri};
@@ -62,7 +62,9 @@ pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
     let client = args.host.client()?;
     // A wrong address or token fails here, not in the browser.
     client.get::<serde::de::IgnoredAny>("/v1/conditions")?;
-    let AdminClient { endpoint, runtime } = client;
+    let AdminClient {
+        endpoint, runtime, ..
+    } = client;
     runtime.block_on(async {
         let unavailable = |error| {
             let text = format!(
@@ -77,15 +79,16 @@ pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
         let access = Arc::new(Access::new(address, args.allow_host, output));
         let link = access.print_link()?;
         let _opener = (!args.no_open).then(|| open_browser(&link));
-        let upstream = Upstream {
+        let upstream = Arc::new(Upstream {
             endpoint,
             for_reads: OnceCell::new(),
-        };
+        });
         let router = Router::new()
             .route(
                 "/v1/{*path}",
-                get(pass_on).post(pass_on).with_state(Arc::new(upstream)),
+                get(pass_on).post(pass_on).with_state(upstream.clone()),
             )
+            .route("/v1/cordons", put(pass_on).delete(pass_on).with_state(upstream))
             .route_layer(from_fn_with_state(access.clone(), access::require_session))
             .route("/session", post(access::sign_in).with_state(access.clone()))
             .fallback(get(files::serve))

@@ -2,15 +2,19 @@
 //! a lattice.
 
 use serde_json::json;
-use weft_api::Diagnostics;
+use weft_api::{Diagnostics, Finding};
 use weft_runtime::engine::Engine;
 use weft_runtime::system::{SystemFacts, raise_open_files};
 
+use super::problems::{self, Problem};
 use crate::args::ProfileArg;
 use crate::client::admin::HostArgs;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json};
 use crate::table::text;
+
+/// The checks whose findings are only advice.
+const ADVISORY_CHECKS: [&str; 2] = ["swap", "builds"];
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -21,6 +25,9 @@ pub(crate) struct Doctor {
     /// Memory profile of the Wasm engine that the host would use.
     #[arg(long, value_enum, default_value_t = ProfileArg::Fast)]
     profile: ProfileArg,
+    /// Exit with 1 if a problem needs a person, or if no host could be checked.
+    #[arg(long)]
+    exit_code: bool,
     #[command(flatten)]
     host: HostArgs,
 }
@@ -33,16 +40,29 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
         Engine::new(args.profile.into(), None, &facts).map_err(|error| Failure::new(Exit::Failed, &error))?;
     let report = engine.report();
     // An unreachable host is not an error, because this command is also run before any host is started.
-    let lattice = args
-        .host
-        .client()
-        .and_then(|client| client.get::<Diagnostics>("/v1/diagnostics"))
-        .map_err(|failure| failure.message);
+    let lattice = check(&args.host).map_err(|failure| failure.message);
+    let needs_person = |(diagnostics, problems): &(Diagnostics, Vec<Problem>)| {
+        let is_urgent = |finding: &Finding| !ADVISORY_CHECKS.contains(&finding.check.as_str());
+        diagnostics.findings.iter().any(is_urgent) || problems.iter().any(|problem| problem.needs_person)
+    };
+    let verdict = match &lattice {
+        Err(_) if args.exit_code => Err(Failure::text(Exit::Failed, "no host could be checked")),
+        Ok(checked) if args.exit_code && needs_person(checked) => {
+            Err(Failure::text(Exit::Failed, "a problem needs attention"))
+        }
+        _ => Ok(()),
+    };
     if output == Output::Json {
-        let (lattice, error) = (lattice.as_ref().ok(), lattice.as_ref().err());
-        return print_json(
-            &json!({ "system": facts, "engine": report, "lattice": lattice, "lattice_error": error }),
-        );
+        let error = lattice.as_ref().err();
+        let (lattice, problems) = lattice
+            .as_ref()
+            .ok()
+            .map(|(lattice, problems)| (lattice, problems))
+            .unzip();
+        print_json(&json!({
+            "system": facts, "engine": report, "lattice": lattice, "problems": problems, "lattice_error": error,
+        }))?;
+        return verdict;
     }
     let number = |fact: Option<u64>| fact.map_or("unknown".to_owned(), |fact| fact.to_string());
     let yes_no = |fact: bool| if fact { "yes" } else { "no" };
@@ -88,8 +108,10 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
     }
     match lattice {
         Err(error) => lines.push(format!("\nno lattice was checked: {error}")),
-        Ok(Diagnostics { hosts, findings }) => {
+        Ok((Diagnostics { hosts, findings }, problems)) => {
             lines.push(format!("\nhosts checked        {}", hosts.len()));
+            lines.push(format!("current problems     {}", problems.len()));
+            lines.extend(problems.iter().map(|problem| format!("  - {}", problem.line())));
             lines.push(format!("findings             {}", findings.len()));
             for finding in findings {
                 lines.push(text(&format!(
@@ -102,5 +124,14 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
             }
         }
     }
-    print(&lines.join("\n"))
+    print(&lines.join("\n")).and(verdict)
+}
+
+/// Checks the environment of all hosts, and collects their current problems.
+fn check(host: &HostArgs) -> Result<(Diagnostics, Vec<Problem>), Failure> {
+    let client = host.client()?;
+    let diagnostics = client.get("/v1/diagnostics")?;
+    let mut found = problems::of_hosts(&client)?;
+    found.extend(problems::of_calls(&client.get("/v1/stats?limit=5000")?));
+    Ok((diagnostics, found))
 }

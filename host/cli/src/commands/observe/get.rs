@@ -1,6 +1,7 @@
 //! `weft get`: lists what is deployed, and its state.
 
 mod lifecycle;
+mod routes;
 
 use std::collections::BTreeMap;
 
@@ -48,6 +49,9 @@ pub(crate) struct Get {
     /// With `traces` or `messages`: list only entries for this actor.
     #[arg(long, value_name = "NAME", conflicts_with = "name")]
     actor: Option<String>,
+    /// With `traces`: list the operations of the control plane, such as deploys and backups, instead of requests.
+    #[arg(long, conflicts_with_all = ["actor", "name"])]
+    control: bool,
     /// With `traces`: list only failed requests.
     #[arg(long)]
     failed: bool,
@@ -81,6 +85,9 @@ pub(crate) enum Kind {
     /// Links: the target of each actor's imports, and whether it was changed at run time.
     #[value(alias = "link")]
     Links,
+    /// Routes: which HTTP requests go to which actor. A name selects the routes of one app.
+    #[value(alias = "route")]
+    Routes,
     /// Subscriptions: which messages go to which actor.
     #[value(alias = "subscription")]
     Subscriptions,
@@ -131,6 +138,7 @@ impl Get {
             kind,
             target: None,
             actor: None,
+            control: false,
             failed: false,
             over: None,
             dead: false,
@@ -155,6 +163,7 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
             traces,
             "--failed and --over apply only to `weft get traces`",
         ),
+        (get.control, traces, "--control applies only to `weft get traces`"),
         (
             get.dead || get.payloads,
             messages,
@@ -180,6 +189,7 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
                 &get.host,
                 &TracesQuery {
                     actor,
+                    control: get.control,
                     failed: get.failed,
                     over_us,
                     limit,
@@ -199,6 +209,7 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
             output,
         ),
         Kind::Apps => list(get, output, "apps", APPS, |list: Apps| list.apps),
+        Kind::Routes => routes::list(get, output),
         Kind::Actors => list(get, output, "actors", ACTORS, |list: Actors| list.actors),
         Kind::Providers => list(get, output, "providers", PROVIDERS, |list: Providers| {
             list.providers

@@ -1,11 +1,16 @@
 //! `weft logs`: prints the log of the running host, or of all hosts of a lattice.
 
-use std::io::IsTerminal as _;
+mod reader;
 
+use std::io::{IsTerminal as _, Write as _};
+
+use jiff::Timestamp;
 use serde_json::Value;
+use tracing::Level;
 use weft_api::LogQuery;
 use weft_host::admin::with_query;
 
+use self::reader::Reader;
 use super::trace;
 use crate::client::admin::HostArgs;
 use crate::failure::Failure;
@@ -14,12 +19,13 @@ use crate::output::{Output, print, print_stderr};
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  weft logs -f\n  weft logs --invocation 5d0c3c1a9f0e\n  weft logs --tail 20 --actor default/hello/hello --output json\n  weft logs -f --actor catalog --nats nats://10.0.0.1:4222      on all hosts\n  weft logs --host eu-2 --nats nats://10.0.0.1:4222\n\n\
-        With --nats, the command prints the lines of all hosts, each with its host's name. The lines of\n\
-        each host are in order. With --namespace, it prints only the lines of that namespace's actors. If\n\
+        With --nats, the command prints the lines of all hosts, each with its host's name. The lines\n\
+        are sorted by time. With --namespace, it prints only the lines of that namespace's actors. If\n\
         the output is read too slowly, lines are dropped and a message reports how many."
 )]
 pub(crate) struct Logs {
-    /// Print new lines as they arrive.
+    /// Print new lines as they arrive. If the host restarts, the command reconnects, and it fails if the host does not
+    /// return within 30 s.
     #[arg(short, long)]
     follow: bool,
     /// Print only the lines of this actor. A short name is enough if it is unique.
@@ -29,6 +35,12 @@ pub(crate) struct Logs {
     /// lines from all hosts.
     #[arg(long, value_name = "ID")]
     invocation: Option<String>,
+    /// Print only the lines since a time: a duration such as 10m, or a time such as 2026-03-01T12:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = since)]
+    since: Option<Timestamp>,
+    /// Print only the lines with this level or a more severe level: error, warn, info, debug or trace.
+    #[arg(long, value_name = "LEVEL", value_parser = level)]
+    level: Option<Level>,
     /// Maximum number of past lines from each host. By default, all buffered lines are printed.
     #[arg(long, value_name = "N")]
     tail: Option<usize>,
@@ -44,6 +56,8 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
         follow: args.follow,
         actor: args.actor.clone(),
         invocation: args.invocation.clone(),
+        since: args.since.map(|since| since.to_string()),
+        level: args.level.map(|level| level.to_string()),
         tail: args.tail,
         host: args.host.clone(),
         hosts: args.host.is_none() && (args.asked.is_over_nats() || args.invocation.is_some()),
@@ -53,13 +67,19 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
         with_query("/v1/logs", &query),
         std::io::stdout().is_terminal(),
     );
-    let show = |line: &str| match output {
-        Output::Json => print(line),
-        Output::Text if is_terminal => print(&readable(&shortened(line))),
-        Output::Text => print(&readable(line)),
+    let formatted = |line: &str| match output {
+        Output::Json => line.to_owned(),
+        Output::Text if is_terminal => readable(&shortened(line)),
+        Output::Text => readable(line),
     };
+    let show = |line: &str| print(&formatted(line));
     let Some(id) = args.invocation.as_ref().filter(|_| !args.follow) else {
-        return client.lines(&path, show);
+        let mut reader = Reader::new(&client, query, (args.since, args.level));
+        reader.past()?.iter().try_for_each(|line| show(line))?;
+        if !args.follow {
+            return Ok(());
+        }
+        return reader.follow(|line| writeln!(std::io::stdout(), "{}", formatted(line)));
     };
     let (trace, mut lines) = (trace::gather(&client, id)?, Vec::new());
     client.lines(&path, |line| {
@@ -70,7 +90,7 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
             lines.push((
                 fields["timestamp"]
                     .as_str()
-                    .and_then(|time| time.parse::<jiff::Timestamp>().ok()),
+                    .and_then(|time| time.parse::<Timestamp>().ok()),
                 line.to_owned(),
             ));
         }
@@ -83,6 +103,24 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
         _ => {}
     }
     lines.iter().try_for_each(|(_, line)| show(line))
+}
+
+fn level(text: &str) -> Result<Level, &'static str> {
+    let name = text.trim().to_ascii_lowercase().replace("warning", "warn");
+    name.parse()
+        .map_err(|_| "expected error, warn, info, debug or trace")
+}
+
+fn since(text: &str) -> Result<Timestamp, String> {
+    let ago = || {
+        Timestamp::now()
+            .checked_sub(crate::args::duration(text).ok()?)
+            .ok()
+    };
+    let time = text.trim().parse().ok().or_else(ago);
+    time.ok_or_else(|| {
+        "expected a duration such as 10m, or a time with its zone such as 2026-03-01T12:00:00Z".to_owned()
+    })
 }
 
 /// Replaces all ids in a JSON log line with the first digits of its request's id.
@@ -110,6 +148,10 @@ fn readable(line: &str) -> String {
     let (timestamp, level, message) = (take("timestamp"), take("level"), take("message"));
     let (target, actor, source) = (take("target"), take("actor"), take("source"));
     let host = take("logged_by");
+    // Hosts omit the trailing zeros of a time, which would misalign the lines.
+    let timestamp = timestamp
+        .parse::<Timestamp>()
+        .map_or(timestamp, |time| format!("{time:.6}"));
     let from = if actor.is_empty() {
         target
     } else {

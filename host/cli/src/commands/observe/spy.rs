@@ -1,7 +1,7 @@
 //! `weft spy`: prints the invocations of an actor with their payloads.
 
 use std::io::Write as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use weft_api::{SpiedCall, SpyQuery};
@@ -46,6 +46,7 @@ pub(crate) fn run(args: &SpyArgs, output: Output) -> Result<(), Failure> {
         duration_s: Some(args.duration.as_secs().max(1)),
     };
     let mut left = args.count.map_or(u64::MAX, u64::from);
+    let started = Instant::now();
     let read = args.host.client()?.lines(&with_query("/v1/spy", &query), |line| {
         let Ok(call) = serde_json::from_str::<SpiedCall>(line) else {
             let notice: Value = serde_json::from_str(line).unwrap_or_default();
@@ -71,6 +72,10 @@ pub(crate) fn run(args: &SpyArgs, output: Output) -> Result<(), Failure> {
             _ => Err(Failure::text(Exit::Ok, "no more are wanted")),
         }
     });
+    if read.is_ok() && started.elapsed().as_secs() < args.duration.as_secs() {
+        let text = "the capture has ended early, because the host is stopping: run the command again when it is back";
+        return Err(Failure::text(Exit::Unreachable, text));
+    }
     read.or_else(|failure| {
         if failure.exit == Exit::Ok {
             Ok(())

@@ -15,9 +15,10 @@ use weft_host::admin::with_query;
 
 use self::screen::Screen;
 use self::table::{Sort, View};
+use super::problems;
 use crate::client::admin::HostArgs;
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, print, print_json};
+use crate::output::{Output, print, print_json, print_stderr};
 use crate::table::{aligned, print_unanswered};
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,7 +52,9 @@ pub(crate) struct Top {
     host: HostArgs,
 }
 
-type Answer = (StatsQuery, Result<Stats, Failure>);
+/// The figures, and a line for each problem that the figures do not show.
+type Report = (Stats, Vec<String>);
+type Answer = (StatsQuery, Result<Report, Failure>);
 
 pub(crate) fn run(args: &Top, output: Output) -> Result<(), Failure> {
     let is_live = !args.once && output == Output::Text && io::stdout().is_terminal();
@@ -62,13 +65,27 @@ pub(crate) fn run(args: &Top, output: Output) -> Result<(), Failure> {
         history: is_live,
         ..StatsQuery::default()
     };
-    let fetch = move |query: &StatsQuery| client.get::<Stats>(&with_query("/v1/stats", query));
-    let stats = fetch(&query)?;
     if output == Output::Json {
-        return print_json(&stats);
+        return print_json(&client.get::<Stats>(&with_query("/v1/stats", &query))?);
     }
+    let fetch = move |query: &StatsQuery| -> Result<Report, Failure> {
+        let stats: Stats = client.get(&with_query("/v1/stats", query))?;
+        let mut found = problems::of_hosts(&client)?;
+        // Each further request would wait for the hosts that do not answer.
+        if stats.unanswered.is_empty() {
+            found.extend(problems::of_disks(&client));
+        }
+        found.extend(
+            problems::of_calls(&stats)
+                .into_iter()
+                .filter(|problem| problem.subject.starts_with("provider ")),
+        );
+        Ok((stats, found.iter().map(problems::Problem::line).collect()))
+    };
+    let (stats, found) = fetch(&query)?;
     if !is_live {
         print_unanswered(&stats.unanswered, "calls");
+        found.iter().for_each(|problem| print_stderr(problem));
         let rows = args
             .view
             .rows(&stats, args.sort, &filter)
@@ -88,7 +105,8 @@ pub(crate) fn run(args: &Top, output: Output) -> Result<(), Failure> {
             .iter()
             .try_for_each(|query| answer.send((query.clone(), fetch(&query))).ok())
     });
-    let screen = Screen::new(query, stats, (args.view, args.sort, filter));
+    let mut screen = Screen::new(query, stats, (args.view, args.sort, filter));
+    screen.problems = found;
     let shown = ratatui::try_init().and_then(|terminal| show(terminal, screen, &ask, &answers));
     ratatui::restore();
     shown.map_err(|error| Failure::new(Exit::Environment, &error))
@@ -109,6 +127,10 @@ fn show(
         if let Ok((query, stats)) = answers.try_recv()
             && query == screen.query
         {
+            let stats = stats.map(|(stats, problems)| {
+                screen.problems = problems;
+                stats
+            });
             screen.update(stats.map_err(|failure| failure.message));
         }
         terminal.draw(|frame| screen.draw(frame, Instant::now()))?;

@@ -11,6 +11,8 @@ use crate::table::{Column, aligned, micros, moment, or_dash, print_table, print_
 
 /// The width of the bar for a whole trace, in characters.
 const BAR_LEN: usize = 24;
+/// A trace that takes this many microseconds is shown with its slowest span.
+const SLOW_US: f64 = 250_000.0;
 /// Deeper spans are not indented further.
 const INDENT_MAX: usize = 20;
 
@@ -58,10 +60,13 @@ pub(crate) fn list(host: &HostArgs, query: &TracesQuery, output: Output) -> Resu
         ("ID", |span| text(&span.root_id)),
         ("AT", started),
         ("HOST", |span| text(&span.host)),
-        ("ACTOR", |span| text(service_name(&span.actor))),
+        ("ACTOR", |span| {
+            or_dash(Some(text(service_name(&span.actor))).filter(|actor| !actor.is_empty()))
+        }),
         ("CALL", name),
         ("TOOK", |span| micros(span.duration_us as f64)),
         ("OUTCOME", |span| text(&span.outcome)),
+        ("CAUSE", |span| or_dash(span.cause.as_deref().map(text))),
     ];
     let listed: Traces = host.client()?.get(&with_query("/v1/traces", query))?;
     if output == Output::Json {
@@ -99,12 +104,7 @@ pub(crate) fn waterfall(trace: &Trace) -> String {
             _ => (service_name(&span.actor), "█"),
         };
         vec![
-            format!(
-                "{}{} {}",
-                "  ".repeat(span.depth.min(INDENT_MAX)),
-                text(who),
-                name(span)
-            ),
+            "  ".repeat(span.depth.min(INDENT_MAX)) + format!("{} {}", text(who), name(span)).trim_start(),
             text(&span.host),
             micros(span.duration_us as f64),
             " ".repeat(start) + &block.repeat(end - start),
@@ -122,11 +122,14 @@ pub(crate) fn waterfall(trace: &Trace) -> String {
     ];
     lines.extend(first_failures(spans).map(|span| {
         let cause = span.cause.as_ref().unwrap_or(&span.outcome);
+        text(&format!("cause: {}: {cause}", place(span)))
+    }));
+    lines.extend(slowest(spans, total).map(|(span, own)| {
         text(&format!(
-            "cause: {} {} on {}: {cause}",
-            service_name(&span.actor),
-            name(span),
-            span.host
+            "slowest: {}: {} of {}",
+            place(span),
+            micros(own),
+            micros(total)
         ))
     }));
     lines.dedup();
@@ -146,23 +149,53 @@ pub(crate) fn waterfall(trace: &Trace) -> String {
     lines.join("\n")
 }
 
-/// The spans where failures began.
+/// The spans where failures began: failed spans that contain no other failure. The deepest span comes first.
 pub(crate) fn first_failures(spans: &[Span]) -> impl Iterator<Item = &Span> {
-    let has_failed_child = |span: &Span| {
-        spans
+    // In tree order, the descendants of a span follow it directly.
+    let contains_failure = |at: usize| {
+        let mut descendants = spans[at + 1..]
             .iter()
-            .any(|child| child.is_error && child.parent_id.as_ref() == Some(&span.span_id))
+            .take_while(|span| span.depth > spans[at].depth);
+        descendants.any(|span| span.is_error)
     };
-    spans
+    let failed = spans
         .iter()
-        .filter(move |span| span.is_error && !has_failed_child(span))
+        .enumerate()
+        .filter(|(at, span)| span.is_error && !contains_failure(*at));
+    let mut failed: Vec<_> = failed.map(|(_, span)| span).collect();
+    failed.sort_by_key(|span| std::cmp::Reverse(span.depth));
+    failed.into_iter()
+}
+
+/// The span that spent the most time outside its children, with that time. `None` if the trace, which took `total`
+/// microseconds, was not slow.
+fn slowest(spans: &[Span], total: f64) -> Option<(&Span, f64)> {
+    let own = |span: &Span| {
+        let children = spans
+            .iter()
+            .filter(|child| child.parent_id.as_ref() == Some(&span.span_id));
+        span.duration_us as f64 - children.map(|child| child.duration_us as f64).sum::<f64>()
+    };
+    let timed = spans
+        .iter()
+        .filter(|_| total >= SLOW_US)
+        .map(|span| (span, own(span)));
+    timed.max_by(|(_, a), (_, b)| a.total_cmp(b))
+}
+
+/// Describes a span in a sentence, such as `shop/pricing get on h2`.
+fn place(span: &Span) -> String {
+    format!("{} {} on {}", service_name(&span.actor), name(span), span.host)
+        .trim_start()
+        .to_owned()
 }
 
 fn started(span: &Span) -> String {
     or_dash(moment(span.start_us.unsigned_abs() / 1_000_000))
 }
 
-/// Returns a span's short name: a function without its interface's package and version, or a request with its path.
+/// Returns a span's short name: a function without its interface's package and version, a request with its path,
+/// or an operation with the provider, server, app or actor that it concerns.
 pub(crate) fn name(span: &Span) -> String {
     text(
         &match ["rpc.service", "rpc.method", "url.path"].map(|key| span.attributes.get(key)) {
@@ -171,7 +204,15 @@ pub(crate) fn name(span: &Span) -> String {
                 interface.split(['/', '@']).nth(1).unwrap_or(interface)
             ),
             [.., Some(path)] => format!("{} {path}", span.name),
-            _ => span.name.clone(),
+            _ => {
+                let subjects = ["weft.provider", "server.address", "weft.app", "weft.actor"];
+                // Every span of a request has the attribute `weft.actor`, which is shown elsewhere.
+                let subjects = &subjects[..if span.actor.is_empty() { 4 } else { 2 }];
+                match subjects.iter().find_map(|key| span.attributes.get(*key)) {
+                    Some(subject) => format!("{} {}", span.name, service_name(subject)),
+                    None => span.name.clone(),
+                }
+            }
         },
     )
 }

@@ -191,7 +191,7 @@ async fn a_chain_of_calls_is_one_trace_with_a_client_and_a_server_span_for_each_
     );
     assert_eq!(send(weft.http, traced.body(empty()).unwrap()).await.status, 200);
 
-    let root = collector.wait_for_span("GET", WAIT_MAX).await.unwrap();
+    let root = collector.wait_for_span("GET /", WAIT_MAX).await.unwrap();
     let spans = collector.spans();
     let child_of = |parent: u64| spans.iter().find(|span| span.parent_span_id == Some(parent));
     let mut parent = root.span_id;

@@ -433,7 +433,7 @@ providers:
     let data = weft.stop();
     let spans = collector.spans();
     assert!(
-        spans.iter().any(|span| span.name == "GET"),
+        spans.iter().any(|span| span.name.starts_with("GET /")),
         "the calls were not traced: {spans:?}"
     );
     said.extend(spans.iter().map(|span| span.raw.as_str()));

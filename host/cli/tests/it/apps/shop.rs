@@ -88,7 +88,7 @@ async fn trace_of_an_order_has_a_span_for_each_call_and_store_operation() {
     };
     // Each span is exported when it ends, and the request's span ends last.
     eventually("the request's span came", async || {
-        of_trace().iter().any(|span| span.name == "POST")
+        of_trace().iter().any(|span| span.name.starts_with("POST /"))
     })
     .await;
     let spans = of_trace();
@@ -98,13 +98,13 @@ async fn trace_of_an_order_has_a_span_for_each_call_and_store_operation() {
         .filter_map(|span| Some((parent(span.parent_span_id)?.name.clone(), span.name.clone())))
         .collect();
     for (caller, callee) in [
-        ("POST", "shop:api/catalog@0.1.0/get"),
-        ("shop:api/catalog@0.1.0/get", "key-value get"),
-        ("POST", "shop:api/pricing@0.1.0/quote"),
-        ("POST", "shop:api/orders@0.1.0/place"),
-        ("shop:api/orders@0.1.0/place", "sql begin"),
-        ("shop:api/orders@0.1.0/place", "sql execute"),
-        ("shop:api/orders@0.1.0/place", "sql commit"),
+        ("POST /", "shop:api/catalog@0.1.0/get"),
+        ("shop:api/catalog@0.1.0/get", "get shop/goods"),
+        ("POST /", "shop:api/pricing@0.1.0/quote"),
+        ("POST /", "shop:api/orders@0.1.0/place"),
+        ("shop:api/orders@0.1.0/place", "begin shop/ledger"),
+        ("shop:api/orders@0.1.0/place", "execute shop/ledger"),
+        ("shop:api/orders@0.1.0/place", "commit shop/ledger"),
     ] {
         let edge = (caller.to_owned(), callee.to_owned());
         assert!(seen.contains(&edge), "{edge:?} is missing in {seen:#?}");
@@ -114,7 +114,7 @@ async fn trace_of_an_order_has_a_span_for_each_call_and_store_operation() {
         .filter(|span| parent(span.parent_span_id).is_none())
         .map(|span| span.name.as_str())
         .collect();
-    assert_eq!(roots, ["POST"], "a span has no place in the trace");
+    assert_eq!(roots, ["POST /"], "a span has no place in the trace");
 }
 
 #[tokio::test]

@@ -328,7 +328,7 @@ async fn each_delivered_change_starts_a_trace_with_the_watchers_spans() {
     let spans = collector.spans();
     let inner = spans
         .iter()
-        .filter(|span| span.parent_span_id == Some(root.span_id) && span.name == "key-value increment");
+        .filter(|span| span.parent_span_id == Some(root.span_id) && span.name.starts_with("increment "));
     assert_eq!(inner.count(), 1, "{spans:?}");
 }
 

@@ -20,9 +20,9 @@ async fn guests_telemetry_joins_that_of_the_host_within_bounds() {
     let trace = ask(&weft, "/", "").await;
     let span = async |name| collector.wait_for_span(name, WAIT_MAX).await.unwrap();
     let (request, own, operation) = (
-        span("POST").await,
+        span("POST /").await,
         span("load basket").await,
-        span("key-value get").await,
+        span("get traced/key-value").await,
     );
     assert_eq!(
         (own.parent_span_id, operation.parent_span_id),

@@ -38,6 +38,16 @@ async fn shop(sampler: &str) -> (Lattice, TestCollector) {
     (lattice, collector)
 }
 
+/// The name by OpenTelemetry's conventions for a span of the admin API.
+fn exported_name(span: &Value) -> String {
+    let name = span["name"].as_str().unwrap();
+    match ["http.route", "weft.operation", "peer.service"].map(|key| span["attributes"][key].as_str()) {
+        [Some(route), ..] => format!("{name} {route}"),
+        [_, Some(operation), Some(provider)] => format!("{operation} {provider}"),
+        _ => name.to_owned(),
+    }
+}
+
 /// Asserts that `weft trace` has the `expected` tree, and the receiver the same spans. Returns them in that order.
 async fn assert_trace(
     lattice: &Lattice,
@@ -84,7 +94,7 @@ async fn assert_trace(
                 "{kind} {} {} {}",
                 resource["service.name"], resource["service.instance.id"], found.name
             ),
-            line(span)
+            ["kind", "actor", "host"].map(|key| text(span, key)).join(" ") + " " + &exported_name(span)
         );
         assert_eq!(
             Value::from(found.parent_span_id.map(|id| format!("{id:016x}"))),
@@ -117,11 +127,10 @@ async fn order_on_three_hosts_is_the_same_trace_at_the_receiver_and_in_the_termi
     )
     .await;
     assert!(spans.iter().all(|span| !span.is_error));
-    assert_eq!(
-        collector.spans().len(),
-        spans.len(),
-        "other requests were not sampled"
-    );
+    // The steps of the control plane belong to the service `weft`, and are always exported.
+    let mut of_requests = collector.spans();
+    of_requests.retain(|span| span.resource["service.name"] != "weft");
+    assert_eq!(of_requests.len(), spans.len(), "other requests were not sampled");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -173,7 +182,13 @@ async fn id_in_an_error_finds_the_cause_on_another_host_after_the_ring_has_turne
     let logs = edge.cli(&["logs", "--invocation", id]).await;
     assert_has(&logs, "cause: calls/callee echo.trap on h3");
     assert_has(&logs, "h2 default/calls/caller: an invocation failed");
-    assert_eq!(logs.matches("the callee was asked to trap").count(), 1, "{logs}");
+    let (waterfall, lines) = logs.split_once("\n\n").unwrap();
+    assert_has(waterfall, "the callee was asked to trap");
+    assert_eq!(
+        lines.matches("stderr: the callee was asked to trap").count(),
+        1,
+        "{logs}"
+    );
     assert_has(&lattice.hosts[2].log(), id);
 
     let listed = |filter: &[&str]| {

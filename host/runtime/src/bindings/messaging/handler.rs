@@ -7,6 +7,7 @@ use weft_capabilities::messaging::Message;
 
 use super::{BrokerMessage, resources, streams};
 use crate::component::description::Description;
+use crate::record::Answer;
 use crate::spy::json_of_bytes;
 use crate::step::Step;
 use crate::store::InstanceState;
@@ -50,6 +51,14 @@ pub struct Handle(pub Message, pub Form);
 
 impl Step for Handle {
     type Output = Result<(), String>;
+
+    fn answer(result: &Self::Output) -> Answer {
+        if result.is_ok() {
+            Answer::Other
+        } else {
+            Answer::Failure
+        }
+    }
 
     fn show_arguments(&self) -> Vec<Value> {
         vec![json!({ "subject": self.0.subject, "body": json_of_bytes(&self.0.body) })]

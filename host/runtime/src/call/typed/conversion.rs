@@ -10,6 +10,10 @@ pub(super) trait CodecValues: Clone {
     fn into_values(self) -> Vec<Value>;
     /// Converts values back, if they have these types.
     fn of_values(values: Vec<Value>) -> Option<Self>;
+    /// Whether this is the `err` case of a `result`.
+    fn is_err(&self) -> bool {
+        false
+    }
 }
 
 /// A single argument or result.
@@ -17,9 +21,17 @@ trait CodecValue: Clone {
     fn ty() -> Type;
     fn into_value(self) -> Value;
     fn of_value(value: Value) -> Option<Self>;
+    /// Whether this is the `err` case of a `result`.
+    fn is_err(&self) -> bool {
+        false
+    }
 }
 
 impl<A: CodecValue> CodecValues for (A,) {
+    fn is_err(&self) -> bool {
+        self.0.is_err()
+    }
+
     fn types() -> Vec<Type> {
         vec![A::ty()]
     }
@@ -119,6 +131,10 @@ impl<T: CodecValue> CodecValue for Option<T> {
 }
 
 impl<T: CodecValue, E: CodecValue> CodecValue for Result<T, E> {
+    fn is_err(&self) -> bool {
+        Result::is_err(self)
+    }
+
     fn ty() -> Type {
         let (ok, err) = (Some(Box::new(T::ty())), Some(Box::new(E::ty())));
         Type::Result { ok, err }

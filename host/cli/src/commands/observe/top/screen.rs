@@ -8,7 +8,7 @@ use ratatui::Frame;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Style, Stylize as _};
-use ratatui::text::Line;
+use ratatui::text::{Line, Text};
 use ratatui::widgets::{Row, Sparkline, Table, TableState, Tabs};
 use weft_api::{Stats, StatsQuery, StatsRow, StatsSample};
 
@@ -17,11 +17,15 @@ use crate::table::text;
 
 /// The age in seconds at which figures count as stale, because they have missed two refreshes.
 const STALE_S: u64 = 6;
+/// The number of problems that are shown below the table.
+const PROBLEMS_MAX: usize = 3;
 const WINDOWS_S: [u64; 4] = [10, 60, 600, 3_600];
 const KEYS: &str = "tab view  enter open  esc back  s sort  / filter  w window  q quit";
 
 pub(super) struct Screen {
     pub(super) query: StatsQuery,
+    /// A line for each current problem, causes first.
+    pub(super) problems: Vec<String>,
     stats: Stats,
     received: Instant,
     error: Option<String>,
@@ -47,6 +51,7 @@ impl Screen {
     pub(super) fn new(query: StatsQuery, stats: Stats, (view, sort, filter): (View, Sort, String)) -> Self {
         Self {
             query,
+            problems: Vec::new(),
             stats,
             received: Instant::now(),
             error: None,
@@ -143,9 +148,10 @@ impl Screen {
         if frame.area().is_empty() {
             return;
         }
+        let notices = self.notices();
         let heights = [1, 1, 2, 2].map(Constraint::Length).into_iter().chain([
             Constraint::Fill(1),
-            Constraint::Length(1),
+            Constraint::Length(notices.len().max(1) as u16),
             Constraint::Length(1),
         ]);
         let [title, calls, errors, tabs, table, notice, keys] = Layout::vertical(heights).areas(frame.area());
@@ -178,18 +184,39 @@ impl Screen {
             tabs,
         );
         self.draw_table(frame, table);
-        let silent = Some(self.stats.unanswered.join(", "))
-            .filter(|hosts| !hosts.is_empty())
-            .map(|hosts| format!("no answer from {hosts}"));
-        frame.render_widget(
-            text(&self.error.clone().or(silent).unwrap_or_default()).red(),
-            notice,
-        );
+        if self.error.is_some() || age >= STALE_S {
+            frame
+                .buffer_mut()
+                .set_style(calls.union(table), Style::new().dark_gray());
+        }
+        frame.render_widget(Text::from_iter(notices).red(), notice);
         if self.is_typing || !self.filter.is_empty() {
             frame.render_widget(Line::from(format!("/{}  (esc clears)", text(&self.filter))), keys)
         } else {
             frame.render_widget(KEYS.dim(), keys)
         }
+    }
+
+    /// The lines below the table: the reason why the figures are stale, or else the first problems.
+    fn notices(&self) -> Vec<String> {
+        if let Some(error) = &self.error {
+            return vec![text(error)];
+        }
+        let silent = self.stats.unanswered.join(", ");
+        let silent = (!silent.is_empty()).then(|| text(&format!("no answer from {silent}")));
+        let more = self
+            .problems
+            .len()
+            .checked_sub(PROBLEMS_MAX)
+            .filter(|more| *more > 0);
+        let more = more.map(|more| format!("`weft doctor` lists {more} more"));
+        self.problems
+            .iter()
+            .take(PROBLEMS_MAX)
+            .cloned()
+            .chain(more)
+            .chain(silent)
+            .collect()
     }
 
     fn draw_history(

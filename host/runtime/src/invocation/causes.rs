@@ -1,0 +1,99 @@
+//! Remembers what went wrong during an invocation, so that its result can be judged and explained.
+//!
+//! An error that a function returns may be a business error, such as "not found", or it may report an outage. The host
+//! can't read the guest's intent. It counts the error as a failure if a provider or a callee failed during the call.
+
+use std::fmt::Display;
+use std::sync::OnceLock;
+
+use parking_lot::Mutex;
+use weft_compose::text::one_line;
+
+/// The longest cause, in characters.
+const CAUSE_LEN_MAX: usize = 400;
+
+/// The possible causes of an invocation's failure. Memory is allocated only when something goes wrong.
+#[derive(Default)]
+pub struct Causes(OnceLock<Box<Mutex<Known>>>);
+
+#[derive(Default)]
+struct Known {
+    /// The last failure of a provider, a callee or an outgoing request.
+    dependency: Option<String>,
+    /// The message of the guest's last panic.
+    panic: Option<String>,
+    /// Whether the invocation's answer reports a failure.
+    reports_failure: bool,
+}
+
+impl Causes {
+    fn edit(&self, change: impl FnOnce(&mut Known)) {
+        change(&mut self.0.get_or_init(Box::default).lock());
+    }
+
+    /// Notes that a provider, a callee or an outgoing request failed.
+    pub(crate) fn dependency_failed(&self, cause: &dyn Display) {
+        self.edit(|known| known.dependency = Some(one_line(&cause.to_string(), CAUSE_LEN_MAX)));
+    }
+
+    pub(crate) fn dependency(&self) -> Option<String> {
+        self.0.get()?.lock().dependency.clone()
+    }
+
+    pub(crate) fn set_reports_failure(&self) {
+        self.edit(|known| known.reports_failure = true);
+    }
+
+    /// Whether the invocation ended normally, but its answer reports a failure.
+    #[inline]
+    pub fn reports_failure(&self) -> bool {
+        self.0.get().is_some_and(|known| known.lock().reports_failure)
+    }
+
+    /// Looks for the message of a panic in a line of the guest's stderr. The trap that follows a panic has no message.
+    pub(crate) fn read_stderr(&self, line: &[u8]) {
+        let line = String::from_utf8_lossy(line);
+        // Rust writes `thread 'main' panicked at FILE:LINE:COLUMN:`, and the message on the next line. Go writes one line.
+        let start = line
+            .find("panicked at ")
+            .or_else(|| line.starts_with("panic: ").then_some(0));
+        if let Some(start) = start {
+            self.edit(|known| known.panic = Some(one_line(&line[start..], CAUSE_LEN_MAX)));
+        } else if let Some(known) = self.0.get()
+            && let Some(panic) = known.lock().panic.as_mut().filter(|panic| panic.ends_with(':'))
+        {
+            *panic = one_line(&format!("{panic} {line}"), CAUSE_LEN_MAX);
+        }
+    }
+
+    /// Takes the message of the guest's panic.
+    pub(crate) fn take_panic(&self) -> Option<String> {
+        self.0.get()?.lock().panic.take()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_message_of_a_panic_is_found_among_other_lines() {
+        for (stderr, expected) in [
+            (
+                "starting\nthread 'main' (1) panicked at src/lib.rs:4:9:\nno price\nnote: run with",
+                Some("panicked at src/lib.rs:4:9: no price"),
+            ),
+            (
+                "panic: runtime error: index out of range\n\ngoroutine 1",
+                Some("panic: runtime error: index out of range"),
+            ),
+            ("don't panic: all is well", None),
+        ] {
+            let causes = Causes::default();
+            stderr
+                .lines()
+                .for_each(|line| causes.read_stderr(line.as_bytes()));
+            assert_eq!(causes.take_panic().as_deref(), expected);
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Sends requests that contain several resources: metrics, and the spans and log lines of actors.
+//!
+//! An exporter of `opentelemetry-otlp` has one resource, and each actor is a resource. That crate would therefore need
+//! one request for each actor in a batch. Retries follow the OTLP specification.
+
+use std::error::Error as _;
+use std::io::Write as _;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use flate2::write::GzEncoder;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER};
+use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
+use opentelemetry_proto::tonic::collector::logs::v1::logs_service_client::LogsServiceClient;
+use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
+use opentelemetry_proto::tonic::collector::metrics::v1::metrics_service_client::MetricsServiceClient;
+use opentelemetry_proto::tonic::collector::trace::v1::trace_service_client::TraceServiceClient;
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
+use prost::Message as _;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::Code;
+use tonic::codec::CompressionEncoding;
+use tonic::metadata::MetadataMap;
+use tonic::transport::Channel;
+use tonic_types::StatusExt as _;
+use weft_util::{Backoff, error_chain};
+
+use super::queue::Sink;
+use super::receiver::{Receiver, Transport};
+use super::report::{Accepted, Delivery, Report};
+use super::{RETRIES_MAX, RETRY_PAUSE_MAX, RETRY_PAUSE_MIN, Source};
+
+/// The longest pause that a receiver can request.
+const THROTTLE_MAX: Duration = Duration::from_mins(5);
+
+/// One request to a receiver.
+pub(crate) enum Export {
+    Traces(ExportTraceServiceRequest),
+    Metrics(ExportMetricsServiceRequest),
+    Logs(ExportLogsServiceRequest),
+}
+
+/// A span or a log line of an actor.
+pub(super) trait Encode: Sized + Send + Sync {
+    /// Builds the request for a batch.
+    fn encode(batch: &[Self], source: &Source) -> Export;
+}
+
+/// Sends the requests of one signal.
+pub(super) struct Sender {
+    pub(super) receiver: Receiver,
+    pub(super) report: Arc<Report>,
+    pub(super) source: Arc<Source>,
+}
+
+/// A failed attempt.
+struct SendError {
+    reason: String,
+    /// The shortest pause before the next attempt, or `None` if the request must not be sent again.
+    retry_after: Option<Duration>,
+}
+
+impl SendError {
+    fn temporary(reason: String) -> Self {
+        Self {
+            reason,
+            retry_after: Some(Duration::ZERO),
+        }
+    }
+}
+
+impl<T: Encode> Sink<T> for Sender {
+    async fn send(&self, batch: Vec<T>, stop: &CancellationToken) -> Delivery {
+        self.deliver(|| T::encode(&batch, &self.source), stop).await
+    }
+}
+
+impl Sender {
+    /// Sends the request that `export` builds, and retries after temporary failures until `stop` is cancelled.
+    pub(super) async fn deliver(&self, export: impl Fn() -> Export, stop: &CancellationToken) -> Delivery {
+        let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        let mut retries = 0;
+        loop {
+            let error = match self.attempt(export()).await {
+                Ok(accepted) => return Ok(accepted),
+                Err(error) => error,
+            };
+            self.report.failed(&error.reason);
+            let Some(requested) = error.retry_after.filter(|_| retries < RETRIES_MAX) else {
+                return Err(error.reason);
+            };
+            let pause = requested.min(THROTTLE_MAX) + backoff.next_pause();
+            if stop.run_until_cancelled(sleep(pause)).await.is_none() {
+                return Err(error.reason);
+            }
+            retries += 1;
+        }
+    }
+
+    async fn attempt(&self, export: Export) -> Result<Accepted, SendError> {
+        match &self.receiver.transport {
+            Transport::Grpc(channel) => timeout(self.receiver.timeout, self.grpc(channel.clone(), export))
+                .await
+                .unwrap_or_else(|_| Err(SendError::temporary(self.receiver.late()))),
+            Transport::Http(_) => self.http(export).await,
+        }
+    }
+
+    async fn grpc(&self, channel: Channel, export: Export) -> Result<Accepted, SendError> {
+        macro_rules! send {
+            ($client:ident, $message:ident, $rejected:ident) => {{
+                let mut client = $client::new(channel).accept_compressed(CompressionEncoding::Gzip);
+                if self.receiver.gzip {
+                    client = client.send_compressed(CompressionEncoding::Gzip);
+                }
+                let mut request = tonic::Request::new($message);
+                *request.metadata_mut() = MetadataMap::from_headers(self.receiver.headers.clone());
+                let response = client.export(request).await?.into_inner();
+                let partial = response.partial_success.unwrap_or_default();
+                Ok(accepted(partial.$rejected, partial.error_message))
+            }};
+        }
+        match export {
+            Export::Traces(message) => send!(TraceServiceClient, message, rejected_spans),
+            Export::Metrics(message) => send!(MetricsServiceClient, message, rejected_data_points),
+            Export::Logs(message) => send!(LogsServiceClient, message, rejected_log_records),
+        }
+    }
+
+    async fn http(&self, export: Export) -> Result<Accepted, SendError> {
+        let failed = |error: &dyn std::error::Error| SendError::temporary(error_chain(error));
+        let mut body = match export {
+            Export::Traces(message) => message.encode_to_vec(),
+            Export::Metrics(message) => message.encode_to_vec(),
+            Export::Logs(message) => message.encode_to_vec(),
+        };
+        let mut request =
+            http::Request::post(&self.receiver.uri).header(CONTENT_TYPE, "application/x-protobuf");
+        if self.receiver.gzip {
+            let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+            let compressed = encoder.write_all(&body).and_then(|()| encoder.finish());
+            body = compressed.map_err(|error| failed(&error))?;
+            request = request.header(CONTENT_ENCODING, "gzip");
+        }
+        let request = request.body(body.into()).map_err(|error| failed(&error))?;
+        let response = self.receiver.post(request).await.map_err(SendError::temporary)?;
+        let (head, body) = response.into_parts();
+        if !head.status.is_success() {
+            let requested = head
+                .headers
+                .get(RETRY_AFTER)
+                .and_then(|value| pause_of(value.to_str().ok()?));
+            return Err(SendError {
+                reason: format!("{}: {}", head.status, String::from_utf8_lossy(&body)),
+                retry_after: matches!(head.status.as_u16(), 429 | 502..=504)
+                    .then(|| requested.unwrap_or_default()),
+            });
+        }
+        // The responses of all signals have the same fields.
+        let response = ExportTraceServiceResponse::decode(body).unwrap_or_default();
+        let partial = response.partial_success.unwrap_or_default();
+        Ok(accepted(partial.rejected_spans, partial.error_message))
+    }
+}
+
+fn accepted(rejected: i64, message: String) -> Accepted {
+    Accepted {
+        rejected: rejected.try_into().unwrap_or_default(),
+        message,
+    }
+}
+
+/// Reads the value of `Retry-After`, which is a number of seconds or a date.
+fn pause_of(retry_after: &str) -> Option<Duration> {
+    if let Ok(seconds) = retry_after.trim().parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let date = httpdate::parse_http_date(retry_after.trim()).ok()?;
+    date.duration_since(SystemTime::now()).ok()
+}
+
+impl From<tonic::Status> for SendError {
+    fn from(status: tonic::Status) -> Self {
+        let requested = status.get_details_retry_info().and_then(|info| info.retry_delay);
+        // A status with a source was not sent by the receiver. tonic created it, because the connection failed.
+        let is_temporary = status.source().is_some()
+            || matches!(
+                status.code(),
+                Code::Cancelled
+                    | Code::DeadlineExceeded
+                    | Code::Aborted
+                    | Code::OutOfRange
+                    | Code::Unavailable
+                    | Code::DataLoss
+            )
+            || status.code() == Code::ResourceExhausted && requested.is_some();
+        Self {
+            reason: format!("{} ({})", status.code(), status.message()),
+            retry_after: is_temporary.then(|| requested.unwrap_or_default()),
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! The provider that serves an operation, and the attributes by which tracing tools draw it on a service map.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::service_name;
+use crate::metrics::{Operation, Value};
+
+/// A provider, as the spans of its operations describe it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Peer {
+    /// `namespace/app/name`.
+    pub provider: Arc<str>,
+    /// The backend as a manifest names it, such as `redis`.
+    pub backend: Arc<str>,
+    pub location: Location,
+}
+
+/// Where a provider's backend runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Location {
+    /// The backend is embedded in this host, or its address is part of a secret.
+    Unknown,
+    /// The backend is embedded in this host of the lattice.
+    Host(Arc<str>),
+    /// The backend is a server with this name or address, and perhaps a port.
+    Server(Arc<str>, Option<u16>),
+}
+
+impl Peer {
+    /// The backend and its location, such as `Redis at 10.0.0.5:6379`.
+    pub fn backend_text(&self) -> String {
+        let product = match &*self.backend {
+            "redis" => "Redis",
+            "postgres" => "Postgres",
+            "sqlite" => "SQLite",
+            "nats" => "NATS",
+            "jetstream" => "JetStream",
+            "s3" => "S3",
+            other => other,
+        };
+        match &self.location {
+            Location::Unknown => product.to_owned(),
+            Location::Host(host) => format!("{product} on host {host}"),
+            Location::Server(address, None) => format!("{product} at {address}"),
+            Location::Server(address, Some(port)) => format!("{product} at {address}:{port}"),
+        }
+    }
+}
+
+/// Writes `provider shop/goods (Redis at 10.0.0.5:6379)`.
+impl fmt::Display for Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "provider {} ({})",
+            service_name(&self.provider),
+            self.backend_text()
+        )
+    }
+}
+
+/// The attributes of an operation, by OpenTelemetry's conventions for databases and messaging.
+pub(super) fn operation_attributes(operation: Operation, peer: Option<&Peer>) -> Vec<(&'static str, Value)> {
+    let (capability, name) = (operation.capability(), Value::Static(operation.as_str()));
+    let mut all = vec![
+        ("weft.capability", Value::Static(capability)),
+        ("weft.operation", name.clone()),
+    ];
+    let system = match peer.map(|peer| &*peer.backend) {
+        Some("postgres") => Some("postgresql"),
+        Some("jetstream") => Some("nats"),
+        Some("lattice") => Some("weft"),
+        None if capability == "redis" => Some("redis"),
+        other => other,
+    };
+    match (capability, system) {
+        ("key-value" | "sql" | "redis", Some(system)) => {
+            all.extend([("db.system.name", system.into()), ("db.operation.name", name)]);
+        }
+        ("messaging", Some(system)) => all.extend([
+            ("messaging.system", system.into()),
+            ("messaging.operation.name", name),
+            ("messaging.operation.type", Value::Static("send")),
+        ]),
+        _ => {}
+    }
+    let Some(peer) = peer else { return all };
+    // `peer.service` is deprecated, but Tempo's service map still needs it.
+    all.extend([
+        ("weft.provider", Value::Shared(peer.provider.clone())),
+        ("peer.service", service_name(&peer.provider).into()),
+    ]);
+    if let Location::Server(address, port) = &peer.location {
+        all.push(("server.address", Value::Shared(address.clone())));
+        all.extend(port.map(|port| ("server.port", Value::Int(port.into()))));
+    }
+    all
+}
