@@ -2,6 +2,50 @@
 groups:
   - name: weft
     rules:
+      - alert: WeftAllHostsGone
+        expr: |
+          count by (job) (present_over_time(weft_build_info[7d]))
+          unless on (job) present_over_time(weft_build_info[3m])
+        labels: { severity: critical }
+        annotations:
+          summary: "No host of {{ $labels.job }} has reported metrics for 3 minutes."
+          runbook: docs/operations.md#weftallhostsgone
+      - alert: WeftHostDown
+        expr: |
+          count by (job, instance) (present_over_time(weft_build_info[1h]))
+          unless on (job, instance) present_over_time(weft_build_info[3m])
+          unless on (job, instance) last_over_time(weft_host_state{weft_state="draining"}[1h]) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has not reported metrics for 3 minutes."
+          runbook: docs/operations.md#wefthostdown
+      - alert: WeftNatsLost
+        expr: min by (job, instance) (weft_lattice_connected) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has lost its connection to NATS."
+          runbook: docs/operations.md#weftnatslost
+      - alert: WeftProviderDown
+        expr: min by (job, weft_provider) (weft_provider_up) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The provider {{ $labels.weft_provider }} is unavailable."
+          runbook: docs/operations.md#weftproviderdown
+      - alert: WeftProviderSlow
+        expr: histogram_quantile(0.95, sum by (job, weft_provider, le) (rate(weft_provider_duration_seconds_bucket[5m]))) >= 0.25
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 5 % of the operations of {{ $labels.weft_provider }} take 250 ms or more."
+          runbook: docs/operations.md#weftproviderslow
+      - alert: WeftActorSaturated
+        expr: sum by (job, weft_actor) (increase(weft_actor_results_total{weft_outcome="shed"}[10m])) >= 20
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.weft_actor }} rejects calls because it is overloaded."
+          runbook: docs/operations.md#weftactorsaturated
       - alert: WeftNoLeader
         expr: count by (job) (weft_lattice_connected) unless on (job) weft_controller_leader == 1
         for: 1m
@@ -69,16 +113,28 @@ groups:
           runbook: docs/operations.md#weftbuildsmixed
       - alert: WeftActorFailing
         expr: |
-          (sum by (job, weft_actor) (increase(weft_invocation_count_total{weft_outcome!~"ok|cancelled"}[10m])) >= 20)
-          / sum by (job, weft_actor) (increase(weft_invocation_count_total[10m])) > 0.05
+          (sum by (job, weft_actor) (increase(weft_actor_results_total{weft_outcome!="ok"}[10m])) >= 20)
+          / sum by (job, weft_actor) (increase(weft_actor_results_total[10m])) > 0.05
         labels: { severity: critical }
         annotations:
-          summary: "Over 5 % of the invocations of {{ $labels.weft_actor }} failed."
+          summary: "Over 5 % of the calls to {{ $labels.weft_actor }} failed."
           runbook: docs/operations.md#weftactorfailing
+      - alert: WeftReleaseFailing
+        expr: |
+          label_replace(
+            (sum by (job, weft_actor) (increase(weft_actor_results_total{weft_outcome="failed"}[10m])) >= 10)
+            / sum by (job, weft_actor) (increase(weft_actor_results_total[10m])) > 0.01,
+            "weft_app", "$1", "weft_actor", "(.*)/.*"
+          )
+          and on (job, weft_app) changes(weft_app_revision[30m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 1 % of the calls to {{ $labels.weft_actor }} failed within 30 minutes of a deploy."
+          runbook: docs/operations.md#weftreleasefailing
       - alert: WeftRouteFailing
         expr: |
-          (sum by (job, weft_actor) (increase(weft_http_route_duration_seconds_count{weft_outcome="failed"}[10m])) >= 20)
-          / sum by (job, weft_actor) (increase(weft_http_route_duration_seconds_count[10m])) > 0.05
+          (sum by (job, weft_actor) (increase(weft_http_results_total{weft_outcome="failed"}[10m])) >= 20)
+          / sum by (job, weft_actor) (increase(weft_http_results_total[10m])) > 0.05
         labels: { severity: critical }
         annotations:
           summary: "Over 5 % of the requests to {{ $labels.weft_actor }} got a 5xx response."

@@ -2,6 +2,97 @@
 rule_files: [rules.yaml]
 tests:
   - input_series:
+      - { series: 'weft_actor_results_total{weft_actor="n/a/x", weft_outcome="failed", job="bad"}', values: 0+3x15 }
+      - { series: 'weft_actor_results_total{weft_actor="n/a/x", weft_outcome="ok", job="bad"}', values: 0+97x15 }
+      - { series: 'weft_app_revision{weft_app="n/a", job="bad"}', values: 1x3 2x12 }
+      - { series: 'weft_actor_results_total{weft_actor="n/a/x", weft_outcome="failed", job="old"}', values: 0+3x15 }
+      - { series: 'weft_actor_results_total{weft_actor="n/a/x", weft_outcome="ok", job="old"}', values: 0+97x15 }
+      - { series: 'weft_app_revision{weft_app="n/a", job="old"}', values: 1x15 }
+      - { series: 'weft_actor_results_total{weft_actor="n/a/x", weft_outcome="failed", job="good"}', values: 0+0x15 }
+      - { series: 'weft_actor_results_total{weft_actor="n/a/x", weft_outcome="ok", job="good"}', values: 0+97x15 }
+      - { series: 'weft_app_revision{weft_app="n/a", job="good"}', values: 1x3 2x12 }
+    alert_rule_test:
+      - alertname: WeftReleaseFailing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning, weft_actor: n/a/x, weft_app: n/a }
+            exp_annotations:
+              summary: "Over 1 % of the calls to n/a/x failed within 30 minutes of a deploy."
+              runbook: docs/operations.md#weftreleasefailing
+  - input_series:
+      - { series: 'weft_build_info{job="bad", instance="a"}', values: 1x5 stale }
+      - { series: 'weft_build_info{job="good", instance="a"}', values: 1x5 stale }
+      - { series: 'weft_build_info{job="good", instance="b"}', values: 1x200 }
+    alert_rule_test:
+      - alertname: WeftAllHostsGone
+        eval_time: 3h
+        exp_alerts:
+          - exp_labels: { job: bad, severity: critical }
+            exp_annotations:
+              summary: "No host of bad has reported metrics for 3 minutes."
+              runbook: docs/operations.md#weftallhostsgone
+  - input_series:
+      - { series: 'weft_build_info{job="bad", instance="a"}', values: 1x5 stale }
+      - { series: 'weft_build_info{job="good", instance="a"}', values: 1x20 }
+      - { series: 'weft_build_info{job="drained", instance="a"}', values: 1x5 stale }
+      - { series: 'weft_host_state{job="drained", instance="a", weft_state="draining"}', values: 0x4 1 stale }
+    alert_rule_test:
+      - alertname: WeftHostDown
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: bad, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a has not reported metrics for 3 minutes."
+              runbook: docs/operations.md#wefthostdown
+  - input_series:
+      - { series: 'weft_lattice_connected{job="bad", instance="a"}', values: 1x3 0x9 }
+      - { series: 'weft_lattice_connected{job="brief", instance="a"}', values: 1x7 0 1 }
+    alert_rule_test:
+      - alertname: WeftNatsLost
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: bad, instance: a, severity: critical }
+            exp_annotations:
+              summary: "a has lost its connection to NATS."
+              runbook: docs/operations.md#weftnatslost
+  - input_series:
+      - { series: 'weft_provider_up{job="bad", weft_provider="p"}', values: 1x3 0x9 }
+      - { series: 'weft_provider_up{job="brief", weft_provider="p"}', values: 1x7 0 1 }
+    alert_rule_test:
+      - alertname: WeftProviderDown
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: bad, weft_provider: p, severity: critical }
+            exp_annotations:
+              summary: "The provider p is unavailable."
+              runbook: docs/operations.md#weftproviderdown
+  - input_series:
+      - { series: 'weft_provider_duration_seconds_bucket{job="bad", weft_provider="p", le="0.25"}', values: 0+50x15 }
+      - { series: 'weft_provider_duration_seconds_bucket{job="bad", weft_provider="p", le="1"}', values: 0+100x15 }
+      - { series: 'weft_provider_duration_seconds_bucket{job="bad", weft_provider="p", le="+Inf"}', values: 0+100x15 }
+      - { series: 'weft_provider_duration_seconds_bucket{job="good", weft_provider="p", le="0.25"}', values: 0+99x15 }
+      - { series: 'weft_provider_duration_seconds_bucket{job="good", weft_provider="p", le="1"}', values: 0+100x15 }
+      - { series: 'weft_provider_duration_seconds_bucket{job="good", weft_provider="p", le="+Inf"}', values: 0+100x15 }
+    alert_rule_test:
+      - alertname: WeftProviderSlow
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: bad, weft_provider: p, severity: warning }
+            exp_annotations:
+              summary: "Over 5 % of the operations of p take 250 ms or more."
+              runbook: docs/operations.md#weftproviderslow
+  - input_series:
+      - { series: 'weft_actor_results_total{weft_actor="a", weft_outcome="shed", job="bad"}', values: 0x9 25x5 }
+      - { series: 'weft_actor_results_total{weft_actor="a", weft_outcome="shed", job="few"}', values: 0x9 15x5 }
+    alert_rule_test:
+      - alertname: WeftActorSaturated
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: bad, weft_actor: a, severity: warning }
+            exp_annotations:
+              summary: "a rejects calls because it is overloaded."
+              runbook: docs/operations.md#weftactorsaturated
+  - input_series:
       - { series: 'weft_lattice_connected{job="bad"}', values: 1x9 }
       - { series: 'weft_lattice_connected{job="gone"}', values: 1x9 }
       - { series: 'weft_lattice_connected{job="good"}', values: 1x9 }
@@ -136,28 +227,27 @@ tests:
               summary: "Hosts have run different builds for 30 minutes."
               runbook: docs/operations.md#weftbuildsmixed
   - input_series:
-      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="trap", job="bad"}', values: 0x9 25x5 }
-      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="trap", job="few"}', values: 0x9 15x5 }
-      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="trap", job="rare"}', values: 0+4x15 }
-      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="ok", job="bad"}', values: 0+10x15 }
-      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="ok", job="few"}', values: 0+1x15 }
-      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="ok", job="rare"}', values: 0+96x15 }
-      - { series: 'weft_invocation_count_total{weft_actor="a", weft_outcome="cancelled", job="few"}', values: 0+9x15 }
+      - { series: 'weft_actor_results_total{weft_actor="a", weft_outcome="failed", job="bad"}', values: 0x9 25x5 }
+      - { series: 'weft_actor_results_total{weft_actor="a", weft_outcome="failed", job="few"}', values: 0x9 15x5 }
+      - { series: 'weft_actor_results_total{weft_actor="a", weft_outcome="failed", job="rare"}', values: 0+4x15 }
+      - { series: 'weft_actor_results_total{weft_actor="a", weft_outcome="ok", job="bad"}', values: 0+10x15 }
+      - { series: 'weft_actor_results_total{weft_actor="a", weft_outcome="ok", job="few"}', values: 0+1x15 }
+      - { series: 'weft_actor_results_total{weft_actor="a", weft_outcome="ok", job="rare"}', values: 0+96x15 }
     alert_rule_test:
       - alertname: WeftActorFailing
         eval_time: 12m
         exp_alerts:
           - exp_labels: { job: bad, severity: critical, weft_actor: a }
             exp_annotations:
-              summary: "Over 5 % of the invocations of a failed."
+              summary: "Over 5 % of the calls to a failed."
               runbook: docs/operations.md#weftactorfailing
   - input_series:
-      - { series: 'weft_http_route_duration_seconds_count{weft_actor="a", weft_outcome="failed", job="bad"}', values: 0+6x15 }
-      - { series: 'weft_http_route_duration_seconds_count{weft_actor="a", weft_outcome="failed", job="few"}', values: 0+1x15 }
-      - { series: 'weft_http_route_duration_seconds_count{weft_actor="a", weft_outcome="failed", job="rare"}', values: 0+4x15 }
-      - { series: 'weft_http_route_duration_seconds_count{weft_actor="a", weft_outcome="ok", job="bad"}', values: 0+94x15 }
-      - { series: 'weft_http_route_duration_seconds_count{weft_actor="a", weft_outcome="ok", job="few"}', values: 0x15 }
-      - { series: 'weft_http_route_duration_seconds_count{weft_actor="a", weft_outcome="ok", job="rare"}', values: 0+96x15 }
+      - { series: 'weft_http_results_total{weft_actor="a", weft_outcome="failed", job="bad"}', values: 0+6x15 }
+      - { series: 'weft_http_results_total{weft_actor="a", weft_outcome="failed", job="few"}', values: 0+1x15 }
+      - { series: 'weft_http_results_total{weft_actor="a", weft_outcome="failed", job="rare"}', values: 0+4x15 }
+      - { series: 'weft_http_results_total{weft_actor="a", weft_outcome="ok", job="bad"}', values: 0+94x15 }
+      - { series: 'weft_http_results_total{weft_actor="a", weft_outcome="ok", job="few"}', values: 0x15 }
+      - { series: 'weft_http_results_total{weft_actor="a", weft_outcome="ok", job="rare"}', values: 0+96x15 }
     alert_rule_test:
       - alertname: WeftRouteFailing
         eval_time: 12m

@@ -75,6 +75,12 @@ impl Panel {
                     "range": is_graph,
                 })
             });
+        // Grafana assumes a scrape interval of 15 s. With 60 s, a rate over the default window would have no data. The
+        // window is at least four times the minimum interval of the query.
+        let targets = targets.map(|mut target| {
+            target["interval"] = "1m".into();
+            target
+        });
         let mut panel = json!({
             "id": id,
             "title": self.title,
@@ -116,11 +122,31 @@ impl Panel {
                     json!({ "defaults": { "unit": "string" }, "overrides": columns.collect::<Value>() });
                 panel["transformations"] = json!([
                     { "id": "merge", "options": {} },
-                    { "id": "organize", "options": { "excludeByName": { "Time": true } } },
+                    { "id": "organize", "options": { "excludeByName": { "Time": true }, "renameByName": self.headers() } },
                 ]);
             }
         }
         panel
+    }
+
+    /// The column header for each label that the queries mention, such as `Feature level` for `weft_feature_level`.
+    fn headers(&self) -> Value {
+        let lists = self
+            .queries
+            .iter()
+            .flat_map(|(_, _, query)| query.split("by (").skip(1));
+        let labels = lists
+            .filter_map(|rest| rest.split(')').next())
+            .flat_map(|list| list.split(", "));
+        let header = |label: &str| {
+            let mut words = label.trim_start_matches("weft_").replace('_', " ");
+            words[..1].make_ascii_uppercase();
+            (label.to_owned(), Value::from(words))
+        };
+        labels
+            .filter(|label| !label.is_empty() && *label != "le")
+            .map(header)
+            .collect()
     }
 }
 

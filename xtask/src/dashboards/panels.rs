@@ -184,7 +184,7 @@ fn lattice() -> Vec<Vec<Panel>> {
                 "{{weft_actor}}",
                 &format!(
                     "topk(10, {})",
-                    rate("weft_actor", "weft_invocation_count_total{JOB, FAILED}")
+                    rate("weft_actor", "weft_actor_results_total{JOB, FAILED}")
                 ),
                 "Open the dashboard of the actor's app. An actor also fails when an actor that it calls fails.",
             ),
@@ -213,7 +213,7 @@ fn lattice() -> Vec<Vec<Panel>> {
                 vec![(
                     "Hosts",
                     "none",
-                    "count by (weft_subject) (weft_condition_active{JOB})".into(),
+                    "count by (weft_subject) (weft_condition_active{JOB} > 0)".into(),
                 )],
                 "Run `weft get conditions` to see the reasons and remedies.",
             ),
@@ -328,7 +328,7 @@ fn app() -> Vec<Vec<Panel>> {
                 "For `trap`, see the actor's log. For `cpu`, `memory`, `deadline` or `overloaded`, check the actor's \
                  limits.",
             )
-            .and("all", &rate("", "weft_invocation_count_total{ACTORS, FAILED}")),
+            .and("all, with 5xx and store failures", &rate("", "weft_actor_results_total{ACTORS, FAILED}")),
             graph(
                 "p95 by actor",
                 "s",
