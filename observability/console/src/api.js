@@ -48,8 +48,8 @@ async function request(address, options) {
 }
 
 /** @param {keyof Routes | "/session"} path @param {object} body */
-export function post(path, body) {
-  return request(path, { method: "POST", body: JSON.stringify(body) }).finally(() => cache.clear());
+export function post(path, body, method = "POST") {
+  return request(path, { method, body: JSON.stringify(body) }).finally(() => cache.clear());
 }
 
 /** Reads the API for one refresh of a page, and notes what could not be read. */
@@ -115,9 +115,9 @@ export class Reader {
     return this.get("/v1/stats", { window_s: windowS, name, limit: 5000 });
   }
 
-  /** The samples of the last hour. @param {string} [name] */
-  async history(name) {
-    const stats = await this.optional("/v1/stats", { window_s: 3600, history: true, limit: 0, name }, 4);
+  /** The samples of the last hour. @param {string} [name] @param {Query} [more] Further parameters. */
+  async history(name, more) {
+    const stats = await this.optional("/v1/stats", { window_s: 3600, history: true, limit: 0, name, ...more }, 4);
     // The last sample is still in progress, so its end is clamped.
     return (
       stats?.history?.map((sample) => ({

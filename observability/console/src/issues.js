@@ -1,8 +1,9 @@
 // Finds problems, and sorts causes before their effects. docs/console.md lists the rules.
 
-import { appOf, capital, count, duration, percent, seconds, sender, short, span } from "./format.js";
+import { appOf, capital, clock, count, duration, percent, seconds, sender, short, span } from "./format.js";
 
 const ORDER = [
+  "nats",
   "host",
   "disk",
   "lattice",
@@ -17,6 +18,7 @@ const ORDER = [
   "waiting",
   "messages",
   "advice",
+  "ended",
 ];
 /** Problems of this kind and of later kinds do not necessarily affect any call. */
 const FIRST_MINOR = ORDER.indexOf("rollout");
@@ -33,6 +35,8 @@ const AFTER_DEPLOY_S = 900;
 const BEFORE_DEPLOY_S = 15;
 /** Past problems, such as a rollout that was rolled back, are shown for this many seconds. */
 const RECENT_S = 3600;
+/** Errors count as ended after this time at the earliest. */
+const ENDED_MIN_MS = 4000;
 /** The maximum number of failing actors whose history and last failure are looked up. */
 const EXAMINED_MAX = 5;
 /** After this many seconds without errors, the next error starts a new period of failures. */
@@ -72,7 +76,10 @@ export async function findIssues(reader) {
     ...ofProviders(find, providers, conditions),
     ...ofSaturation(find),
     ...(await ofFailures(reader, find, apps, rollouts?.rollouts ?? [])),
-    ...(rollouts?.rollouts ?? []).flatMap(ofRollout),
+    // A later deploy makes a rollout that was rolled back irrelevant.
+    ...(rollouts?.rollouts ?? [])
+      .filter(({ app, revision }) => !apps.some((one) => one.name === app && one.revision > revision))
+      .flatMap(ofRollout),
     ...ofTriggers(schedules?.schedules ?? [], dead?.messages ?? []),
   ];
   return all.toSorted((a, b) => ORDER.indexOf(a.kind) - ORDER.indexOf(b.kind));
@@ -82,6 +89,22 @@ export async function findIssues(reader) {
 
 /** @param {number} errors @param {number} calls */
 const fails = (errors, calls) => errors >= FAILING.errors && errors >= calls * FAILING.share;
+
+/**
+ * Whether the errors of a row have stopped: there was none for ten times the mean interval between them.
+ * @param {Api["StatsRow"]} row
+ */
+function hasEnded({ last_error_age_ms: ageMs, errors, calls, rate }) {
+  const failingMs = (1000 * calls) / rate - (ageMs ?? 0);
+  return ageMs != null && ageMs > Math.max(ENDED_MIN_MS, (10 * failingMs) / errors);
+}
+
+/** @param {Api["StatsRow"]} row @param {string} subject @returns {Issue} */
+const ended = (row, subject) => ({
+  kind: "ended",
+  title: `${subject} has had no error since ${clock(seconds() - (row.last_error_age_ms ?? 0) / 1000)}`,
+  reason: `${count(row.errors, "call")} failed shortly before that.`,
+});
 
 /** @param {Api["Hosts"] | undefined} hosts @param {Set<string>} silent @returns {Generator<Issue>} */
 function* ofHosts(hosts, silent) {
@@ -93,6 +116,7 @@ function* ofHosts(hosts, silent) {
       kind,
       page,
       hosts: names,
+      about: gone.flatMap((host) => host.actors),
       title: names.length > 1 ? `${names.length} hosts are gone` : `Host ${names[0]} is gone`,
       reason: `Heartbeats have stopped.${actors.size ? ` Actors placed there: ${some([...actors])}.` : ""}`,
       remedy: `Restart the host. If it is permanently lost, remove it with \`weft delete host ${names[0]}\`.`,
@@ -127,6 +151,7 @@ function ofFindings(findings) {
           ? `Disk of ${some(hosts)} is ${problem.startsWith("0 ") ? "" : "nearly "}full`
           : `Check ${check} of ${some(hosts)}`,
       reason: problem,
+      hosts,
       remedy,
     }));
 }
@@ -140,18 +165,22 @@ function* ofConditions(conditions) {
     const [own, links] = [all.filter((one) => one.subject === subject), all.filter((one) => one.subject !== subject)];
     const { reason, since, app, attempts } = own[0] ?? all[0];
     const isStore = subject.startsWith("provider ");
+    const isNats = subject === "lattice" && reason.includes("connection to NATS");
     const name = subject.replaceAll("default/", "");
     const affected = [...new Set(links.map((link) => link.subject.replaceAll("default/", "")))];
     yield {
-      kind: isStore ? "store" : subject === "lattice" ? subject : "condition",
-      title: capital(name) + (isStore ? " is not available" : ""),
+      kind: isStore ? "store" : isNats ? "nats" : subject === "lattice" ? subject : "condition",
+      title: isNats ? "NATS is not available" : capital(name) + (isStore ? " is not available" : ""),
+      about: all.flatMap((one) => one.subject.match(/[^\s/]+\/[^\s/]+\/[^\s/]+/g) ?? []),
       reason:
         [...new Set([reason, ...own.map((one) => one.reason)])].slice(0, 3).join("; ") +
         (links.length ? `. Affected: ${some(affected)}.` : ""),
       // Other reasons already end with a remedy.
-      remedy: reason.includes("does not answer")
-        ? "Check its server and address, or link its actors to another provider with `weft link put`."
-        : undefined,
+      remedy: isNats
+        ? "Check the NATS servers, and the network to them. The state of other hosts is unknown."
+        : reason.includes("does not answer")
+          ? "Check its server and address, or link its actors to another provider with `weft link put`."
+          : undefined,
       since,
       attempts,
       hosts: [...new Set(all.flatMap((one) => one.hosts ?? []))],
@@ -169,9 +198,13 @@ function* ofProviders(find, providers, conditions) {
     const [failed, late] = [failing, slow].map((rows) => rows.find((row) => row.name === name));
     const users = linked_by.length ? ` Used by ${some(linked_by.map(short))}.` : "";
     if (conditions.some((one) => one.subject === `provider ${name}`)) continue;
-    if (failed) {
+    const about = [name, ...linked_by];
+    if (failed && hasEnded(failed)) {
+      yield { ...ended(failed, title), page, about };
+    } else if (failed) {
       yield {
         kind: "store",
+        about,
         page,
         title: `${title} is failing`,
         reason: `${percent(failed)} of its operations failed.${users}`,
@@ -181,6 +214,7 @@ function* ofProviders(find, providers, conditions) {
       const reason = `One in twenty operations takes ${duration(late.p95_ms)} or more.${users}`;
       yield {
         kind: "slow",
+        about,
         page,
         title: `${title} is slow`,
         reason,
@@ -204,15 +238,16 @@ function* ofProviders(find, providers, conditions) {
 
 /** @param {Find} find @returns {Issue[]} */
 function ofSaturation(find) {
-  return find("actors", (row) => row.shed > 0 || (row.load?.queued ?? 0) > (row.load?.in_flight ?? 0)).map(
-    ({ name, shed, load }) => ({
-      kind: "saturated",
-      title: `${short(name)} is saturated`,
-      reason: `Refused: ${count(shed, "call")}. In flight: ${load?.in_flight}. Waiting for a slot: ${load?.queued}.`,
-      remedy: "Check whether the actor waits for a slow dependency. If not, raise its `concurrency` or add hosts.",
-      page: { view: "actor", name },
-    }),
-  );
+  return find(
+    "actors",
+    (row) => (row.shed > 0 && !hasEnded(row)) || (row.load?.queued ?? 0) > (row.load?.in_flight ?? 0),
+  ).map(({ name, shed, load }) => ({
+    kind: "saturated",
+    title: `${short(name)} is saturated`,
+    reason: `Refused: ${count(shed, "call")}. In flight: ${load?.in_flight}. Waiting for a slot: ${load?.queued}.`,
+    remedy: "Check whether the actor waits for a slow dependency. If not, raise its `concurrency` or add hosts.",
+    page: { view: "actor", name },
+  }));
 }
 
 /** @param {import("./api.js").Reader} reader @param {Find} find @param {Api["App"][]} apps @param {Api["Rollout"][]} rollouts */
@@ -238,6 +273,7 @@ function ofFailures(reader, find, apps, rollouts) {
   return Promise.all(
     [...actors, ...routes].map(async (row, at) => {
       const { name, target } = row;
+      if (hasEnded(row)) return { ...ended(row, short(name)), page: { view: "actor", name } };
       const [history, listed] =
         at < EXAMINED_MAX
           ? await Promise.all([
@@ -256,6 +292,7 @@ function ofFailures(reader, find, apps, rollouts) {
         remedy: "Look for the cause in the actor's failed traces and its log.",
         since: began?.start,
         page: { view: "actor", name },
+        about: [name],
       };
       const canary = rollouts.find((rollout) => rollout.app === appOf(name) && rollout.phase === "progressing");
       const release = canary ?? apps.find((app) => app.name === appOf(name) && app.revision > 1);

@@ -2,22 +2,34 @@
 
 import { ApiError, post, Reader } from "./api.js";
 import { clock, seconds } from "./format.js";
-import { address, params, prose, set } from "./ui.js";
+import { address, badge, params, prose, set } from "./ui.js";
 import { html, render } from "./vendor/lit-html.js";
 import { actor } from "./views/actor.js";
 import { app, apps } from "./views/apps.js";
+import { host } from "./views/host.js";
 import { hosts } from "./views/hosts.js";
 import { events, messages, schedules } from "./views/lists.js";
+import { logs } from "./views/logs.js";
 import { overview } from "./views/overview.js";
+import { provider } from "./views/provider.js";
 import { trace, traces } from "./views/traces.js";
 
 const REFRESH_MS = 2000;
 /** If a refresh takes longer than this, the page shows a warning. */
 const LATE_MS = 5000;
-const MENU = { overview, hosts, apps, traces, schedules, messages, events };
-const VIEWS = new Map(Object.entries({ ...MENU, app, actor, trace }));
+/** The name of the time zone in which the page shows all times. */
+const ZONE = new Intl.DateTimeFormat("en", { timeZoneName: "short" }).formatToParts().at(-1)?.value;
+const MENU = { overview, hosts, apps, traces, logs, schedules, messages, events };
+const VIEWS = new Map(Object.entries({ ...MENU, app, actor, provider, host, trace }));
 
-const page = { content: /** @type {unknown} */ (""), warnings: /** @type {string[]} */ ([]), notice: "", updated: 0 };
+const page = {
+  content: /** @type {unknown} */ (""),
+  warnings: /** @type {string[]} */ ([]),
+  notice: "",
+  updated: 0,
+  isStale: false,
+  lattice: "",
+};
 let timer = 0;
 /** Counts refreshes: only the last one is shown. */
 let latest = 0;
@@ -29,19 +41,26 @@ async function refresh() {
     page.updated ? `${why}. Showing data from ${clock(page.updated)}.` : why,
   ];
   clearTimeout(timer);
-  timer = window.setTimeout(() => draw({ warnings: stale("Waiting for the lattice") }), LATE_MS);
+  timer = window.setTimeout(() => draw({ warnings: stale("Waiting for the lattice"), isStale: true }), LATE_MS);
   const changes = await (VIEWS.get(wanted.view) ?? overview)(reader, wanted).then(
     (content) => {
       const silent = reader.silent.size ? [`no answer from ${[...reader.silent].join(", ")}`] : [];
       const warnings = [...silent, ...reader.gaps].map((gap) => `Incomplete: ${gap}`);
-      return { content, warnings, updated: (wanted.paused && page.updated) || seconds() };
+      return { content, warnings, isStale: false, updated: (wanted.paused && page.updated) || seconds() };
     },
     (error) =>
-      error instanceof ApiError && error.code === "session" ? signedOut() : { warnings: stale(error.message) },
+      error instanceof ApiError && error.code === "session"
+        ? signedOut()
+        : { warnings: stale(error.message), isStale: true },
   );
   if (own !== latest) return;
   clearTimeout(timer);
   draw(changes);
+  // A client of one namespace may not read the host, so its header names no lattice.
+  reader.get("/v1/host", {}, 600).then(
+    ({ lattice, host }) => page.lattice || draw({ lattice: lattice?.name ?? host }),
+    () => {},
+  );
   if (!wanted.paused && !document.hidden) timer = window.setTimeout(refresh, REFRESH_MS);
 }
 
@@ -49,7 +68,7 @@ function signedOut() {
   localStorage.setItem("wanted", location.search);
   const content = html`<h1>Sign in</h1>
     <p>Open the last link that <code>weft console</code> has printed. Each link works once.</p>`;
-  return { content, warnings: [], updated: 0 };
+  return { content, warnings: [], isStale: false, updated: 0 };
 }
 
 /** Trades the code of a link for a session, and returns to the page that was opened before. */
@@ -67,7 +86,7 @@ async function signIn() {
 function draw(changes) {
   Object.assign(page, changes);
   const { view = "overview", name, paused } = params();
-  const current = { app: "apps", actor: "apps", trace: "traces" }[view] ?? view;
+  const current = { app: "apps", actor: "apps", provider: "apps", host: "hosts", trace: "traces" }[view] ?? view;
   const menu = Object.keys(MENU).map(
     (view) => html`<a href=${address({ view })} aria-current=${view === current}>${view}</a>`,
   );
@@ -75,15 +94,15 @@ function draw(changes) {
   document.documentElement.style.colorScheme = localStorage.getItem("theme") ?? "";
   render(
     html`<header>
-        <b><img src="/icon.svg" alt="" />Weft</b>
+        <b><img src="/icon.svg" alt="" />Weft ${page.lattice ? badge(page.lattice) : ""}</b>
         <nav>${menu}</nav>
-        <span class="muted">${page.updated ? clock(page.updated) : ""}</span>
+        <span class="muted">${page.updated ? `${clock(page.updated)} ${ZONE}` : ""}</span>
         <button class=${paused ? "warn" : ""} @click=${() => set({ paused: !paused })}>
           ${paused ? "Resume" : "Pause"}
         </button>
         <button @click=${switchTheme}>${isDark() ? "Light" : "Dark"}</button>
       </header>
-      <main tabindex="-1">
+      <main tabindex="-1" class=${page.isStale ? "stale" : ""}>
         <div role="status">
           ${[page.notice, ...page.warnings].filter(Boolean).map((text) => html`<p>${prose(text)}</p>`)}
         </div>

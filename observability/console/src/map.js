@@ -9,6 +9,16 @@ import { html, svg } from "./vendor/lit-html.js";
 const ARROWS_MAX = 40;
 const [NODE_HEIGHT, CHARACTER_WIDTH, NAME_LEN_MAX] = [44, 8, 28];
 
+/** A node or an arrow stays red for this long after its last error. */
+const FAILING_MS = 15_000;
+/** Below this width of the window, the map runs from top to bottom. */
+const NARROW = 860;
+
+/** @typedef {{ actors: Api["Actor"][], conditions: Api["Condition"][] }} State */
+
+/** @param {Api["StatsRow"] | undefined} row */
+const fails = (row) => Boolean(row?.errors) && (row?.last_error_age_ms ?? 0) < FAILING_MS;
+
 /** Nodes are named `KIND NAME`. @typedef {{ from: string, to: string, row?: Api["StatsRow"] }} Arrow */
 
 /** @param {Api["App"]} app @param {Api["Link"][]} links @param {Api["Subscription"][]} subscriptions @param {Api["Stats"]} stats */
@@ -29,22 +39,33 @@ function arrowsOf(app, links, subscriptions, stats) {
   return [...arrows.values()];
 }
 
-/** @param {Api["App"]} app @param {Api["Link"][]} links @param {Api["Subscription"][]} subscriptions @param {Api["Stats"]} stats */
-export function map(app, links, subscriptions, stats) {
+/** @param {Api["App"]} app @param {Api["Link"][]} links @param {Api["Subscription"][]} subscriptions @param {Api["Stats"]} stats @param {State} state */
+export function map(app, links, subscriptions, stats, state) {
   const all = arrowsOf(app, links, subscriptions, stats).filter(({ from, to }) => matches(from, to));
   if (!all.length) return html`<p class="muted">No routes or links.</p>`;
   const weight = (/** @type {Arrow} */ { row }) => (row?.errors ? 2 : row ? 1 : 0);
   const shown = new Set(all.toSorted((a, b) => weight(b) - weight(a)).slice(0, ARROWS_MAX));
-  const graph = new Graph().setGraph({ rankdir: "LR", nodesep: 16, ranksep: 36, marginx: 4, marginy: 4 });
+  const graph = new Graph().setGraph({
+    rankdir: innerWidth < NARROW ? "TB" : "LR",
+    nodesep: 12,
+    ranksep: 36,
+    marginx: 4,
+    marginy: 4,
+  });
   // In the order of the links, so that the layout does not change with the figures.
   for (const { from, to, row } of all.filter((arrow) => shown.has(arrow))) {
-    for (const id of [from, to]) graph.setNode(id, nodeOf(id, app, stats));
-    graph.setEdge(from, to, { row, labelpos: "c", width: to.startsWith("actor") ? 116 : 0, height: 32 });
+    for (const id of [from, to]) graph.setNode(id, nodeOf(id, app, stats, state));
+    graph.setEdge(from, to, {
+      row,
+      labelpos: "c",
+      width: to.startsWith("actor") && innerWidth >= NARROW ? 116 : 0,
+      height: 32,
+    });
   }
   layout(graph);
   const { width, height } = graph.graph();
   return html`<div class="card scroll" tabindex="0" role="group" aria-label="map">
-      <svg class="map" width=${width} height=${height}>
+      <svg class="map" width=${width} height=${height} viewBox="0 0 ${width} ${height}">
         <marker id="tip" viewBox="0 0 8 8" refX="8" refY="4" markerWidth="6" markerHeight="6" orient="auto">
           <path d="M0 0L8 4L0 8z" />
         </marker>
@@ -52,7 +73,7 @@ export function map(app, links, subscriptions, stats) {
       </svg>
     </div>
     <p class="muted">
-      Rate · 95th
+      Figures show the rate and the 95th
       percentile.${all.length > shown.size ? ` ${shown.size} of ${all.length} arrows, failing ones first: filter to see others.` : ""}
     </p>`;
 }
@@ -60,14 +81,28 @@ export function map(app, links, subscriptions, stats) {
 /** @param {Api["StatsRow"]} row */
 const figures = (row) => `${rate(row.rate)} · ${duration(row.p95_ms)}`;
 
-/** @param {string} id @param {Api["App"]} app @param {Api["Stats"]} stats */
-function nodeOf(id, app, stats) {
+/** @param {string} id @param {Api["App"]} app @param {Api["Stats"]} stats @param {State} state */
+function nodeOf(id, app, stats, { actors, conditions }) {
   const [kind, name] = id.split(" ");
   const label = short(name.replace(`${app.name}/`, "")).slice(-NAME_LEN_MAX);
   const row = (kind === "actor" ? stats.actors : stats.providers).find((row) => row.name === name);
-  const detail = row?.errors ? `${percent(row)} errors` : kind === "provider" && row ? figures(row) : kind;
-  const width = Math.max(kind === "provider" ? 136 : 104, label.length * CHARACTER_WIDTH + 24);
-  return { kind, name, label, detail, isFailing: Boolean(row?.errors), width, height: NODE_HEIGHT };
+  const isDown = conditions.some(
+    ({ subject, reason }) => subject === id && (kind === "provider" || reason.includes("runs nowhere")),
+  );
+  // The red box is the end of the chain of failures, so a caller is not red if its callees explain its errors.
+  const ofCallees = stats.calls.filter((call) => call.name === name && call.target !== name && fails(call));
+  const isFailing =
+    isDown || (fails(row) && 2 * ofCallees.reduce((sum, call) => sum + call.errors, 0) < Number(row?.errors));
+  const hosts = actors.find((actor) => actor.name === name)?.placed_on;
+  const place = hosts ? (hosts.length > 2 ? `on ${hosts.length} hosts` : `on ${hosts.join(", ")}`) : "on all hosts";
+  const normal = kind === "actor" ? place : kind === "provider" && row ? figures(row) : kind;
+  const down = kind === "actor" ? "runs nowhere" : "unavailable";
+  const detail = isDown ? down : row && isFailing ? `${percent(row)} errors` : normal;
+  const width = Math.max(
+    kind === "provider" ? 136 : 104,
+    Math.max(label.length, 0.8 * normal.length) * CHARACTER_WIDTH + 24,
+  );
+  return { kind, name, label, detail, isFailing, width, height: NODE_HEIGHT };
 }
 
 /** @param {ReturnType<typeof nodeOf> & { x: number, y: number }} node */
@@ -75,19 +110,21 @@ function node({ kind, name, label, detail, isFailing, width, height, x, y }) {
   const box = svg`<g class="node ${kind} ${isFailing ? "failing" : ""}" transform="translate(${x} ${y})">
     <rect x=${-width / 2} y=${-height / 2} width=${width} height=${height} rx=${kind === "provider" ? 22 : 6} />
     <text class="name" y="-3">${label}</text><text y="13">${detail}</text></g>`;
-  return kind === "actor" ? svg`<a href=${address({ view: "actor", name })}>${box}</a>` : box;
+  return kind === "route" ? box : svg`<a href=${address({ view: kind, name })}>${box}</a>`;
 }
 
 /** @param {{ row?: Api["StatsRow"], points: { x: number, y: number }[], x: number, y: number }} edge */
 function arrow({ row, points, x, y }) {
   // Draw the line horizontally where it passes below its label.
   const corners = points.flatMap((at) =>
-    at.x === x && at.y === y ? [-50, 50].map((by) => ({ x: x + by * Math.sign(x - points[0].x), y })) : at,
+    innerWidth >= NARROW && at.x === x && at.y === y
+      ? [-50, 50].map((by) => ({ x: x + by * Math.sign(x - points[0].x), y }))
+      : at,
   );
   const label =
     row &&
     svg`<text x=${x} y=${y - 6}>${figures(row)}</text>
     <text x=${x} y=${y + 15}>${row.errors ? `${percent(row)} errors` : ""}</text>`;
-  return svg`<g class="arrow ${row?.errors ? "failing" : ""}">
+  return svg`<g class="arrow ${fails(row) ? "failing" : ""}">
     <polyline points=${corners.map((at) => `${at.x},${at.y}`).join(" ")} marker-end="url(#tip)" />${label}</g>`;
 }

@@ -13,7 +13,7 @@ type Sample = Api["StatsSample"] & { start: number };
 type Query = Record<string, string | number | boolean | null | undefined>;
 
 /** The title of a column, its cell, and a class for both. */
-type Column<Row> = [string, (row: Row) => unknown, string?];
+type Column<Row> = [unknown, (row: Row) => unknown, string?];
 
 /** Reads what a page needs, and returns its content. */
 type View = (reader: import("./api.js").Reader, params: Record<string, string>) => Promise<unknown>;
@@ -29,6 +29,8 @@ interface Issue {
   since?: number;
   attempts?: number | null;
   hosts?: string[];
+  /** The full names of the actors and providers that it affects. */
+  about?: string[];
   /** The page with more about it. */
   page?: Query;
 }

@@ -21,7 +21,7 @@ export const address = (page) => search({ ...page, window: params().window });
 /** @param {Query} page @param {unknown} content */
 export const link = (page, content) => html`<a href=${address(page)}>${content}</a>`;
 
-/** @param {"app" | "actor"} view @param {string} name */
+/** @param {"app" | "actor" | "provider" | "host"} view @param {string} name */
 export const named = (view, name) => link({ view, name }, short(name));
 
 /** Text whose parts in backticks are commands or names. @param {string} text */
@@ -33,6 +33,18 @@ export const section = (title, content) =>
     <h2>${title}</h2>
     ${content}
   </section>`;
+
+/** Labelled values. @param {[string, unknown][]} pairs */
+export const facts = (pairs) =>
+  html`<dl class="card">
+    ${pairs.map(
+      ([label, value]) =>
+        html`<div>
+          <dt>${label}</dt>
+          <dd>${value ?? "–"}</dd>
+        </div>`,
+    )}
+  </dl>`;
 
 /** @param {unknown} text @param {"good" | "bad" | "warn" | ""} tone */
 export const badge = (text, tone = "") => html`<span class="badge ${tone}">${text}</span>`;
@@ -67,10 +79,13 @@ export function select(label, name, options) {
   </select>`;
 }
 
+/** The chosen time range, in seconds. */
+export const windowS = () => Number(params().window) || 600;
+
 export const windows = () =>
   select("Window", "window", [
-    ["", "Last minute"],
-    ["600", "Last 10 minutes"],
+    ["60", "Last minute"],
+    ["", "Last 10 minutes"],
     ["3600", "Last hour"],
   ]);
 
@@ -88,12 +103,12 @@ export const heading = (title, ...controls) =>
  * @param {keyof Routes} path
  * @param {object} body
  */
-export function action(label, question, path, body) {
+export function action(label, question, path, body, method = "POST") {
   const notify = (/** @type {string} */ detail) => dispatchEvent(new CustomEvent("refresh", { detail }));
   const run = () => {
     if (!confirm(`${question}?`)) return;
     notify(`${question} …`);
-    post(path, body).then(
+    post(path, body, method).then(
       ({ outcome = "ok", detail, unknown }) => {
         if (unknown?.length) notify(`${question}: ${unknown.length} not found.`);
         else notify(outcome === "ok" ? `${question}: done.` : `${question} ${outcome}: ${detail}`);

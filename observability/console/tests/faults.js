@@ -1,9 +1,11 @@
 // Injects failures into three hosts under load. The first screen must show the cause above all of its effects.
+// The other views must name the cause too, or say that they cannot see.
 
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { run, signIn } from "./browser.js";
-import { app, deploy, FOLDER, load, proxy, send, shop, threeHosts } from "./lattice.js";
+import { app, deploy, FOLDER, load, NATS, proxy, send, shop, threeHosts } from "./lattice.js";
+import { watch } from "./views.js";
 
 const [scenario, store] = process.argv.slice(2);
 
@@ -27,35 +29,71 @@ async function expectNamed(cause, fault) {
   return first;
 }
 
+/**
+ * Injects a failure after which the console can see nothing. The console must say why, and grey out its figures.
+ * @param {RegExp} reason
+ * @param {string} nats
+ * @param {() => unknown} fault
+ */
+async function expectBlind(reason, nats, fault) {
+  const page = await signIn({ WEFT_NATS: nats });
+  await fault();
+  await page.locator("main.stale").getByRole("status").getByText(reason).waitFor();
+  assert(!(await page.getByText("Nothing is wrong").isVisible()));
+}
+
 /** @type {Record<string, () => Promise<void>>} */
 const SCENARIOS = {
   async slow() {
-    const [[{ http }], line] = [await threeHosts(), await proxy(store)];
+    const [hosts, line] = [await threeHosts(), await proxy(store)];
+    const [{ http }] = hosts;
     load(
       3,
       await shop(http, {
         ledger: { capability: "sql", backend: "postgres", config: { url: line.url, connections: 30 } },
       }),
     );
+    const expectViews = await watch(hosts);
     await expectNamed(/shop\/ledger \(postgres\) is slow/, () => (line.delayMs = 300));
+    await expectViews({
+      top: /provider shop\/ledger: the provider is slow/,
+      doctor: /provider shop\/ledger: the provider is slow/,
+      trace: /slowest: .* shop\/ledger/,
+      alert: "WeftProviderSlow",
+    });
   },
 
   async away() {
-    const [[{ http }], line] = [await threeHosts(), await proxy(store)];
+    const [hosts, line] = [await threeHosts(), await proxy(store)];
+    const [{ http }] = hosts;
     load(3, await shop(http, { goods: { capability: "key-value", backend: "redis", config: { url: line.url } } }));
+    const expectViews = await watch(hosts);
     const card = await expectNamed(/shop\/goods is not available/, line.cut);
     assert.match(await card.innerText(), /since .* tried \d+ times.*Affected: link.* shop\/catalog/s);
     await card.getByRole("link").click();
     await card.page().getByRole("row", { name: "shop/goods redis down" }).waitFor();
+    await expectViews({
+      top: /shop\/goods: .*Redis at/,
+      doctor: /shop\/goods: .*Redis at/,
+      trace: /cause: .*provider shop\/goods \(Redis at/,
+      alert: "WeftProviderDown",
+    });
   },
 
   async release() {
     const hosts = await threeHosts();
     await deploy(app("search", "config"));
     for (const { http } of hosts) load(15, () => send(`${http}/search`));
+    const expectViews = await watch(hosts);
     await expectNamed(/search\/api fails .* since revision 2/, () =>
       deploy(app("search", "config", { config: { "trap-percent": 5 } })),
     );
+    await expectViews({
+      top: /search\/api .* \d+ \([\d.]+%\)/,
+      doctor: /actor search\/api: \d+ of \d+ recent calls failed/,
+      trace: /cause: search\/api .*/,
+      alert: "WeftReleaseFailing",
+    });
   },
 
   async disk() {
@@ -64,16 +102,25 @@ const SCENARIOS = {
     await deploy(app("search", "config"));
     for (const { http } of hosts) load(5, () => send(`${http}/search`));
     const file = `/proc/${hosts[2].child.pid}/root${hosts[2].data}/filler`;
+    const expectViews = await watch(hosts);
     await expectNamed(/Disk of us-1 is full/, () =>
       assert.throws(() => writeFileSync(file, Buffer.alloc(64 << 20)), /ENOSPC/),
     );
+    await expectViews({ top: /disk of us-1: 0 %/, doctor: /disk of us-1: 0 %/, alert: "WeftDiskLow" });
   },
 
   async dead() {
     const hosts = await threeHosts();
     load(3, await shop(hosts[0].http));
+    const expectViews = await watch(hosts);
     const card = await expectNamed(/Host us-1 (is gone|does not answer)/, () => hosts[2].child.kill("SIGKILL"));
     await card.getByText(/Actors placed there: .*shop\/pricing/).waitFor();
+    await expectViews({
+      top: /host us-1: the host is gone/,
+      doctor: /host us-1: the host is gone/,
+      trace: /cause: .*the actor shop\/pricing is unavailable/,
+      alert: "WeftHostDown",
+    });
   },
 
   // Like a machine that loses power, the host closes no connections.
@@ -83,12 +130,35 @@ const SCENARIOS = {
     await expectNamed(/Host eu-1 does not answer/, () => hosts[0].child.kill("SIGSTOP"));
   },
 
+  async allDead() {
+    const hosts = await threeHosts();
+    const expectViews = await watch(hosts);
+    await expectBlind(/no controller answers/, NATS, () => hosts.forEach(({ child }) => child.kill("SIGKILL")));
+    const blind = /no controller answers/;
+    await expectViews({ top: blind, doctor: blind, trace: blind, alert: "WeftAllHostsGone" });
+  },
+
+  async nats() {
+    const line = await proxy(NATS);
+    const expectViews = await watch(await threeHosts([], line.url), line.url);
+    await expectBlind(/connection to NATS is lost/, line.url, line.cut);
+    const blind = /failed to connect to NATS/;
+    await expectViews({ top: blind, doctor: blind, trace: blind, alert: "WeftNatsLost" });
+  },
+
   async saturated() {
     const hosts = await threeHosts();
     await deploy(app("search", "config", { config: { "sleep-ms": 500 }, limits: { concurrency: 2, queue: 2 } }));
     const loadEach = (/** @type {number} */ rate) => hosts.map(({ http }) => load(rate, () => send(`${http}/search`)));
     loadEach(1);
+    const expectViews = await watch(hosts);
     await expectNamed(/search\/api is saturated/, () => loadEach(15));
+    await expectViews({
+      top: /search\/api .* \d+ \([\d.]+%\)/,
+      doctor: /actor search\/api: the actor is saturated/,
+      trace: /cause: .*overloaded/,
+      alert: "WeftActorSaturated",
+    });
   },
 };
 

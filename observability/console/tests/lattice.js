@@ -44,10 +44,10 @@ export async function until(what, holds) {
 }
 
 /** `eu-1` is the controller. @param {string} name @param {string[]} wrapper A command that runs the host. */
-export async function host(name, wrapper = []) {
+export async function host(name, wrapper = [], nats = NATS) {
   const data = `${FOLDER}/${name}`;
   mkdirSync(data, { mode: 0o700 });
-  const flags = `host --nats ${NATS} --name ${name} --label region=${name.split("-")[0]} --http 127.0.0.1:0 --admin 127.0.0.1:0`;
+  const flags = `host --nats ${nats} --name ${name} --label region=${name.split("-")[0]} --http 127.0.0.1:0 --admin 127.0.0.1:0`;
   const { child, next } = start(name, [
     ...wrapper,
     WEFT,
@@ -61,8 +61,8 @@ export async function host(name, wrapper = []) {
 }
 
 /** @param {string[]} [wrapper] For the last one. */
-export async function threeHosts(wrapper) {
-  return [await host("eu-1"), ...(await Promise.all([host("eu-2"), host("us-1", wrapper)]))];
+export async function threeHosts(wrapper, nats = NATS) {
+  return [await host("eu-1", [], nats), ...(await Promise.all([host("eu-2", [], nats), host("us-1", wrapper, nats)]))];
 }
 
 /** @param {string | object} manifest @param {...string} flags */

@@ -93,6 +93,23 @@ const SCENARIOS = {
     await page.keyboard.press("Space");
     await page.getByText("mailer/api").waitFor();
 
+    await page.goto("/?view=logs&q=deployment+changed");
+    await page.getByText("deployment changed").first().waitFor();
+    await page.getByLabel("Level").selectOption("error");
+    await page.getByText("No lines.").waitFor();
+
+    await page.goto("/?view=host&name=eu-1");
+    await page
+      .getByText(/[\d.]+ MiB/)
+      .first()
+      .waitFor();
+    await page.getByRole("button", { name: "Drain" }).click();
+    await page.getByRole("button", { name: "Uncordon" }).click();
+    await page.getByRole("button", { name: "Drain" }).waitFor();
+    await page.locator("weft-chart canvas").first().waitFor();
+
+    await page.goto("/?view=apps");
+    await page.getByText("mailer/api").waitFor();
     child.kill("SIGKILL");
     await page.getByText(/no host answers.*Showing data from/).waitFor();
     assert(await page.getByText("mailer/api").isVisible());
@@ -155,7 +172,7 @@ const SCENARIOS = {
   async looks() {
     await post((await host("eu-1")).http);
     const [page, { root_id }] = [await signIn(), await deadMessage()];
-    for (const view of `overview hosts apps traces schedules messages events actor&name=api trace&id=${root_id} app&name=post`.split(
+    for (const view of `overview hosts host&name=eu-1 provider&name=counts logs apps traces schedules messages events actor&name=api trace&id=${root_id} app&name=post`.split(
       " ",
     )) {
       await page.goto(`/?view=${view}&paused=true`);

@@ -1,13 +1,27 @@
 //! The console in a real browser. The scenarios are in `observability/console/tests/`; this starts their servers.
 
+use std::path::Path;
 use std::process::Command;
 
-use weft_servers::{Nats, Postgres, Redis, chromium};
+use weft_servers::{Nats, Postgres, Prometheus, Redis, chromium};
 
 use crate::support::guest;
 
 /// Runs a script with these arguments.
 fn run(args: &[&str]) {
+    run_with(args, &[]);
+}
+
+/// Runs a scenario of `faults.js`, which then also checks `weft top`, `weft doctor`, traces and alerts.
+fn run_with_all_views(args: &[&str]) {
+    let prometheus = Path::new(Prometheus::tool().get_program()).with_file_name("prometheus");
+    run_with(
+        &[&["faults.js"], args].concat(),
+        &[("TEST_PROMETHEUS", &prometheus)],
+    );
+}
+
+fn run_with(args: &[&str], env: &[(&str, &Path)]) {
     let (nats, folder) = (Nats::start_with_jetstream(""), tempfile::tempdir().unwrap());
     let status = Command::new("node")
         .args(args)
@@ -21,6 +35,7 @@ fn run(args: &[&str]) {
         .env("TEST_NATS", nats.url())
         .env("TEST_FOLDER", folder.path())
         .env("TEST_CHROMIUM", chromium())
+        .envs(env.iter().copied())
         .status();
     assert!(status.unwrap().success());
 }
@@ -63,6 +78,37 @@ fn names_a_silent_controller() {
 #[test]
 fn names_a_saturated_actor() {
     run(&["faults.js", "saturated"]);
+}
+
+#[test]
+fn says_that_it_has_lost_nats() {
+    run_with_all_views(&["nats"]);
+}
+
+/// The long form of the tests above: eight faults in five views.
+mod all_views {
+    use super::*;
+
+    macro_rules! scenarios {
+        ($($name:ident: $args:expr;)+) => {$(
+            #[test]
+            #[ignore = "together, these tests take minutes"]
+            fn $name() {
+                run_with_all_views($args);
+            }
+        )+};
+    }
+
+    scenarios! {
+        store_down: &["away", &Redis::start().url()];
+        store_slow: &["slow", &Postgres::start().url()];
+        host_killed: &["dead"];
+        all_hosts_killed: &["allDead"];
+        nats_down: &["nats"];
+        failing_release: &["release"];
+        full_disk: &["disk"];
+        saturated_actor: &["saturated"];
+    }
 }
 
 #[test]

@@ -1,22 +1,30 @@
 // One actor: where it runs, its calls, limits, traces and log.
 
+import { charts } from "../charts.js";
+import { problemsOf } from "../problems.js";
 import { appOf, duration, size } from "../format.js";
-import { FIGURES, heading, input, LOAD, named, ordered, section, table, windows } from "../ui.js";
+import { FIGURES, heading, link, LOAD, named, ordered, section, table, windows, windowS } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
-import { logTable, traceFilters, traceQuery, traceTable } from "./traces.js";
+import { logTable } from "./logs.js";
+import { traceFilters, traceQuery, traceTable } from "./traces.js";
 
 /** @type {View} */
 export async function actor(reader, params) {
   const [{ name, limits, placed_on }] = (await reader.get("/v1/actors", { name: params.name })).actors;
-  const [stats, { traces }, lines] = await Promise.all([
-    reader.stats(params.window, name),
+  const [problems, history, changes, stats, { traces }, lines] = await Promise.all([
+    problemsOf(reader, name),
+    reader.history(name),
+    reader.optional("/v1/events", { name: appOf(name), tail: 200 }, 4),
+    reader.stats(windowS(), name),
     reader.get("/v1/traces", { ...traceQuery(params), actor: name, limit: 10 }),
-    reader.get("/v1/logs", { actor: name, hosts: true, tail: 100 }, 4),
+    reader.get("/v1/logs", { actor: name, hosts: true, tail: 20 }, 4),
   ]);
   const hosts = ordered(stats.hosts.filter((row) => row.calls || !placed_on || placed_on.includes(row.name)));
   return [
     heading([named("app", appOf(name)), name.slice(appOf(name).length)], windows()),
-    table("hosts", hosts, [["Host", (row) => row.name, "name"], ...FIGURES, ...LOAD], 10),
+    problems,
+    charts(history, changes?.events ?? []),
+    table("hosts", hosts, [["Host", (row) => named("host", row.name), "name"], ...FIGURES, ...LOAD], 10),
     section(
       "Calls",
       table(
@@ -28,7 +36,7 @@ export async function actor(reader, params) {
     ),
     section("Traces", [html`<div class="row">${traceFilters()}</div>`, traceTable(traces)]),
     section("Limits", html`<dl class="card">${Object.entries(limits).map(limit)}</dl>`),
-    section("Log, newest first", [html`<div class="row">${input("Filter lines")}</div>`, logTable(lines, -1)]),
+    section("Log", [logTable(lines, 20), html`<p>${link({ view: "logs", actor: name }, "Search the whole log")}</p>`]),
   ];
 }
 

@@ -2,7 +2,8 @@
 
 import { appOf, clock, count, percent, seconds, sender, short, span } from "../format.js";
 import { map } from "../map.js";
-import { timeline } from "../timeline.js";
+import { problemsOf } from "../problems.js";
+import { charts } from "../charts.js";
 import {
   action,
   badge,
@@ -19,6 +20,7 @@ import {
   section,
   table,
   windows,
+  windowS,
 } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
 
@@ -52,8 +54,8 @@ function actorTable(stats) {
 }
 
 /** @type {View} */
-export async function apps(reader, { window }) {
-  const [listed, stats] = await Promise.all([reader.get("/v1/apps"), reader.stats(window)]);
+export async function apps(reader) {
+  const [listed, stats] = await Promise.all([reader.get("/v1/apps"), reader.stats(windowS())]);
   return [
     heading("Apps", input("Filter by name"), windows()),
     appTable(
@@ -79,8 +81,10 @@ export async function app(reader, params) {
     { rollouts },
     { conditions },
     changes,
+    { actors },
+    problems,
   ] = await Promise.all([
-    reader.stats(params.window, name),
+    reader.stats(windowS(), name),
     reader.history(name),
     reader.get("/v1/links", {}, 4),
     reader.get("/v1/subscriptions", {}, 4),
@@ -89,6 +93,8 @@ export async function app(reader, params) {
     reader.get("/v1/rollouts", { name, hosts: true }),
     reader.get("/v1/conditions", { hosts: true }),
     reader.optional("/v1/events", { name, tail: 200 }, 4),
+    reader.get("/v1/actors", {}, 4),
+    problemsOf(reader, name),
   ]);
   const own = providers
     .filter((one) => appOf(one.name) === name && matches(one.name))
@@ -98,7 +104,9 @@ export async function app(reader, params) {
   return [
     heading(short(name), input("Filter by name"), windows()),
     html`<p class="muted">${app.description}</p>`,
-    map(app, links, subscriptions, stats),
+    problems,
+    charts(history, changes?.events ?? []),
+    map(app, links, subscriptions, stats, { actors, conditions }),
     section("Releases", [
       rollouts.map(rollout),
       table(
@@ -113,12 +121,11 @@ export async function app(reader, params) {
         5,
       ),
     ]),
-    section("Changes and errors", timeline(history, changes?.events ?? [])),
     section("Actors", actorTable(stats)),
     section(
       "Providers",
       table("providers", own, [
-        ["Provider", (row) => short(row.name), "name"],
+        ["Provider", (row) => named("provider", row.name), "name"],
         [
           "Backend",
           (row) => [
@@ -149,7 +156,7 @@ function backup({ backup }) {
  * @param {Api["Provider"]} provider
  * @param {Api["Condition"][]} conditions
  */
-function health({ name, state }, conditions) {
+export function health({ name, state }, conditions) {
   if (conditions.some((one) => one.subject === `provider ${name}`))
     return link({ view: "overview" }, badge("down", "bad"));
   return badge(state ?? "closed", state === "up" ? "good" : "");

@@ -1,7 +1,20 @@
 // Hosts by region.
 
 import { clock, count, size } from "../format.js";
-import { badge, FIGURES, figuresOf, heading, input, link, matches, section, table, windows } from "../ui.js";
+import {
+  badge,
+  FIGURES,
+  figuresOf,
+  heading,
+  input,
+  link,
+  matches,
+  named,
+  section,
+  table,
+  windows,
+  windowS,
+} from "../ui.js";
 import { html } from "../vendor/lit-html.js";
 
 /** Groups both live and gone hosts by region. @param {Api["Hosts"]} listed */
@@ -31,7 +44,7 @@ function byRegion({ hosts, gone = [] }) {
 export function regions(listed) {
   const cards = byRegion(listed).map(([region, hosts]) => {
     const each = hosts.map(({ host, state, tone }) =>
-      link({ view: "hosts", q: host }, badge(tone === "good" ? host : `${host}: ${state}`, tone)),
+      link({ view: "host", name: host }, badge(tone === "good" ? host : `${host}: ${state}`, tone)),
     );
     return html`<div class="card">
       <h3>${region} <span class="muted">${count(hosts.length, "host")}</span></h3>
@@ -42,10 +55,10 @@ export function regions(listed) {
 }
 
 /** @type {View} */
-export async function hosts(reader, { window }) {
+export async function hosts(reader) {
   const [listed, stats, diagnostics] = await Promise.all([
     reader.get("/v1/hosts"),
-    reader.stats(window),
+    reader.stats(windowS()),
     reader.optional("/v1/diagnostics", {}, 10),
   ]);
   const controllers = listed.hosts.some((host) => host.controller)
@@ -61,7 +74,7 @@ export async function hosts(reader, { window }) {
       ? section(
           region,
           table(`hosts in ${region}`, rows, [
-            ["Host", (row) => row.host, "name"],
+            ["Host", (row) => named("host", row.host), "name"],
             ["State", (row) => badge(row.state, row.tone)],
             ["Controller", (row) => controllers?.controllers.find((one) => one.name === row.host)?.role, "wide"],
             ["Zone", (row) => row.labels?.zone, "wide"],

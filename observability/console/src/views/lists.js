@@ -1,8 +1,8 @@
 // Events, schedules and dead messages.
 
 import { clock, count, seconds, sender, short, size } from "../format.js";
-import { timeline } from "../timeline.js";
-import { action, badge, heading, input, link, matches, named, prose, section, table } from "../ui.js";
+import { charts } from "../charts.js";
+import { action, badge, heading, input, link, matches, named, prose, section, table, windows } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
 
 /** @param {Api["Event"][]} events */
@@ -33,7 +33,7 @@ export function eventTable(events) {
 export async function events(reader) {
   const [listed, history] = await Promise.all([reader.get("/v1/events", { tail: 1000 }, 4), reader.history()]);
   const shown = listed.events.filter((event) => matches(event.app, sender(event.by), event.message));
-  return [heading("Events", input("Filter events")), timeline(history, shown), eventTable(shown)];
+  return [heading("Events", input("Filter events"), windows()), charts(history, shown), eventTable(shown)];
 }
 
 /** @type {View} */

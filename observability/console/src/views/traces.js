@@ -1,8 +1,9 @@
 // Lists of requests, and one request with its spans and its lines.
 
-import { clock, duration, seconds, short } from "../format.js";
+import { clock, duration, short } from "../format.js";
 import { badge, heading, input, link, matches, named, section, select, table } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
+import { logTable } from "./logs.js";
 
 /** Deeper spans are not indented further. */
 const INDENT_MAX = 12;
@@ -24,8 +25,12 @@ export const traceFilters = () => [
 export const traceQuery = ({ failed, over }) => ({ failed, over_us: over && Number(over) * 1000 });
 
 /** @param {Api["Span"]} span */
-function callOf({ name, attributes }) {
-  return attributes["rpc.method"] ?? `${name} ${attributes["url.path"] ?? ""}`;
+function callOf({ name, actor, attributes }) {
+  const callee = attributes["rpc.service"]?.split(/[/@]/)[1];
+  if (callee) return `${callee}.${attributes["rpc.method"]}`;
+  const ofStep = actor ? undefined : (attributes["weft.app"] ?? attributes["weft.actor"]);
+  const subject = attributes["url.path"] ?? attributes["weft.provider"] ?? attributes["server.address"] ?? ofStep;
+  return `${name} ${short(subject ?? "")}`;
 }
 
 /** @type {Column<Api["Span"]>[]} */
@@ -39,46 +44,26 @@ const RESULT = [
 export function traceTable(spans) {
   return table("traces", spans, [
     ["At", (span) => link({ view: "trace", id: span.root_id }, clock(span.start_us / 1e6))],
-    ["Call", (span) => `${short(span.actor)} ${callOf(span)}`, "text"],
+    ["Call", (span) => `${short(span.actor)} ${callOf(span)}`, "call"],
     ...RESULT,
-  ]);
-}
-
-/** @param {Record<string, string>[]} lines @param {1 | -1} order */
-export function logTable(lines, order) {
-  // The digits after the millisecond decide between lines of one invocation.
-  const time = (/** @type {Record<string, string>} */ line) => line.timestamp.replace("Z", "");
-  const rows = lines
-    .filter((line) => line.message && matches(...Object.values(line)))
-    .sort((a, b) => (time(a) < time(b) ? -order : order));
-  return table("lines", rows, [
-    [
-      "At",
-      ({ timestamp, root_id: id }) =>
-        id ? link({ view: "trace", id }, clock(seconds(timestamp))) : clock(seconds(timestamp)),
-    ],
-    ["Level", ({ level }) => badge(level, level === "ERROR" ? "bad" : level === "WARN" ? "warn" : ""), "wide"],
-    ["From", (line) => `${line.logged_by} ${short(line.actor ?? "")}`, "name wide"],
-    [
-      "Message",
-      ({ message, detail, reason }) =>
-        detail || reason
-          ? html`<details>
-              <summary>${message}</summary>
-              <pre>${detail || reason}</pre>
-            </details>`
-          : message,
-      "text log",
-    ],
+    ["Cause", (span) => span.cause, "text wide"],
   ]);
 }
 
 /** @type {View} */
 export async function traces(reader, params) {
-  const listed = await reader.get("/v1/traces", { ...traceQuery(params), limit: 200 });
+  const listed = await reader.get("/v1/traces", { ...traceQuery(params), control: params.control, limit: 200 });
   const id = params.q?.trim() ?? "";
   return [
-    heading("Traces", input("Filter, or paste an id"), traceFilters()),
+    heading(
+      "Traces",
+      input("Filter, or paste an id"),
+      select("Kind", "control", [
+        ["", "Requests"],
+        ["true", "Control plane"],
+      ]),
+      traceFilters(),
+    ),
     /^[\da-f-]{8,}$/i.test(id)
       ? html`<p>${link({ view: "trace", id }, `Open trace ${id}`)}</p>`
       : traceTable(listed.traces.filter((span) => matches(span.actor, span.host, callOf(span)))),
@@ -93,35 +78,48 @@ export async function trace(reader, { id }) {
   ]);
   const start = Math.min(...spans.map((span) => span.start_us));
   const length = Math.max(1, ...spans.map((span) => span.start_us + span.duration_us - start));
-  const failedParents = new Set(spans.filter((span) => span.is_error).map((span) => span.parent_id));
-  const causes = spans.filter((span) => span.is_error && !failedParents.has(span.span_id)).slice(0, 3);
+  // In tree order, the descendants of a span follow it directly.
+  const containsFailure = (/** @type {number} */ at) =>
+    Number(spans.slice(at + 1).find((span) => span.is_error || span.depth <= spans[at].depth)?.depth) > spans[at].depth;
+  const causes = spans
+    .filter((span, at) => span.is_error && !containsFailure(at))
+    .sort((a, b) => b.depth - a.depth)
+    .slice(0, 3);
+  const axis = html`<div class="axis">
+    ${[0, 0.25, 0.5, 0.75, 1].map((share) => html`<span>${share ? duration((share * length) / 1000) : 0}</span>`)}
+  </div>`;
   const isCall = (/** @type {Api["Span"]} */ span) => span.kind === "client" || span.kind === "producer";
   const notes = corrections.map(
     ({ host, shift_us }) =>
       `The clock of ${host} is about ${duration(Math.abs(shift_us) / 1000)} off, which is corrected. `,
   );
   return [
-    heading(["Trace ", html`<code>${id.slice(0, 16)}</code>`]),
+    heading(
+      ["Trace ", html`<code>${id.slice(0, 16)}</code>`],
+      html`<span class="muted">${spans.length ? clock(start / 1e6) : ""}</span>`,
+    ),
     causes.map(
       (span) =>
         html`<article class="card">
-          <h2>Cause: ${named("actor", span.actor)} on ${span.host}</h2>
+          <h2>Cause: ${span.actor ? named("actor", span.actor) : span.name} on ${span.host}</h2>
           <p>${span.cause ?? span.outcome}</p>
         </article>`,
     ),
     table("spans", spans, [
       [
         "Span",
-        (span) => [
-          "\u2003".repeat(Math.min(span.depth, INDENT_MAX)),
-          isCall(span) ? "→" : named("actor", span.actor),
-          " ",
-          callOf(span),
-        ],
+        (span) =>
+          html`<details>
+            <summary>
+              ${"\u2003".repeat(Math.min(span.depth, INDENT_MAX))}${isCall(span) ? "→" : html`<b>${short(span.actor)}</b>`}
+              ${callOf(span)}
+            </summary>
+            <pre>${Object.entries(span.attributes).map(([key, value]) => `${key}: ${value}\n`)}</pre>
+          </details>`,
         "name",
       ],
       [
-        "Time",
+        axis,
         (span) =>
           html`<svg class="bar ${isCall(span) ? "call" : ""}" aria-hidden="true">
             <rect
@@ -142,7 +140,7 @@ export async function trace(reader, { id }) {
       "Log",
       logTable(
         lines.filter((line) => line.root_id),
-        1,
+        1000,
       ),
     ),
   ];

@@ -1,0 +1,71 @@
+// The logs of all hosts, in the order of time.
+
+import { clock, seconds, short } from "../format.js";
+import { badge, heading, input, link, matches, select, table, windows, windowS } from "../ui.js";
+import { html } from "../vendor/lit-html.js";
+
+/** The lines that are read from each host, and the lines that are shown. */
+const [READ_MAX, SHOWN_MAX] = [1000, 200];
+
+/** The last `tail` lines, oldest first. @param {Record<string, string>[]} lines @param {number} tail */
+export function logTable(lines, tail) {
+  // The digits after the millisecond decide between lines of one invocation.
+  const time = (/** @type {Record<string, string>} */ line) => line.timestamp.replace("Z", "");
+  const rows = lines
+    .filter((line) => line.message && matches(...Object.values(line)))
+    .sort((a, b) => (time(a) < time(b) ? -1 : 1))
+    .slice(-tail);
+  return table(
+    "lines",
+    rows,
+    [
+      [
+        "At",
+        ({ timestamp, root_id: id }) =>
+          id ? link({ view: "trace", id }, clock(seconds(timestamp))) : clock(seconds(timestamp)),
+      ],
+      ["Level", ({ level }) => badge(level, level === "ERROR" ? "bad" : level === "WARN" ? "warn" : ""), "wide"],
+      ["From", (line) => `${line.logged_by} ${short(line.actor ?? "")}`, "name wide"],
+      [
+        "Message",
+        ({ message, detail, reason }) =>
+          detail || reason
+            ? html`<details>
+                <summary>${message}</summary>
+                <pre>${detail || reason}</pre>
+              </details>`
+            : message,
+        "text log",
+      ],
+    ],
+    tail,
+  );
+}
+
+/** @type {View} */
+export async function logs(reader, { actor, host, level }) {
+  // The time is rounded, so that refreshes can share an answer.
+  const since = new Date(Math.floor((seconds() - windowS()) / 10) * 10_000).toISOString();
+  const [lines, { actors }, hosts] = await Promise.all([
+    reader.get("/v1/logs", { actor, host, hosts: !host, level, since, tail: READ_MAX }, 2),
+    reader.get("/v1/actors", {}, 10),
+    reader.optional("/v1/hosts"),
+  ]);
+  const limits = `The page shows the last ${SHOWN_MAX} matching lines. The text filter searches the last ${READ_MAX} lines of each host.`;
+  return [
+    heading(
+      "Logs",
+      input("Filter lines"),
+      select("Level", "level", [
+        ["", "Any level"],
+        ["warn", "Warnings and errors"],
+        ["error", "Errors"],
+      ]),
+      select("Host", "host", [["", "All hosts"], ...(hosts?.hosts ?? []).map(({ host }) => [host, host])]),
+      select("Actor", "actor", [["", "All actors"], ...actors.map(({ name }) => [name, short(name)])]),
+      windows(),
+    ),
+    logTable(lines, SHOWN_MAX),
+    html`<p class="muted">${limits}</p>`,
+  ];
+}

@@ -1,0 +1,36 @@
+// One provider: its backend, its operations and its users.
+
+import { charts } from "../charts.js";
+import { appOf } from "../format.js";
+import { problemsOf } from "../problems.js";
+import { facts, FIGURES, figuresOf, heading, named, section, table, windows, windowS } from "../ui.js";
+import { health } from "./apps.js";
+
+/** @type {View} */
+export async function provider(reader, params) {
+  const [own] = (await reader.get("/v1/providers", { name: params.name })).providers;
+  const [{ name }, app] = [own, appOf(own.name)];
+  const [problems, history, stats, { conditions }, changes] = await Promise.all([
+    problemsOf(reader, name),
+    reader.history(name, { providers: true }),
+    reader.stats(windowS()),
+    reader.get("/v1/conditions", { hosts: true }),
+    reader.optional("/v1/events", { name: app, tail: 200 }, 4),
+  ]);
+  const users = own.linked_by.map((actor) => figuresOf(stats.actors, actor));
+  return [
+    heading([named("app", app), name.slice(app.length)], windows()),
+    problems,
+    facts([
+      ["State", health(own, conditions)],
+      ["Capability", own.capability],
+      ["Backend", own.backend],
+      ["Data on host", own.host && named("host", own.host)],
+    ]),
+    charts(history, changes?.events ?? [], "Operations"),
+    section(
+      "Linked actors",
+      table("linked actors", users, [["Actor", (row) => named("actor", row.name), "name"], ...FIGURES]),
+    ),
+  ];
+}
