@@ -199,9 +199,7 @@ function* ofProviders(find, providers, conditions) {
     const users = linked_by.length ? ` Used by ${some(linked_by.map(short))}.` : "";
     if (conditions.some((one) => one.subject === `provider ${name}`)) continue;
     const about = [name, ...linked_by];
-    if (failed && hasEnded(failed)) {
-      yield { ...ended(failed, title), page, about };
-    } else if (failed) {
+    if (failed && !hasEnded(failed)) {
       yield {
         kind: "store",
         about,
@@ -220,6 +218,8 @@ function* ofProviders(find, providers, conditions) {
         reason,
         remedy: "Check the load and locks of its server or disk, and the network to it.",
       };
+    } else if (failed) {
+      yield { ...ended(failed, title), page, about };
     }
     const obstacle = moving?.reason ?? moving?.waiting;
     if (moving && obstacle) {
