@@ -1,6 +1,7 @@
 //! Instances that serve several invocations, for actors that enable it.
 
 use futures::future::join_all;
+use weft_servers::eventually;
 
 use crate::support::guests::{CALLEE, CALLER, HELLO, MEMO};
 use crate::support::{AppFile, Weft, get, guest};
@@ -12,6 +13,16 @@ async fn metrics(weft: &Weft) -> String {
 async fn count(weft: &Weft, path: &str) -> u64 {
     let reply = weft.get(path).await;
     assert_eq!(reply.status, 200, "{}", reply.text());
+    // A guest that is preempted after its response returns its instance later, and the next request would get a new one.
+    eventually("the invocation has ended", async || {
+        let listed = weft.api("/v1/actors");
+        listed["actors"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|actor| actor["running"] == 0)
+    })
+    .await;
     reply.text().trim().parse().unwrap()
 }
 
