@@ -88,7 +88,7 @@ pub struct Invocation {
     pub span: Span,
     /// Its processor time.
     pub cpu: CpuAccount,
-    /// What went wrong while it ran.
+    /// The failures and panics that occurred during the invocation.
     pub causes: Causes,
     /// The links that it selected by name.
     pub selected: SelectedLinks,

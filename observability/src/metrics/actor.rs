@@ -757,7 +757,7 @@ pub(super) mod tests {
             text.lines()
                 .filter(|line| line.contains(&format!("\"{beyond}\"")))
                 .count(),
-            // The last two series are those of `weft.http.results`.
+            // `weft.http.results` adds the last two series.
             Outcome::ALL.len() + CallResult::ALL.len() + 2
         );
 

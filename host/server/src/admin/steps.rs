@@ -13,7 +13,7 @@ use super::problem::DETAIL;
 use super::served_routes;
 use crate::mesh::NAMESPACE;
 
-/// Routes that change nothing in the control plane. A call of an actor has a trace of its own.
+/// Routes that change nothing in the control plane. A call of an actor is traced as a request.
 const UNTRACED: [&str; 3] = ["/v1/call", "/v1/stores", "/v1/files/blocks"];
 
 /// Middleware that runs a request within a step. Reads are not traced, because the console repeats them constantly.

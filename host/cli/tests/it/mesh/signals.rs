@@ -1,4 +1,4 @@
-//! What traces, `weft top`, `weft doctor` and events report about a deploy and about an outage.
+//! Tests how traces, `weft top`, `weft doctor` and events report a deploy and an outage.
 
 use std::collections::BTreeSet;
 

@@ -128,7 +128,7 @@ impl<'a> Reader<'a> {
                 })
             });
             match unshown {
-                // The reader of the output has ended, as `head` does.
+                // The program that reads the output, such as `head`, has exited.
                 Some(io::ErrorKind::BrokenPipe) => return Ok(()),
                 Some(_) => return ended,
                 None => {}
