@@ -1,4 +1,5 @@
 # Alerts for Prometheus. Each lattice is one `job`. `promtool test rules tests.yaml` tests them.
+# The links to the runbooks require that Prometheus serves this folder: start it with --web.user-assets=FOLDER.
 groups:
   - name: weft
     rules:
@@ -9,7 +10,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "No host of {{ $labels.job }} has reported metrics for 3 minutes."
-          runbook: docs/operations.md#weftallhostsgone
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftallhostsgone"
       - alert: WeftHostDown
         expr: |
           count by (job, instance) (present_over_time(weft_build_info[1h]))
@@ -18,68 +19,68 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has not reported metrics for 3 minutes."
-          runbook: docs/operations.md#wefthostdown
+          runbook: "{{ $externalURL }}/user/runbooks.html#wefthostdown"
       - alert: WeftNatsLost
         expr: min by (job, instance) (weft_lattice_connected) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has lost its connection to NATS."
-          runbook: docs/operations.md#weftnatslost
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftnatslost"
       - alert: WeftProviderDown
         expr: min by (job, weft_provider) (weft_provider_up) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "The provider {{ $labels.weft_provider }} is unavailable."
-          runbook: docs/operations.md#weftproviderdown
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftproviderdown"
       - alert: WeftProviderSlow
         expr: histogram_quantile(0.95, sum by (job, weft_provider, le) (rate(weft_provider_duration_seconds_bucket[5m]))) >= 0.25
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Over 5 % of the operations of {{ $labels.weft_provider }} take 250 ms or more."
-          runbook: docs/operations.md#weftproviderslow
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftproviderslow"
       - alert: WeftActorSaturated
         expr: sum by (job, weft_actor) (increase(weft_actor_results_total{weft_outcome="shed"}[10m])) >= 20
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.weft_actor }} rejects calls because it is overloaded."
-          runbook: docs/operations.md#weftactorsaturated
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftactorsaturated"
       - alert: WeftNoLeader
         expr: count by (job) (weft_lattice_connected) unless on (job) weft_controller_leader == 1
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "The controllers have no leader, so deploys and other changes are blocked."
-          runbook: docs/operations.md#weftnoleader
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftnoleader"
       - alert: WeftQuorumAtRisk
         expr: min by (job) (weft_controller_failure_tolerance and weft_controller_voters > 1) == 0
         for: 3m
         labels: { severity: warning }
         annotations:
           summary: "If one more controller fails, deploys and other changes will be blocked."
-          runbook: docs/operations.md#weftquorumatrisk
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftquorumatrisk"
       - alert: WeftLeaderChangesOften
         expr: max by (job) (weft_controller_term) - min_over_time(max by (job) (weft_controller_term)[15m:30s]) >= 4
         labels: { severity: warning }
         annotations:
           summary: "The controllers had 4 or more elections in 15 minutes."
-          runbook: docs/operations.md#weftleaderchangesoften
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftleaderchangesoften"
       - alert: WeftSyncSlow
         expr: histogram_quantile(0.99, rate(weft_controller_sync_duration_seconds_bucket[10m])) > 0.5
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Syncs of the control store on {{ $labels.instance }} take over 0.5 s."
-          runbook: docs/operations.md#weftsyncslow
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftsyncslow"
       - alert: WeftStoreFull
         expr: max by (job, weft_provider) (weft_provider_usage_bytes / weft_provider_limit_bytes) >= 0.95
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: "The store of {{ $labels.weft_provider }} is 95 % full."
-          runbook: docs/operations.md#weftstorefull
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftstorefull"
       - alert: WeftStoreFillsUp
         expr: |
           min by (job, weft_provider) (
@@ -89,28 +90,28 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The store of {{ $labels.weft_provider }} will be full within 4 hours."
-          runbook: docs/operations.md#weftstorefillsup
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftstorefillsup"
       - alert: WeftDiskLow
         expr: weft_disk_available_bytes / weft_disk_size_bytes < 0.15
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Less than 15 % of the disk of {{ $labels.instance }} is available."
-          runbook: docs/operations.md#weftdisklow
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftdisklow"
       - alert: WeftBackupFailing
         expr: max by (job, weft_subject) (weft_condition_active{weft_kind="backup"}) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "The scheduled backup of {{ $labels.weft_subject }} is failing or overdue."
-          runbook: docs/operations.md#weftbackupfailing
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftbackupfailing"
       - alert: WeftBuildsMixed
         expr: max by (job) (weft_lattice_builds) > 1
         for: 30m
         labels: { severity: warning }
         annotations:
           summary: "Hosts have run different builds for 30 minutes."
-          runbook: docs/operations.md#weftbuildsmixed
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftbuildsmixed"
       - alert: WeftActorFailing
         expr: |
           (sum by (job, weft_actor) (increase(weft_actor_results_total{weft_outcome!="ok"}[10m])) >= 20)
@@ -118,7 +119,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Over 5 % of the calls to {{ $labels.weft_actor }} failed."
-          runbook: docs/operations.md#weftactorfailing
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftactorfailing"
       - alert: WeftReleaseFailing
         expr: |
           label_replace(
@@ -130,7 +131,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Over 1 % of the calls to {{ $labels.weft_actor }} failed within 30 minutes of a deploy."
-          runbook: docs/operations.md#weftreleasefailing
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftreleasefailing"
       - alert: WeftRouteFailing
         expr: |
           (sum by (job, weft_actor) (increase(weft_http_results_total{weft_outcome="failed"}[10m])) >= 20)
@@ -138,20 +139,20 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Over 5 % of the requests to {{ $labels.weft_actor }} got a 5xx response."
-          runbook: docs/operations.md#weftroutefailing
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftroutefailing"
       - alert: WeftAppBelowMinimum
         expr: min by (job, weft_app) (weft_app_below_minimum) > 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.weft_app }} has actors on fewer hosts than their placement requests."
-          runbook: docs/operations.md#weftappbelowminimum
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftappbelowminimum"
       - alert: WeftCertificateEnds
         expr: min by (job, weft_tls_server_name) (weft_tls_certificate_expiry_seconds) - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ $labels.weft_tls_server_name }} expires within 14 days."
-          runbook: docs/operations.md#weftcertificateends
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftcertificateends"
       - alert: WeftHostIdle
         expr: |
           count by (job, instance) (
@@ -168,4 +169,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} receives no calls, although other hosts in its region do."
-          runbook: docs/operations.md#wefthostidle
+          runbook: "{{ $externalURL }}/user/runbooks.html#wefthostidle"

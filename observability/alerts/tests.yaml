@@ -1,4 +1,5 @@
 # Each `job` is a test case. An alert must fire for the jobs that are listed under it, and for no other job.
+# `promtool` has no external URL, so the links to the runbooks begin with their path here.
 rule_files: [rules.yaml]
 tests:
   - input_series:
@@ -18,7 +19,7 @@ tests:
           - exp_labels: { job: bad, severity: warning, weft_actor: n/a/x, weft_app: n/a }
             exp_annotations:
               summary: "Over 1 % of the calls to n/a/x failed within 30 minutes of a deploy."
-              runbook: docs/operations.md#weftreleasefailing
+              runbook: /user/runbooks.html#weftreleasefailing
   - input_series:
       - { series: 'weft_build_info{job="bad", instance="a"}', values: 1x5 stale }
       - { series: 'weft_build_info{job="good", instance="a"}', values: 1x5 stale }
@@ -30,7 +31,7 @@ tests:
           - exp_labels: { job: bad, severity: critical }
             exp_annotations:
               summary: "No host of bad has reported metrics for 3 minutes."
-              runbook: docs/operations.md#weftallhostsgone
+              runbook: /user/runbooks.html#weftallhostsgone
   - input_series:
       - { series: 'weft_build_info{job="bad", instance="a"}', values: 1x5 stale }
       - { series: 'weft_build_info{job="good", instance="a"}', values: 1x20 }
@@ -43,7 +44,7 @@ tests:
           - exp_labels: { job: bad, instance: a, severity: warning }
             exp_annotations:
               summary: "a has not reported metrics for 3 minutes."
-              runbook: docs/operations.md#wefthostdown
+              runbook: /user/runbooks.html#wefthostdown
   - input_series:
       - { series: 'weft_lattice_connected{job="bad", instance="a"}', values: 1x3 0x9 }
       - { series: 'weft_lattice_connected{job="brief", instance="a"}', values: 1x7 0 1 }
@@ -54,7 +55,7 @@ tests:
           - exp_labels: { job: bad, instance: a, severity: critical }
             exp_annotations:
               summary: "a has lost its connection to NATS."
-              runbook: docs/operations.md#weftnatslost
+              runbook: /user/runbooks.html#weftnatslost
   - input_series:
       - { series: 'weft_provider_up{job="bad", weft_provider="p"}', values: 1x3 0x9 }
       - { series: 'weft_provider_up{job="brief", weft_provider="p"}', values: 1x7 0 1 }
@@ -65,7 +66,7 @@ tests:
           - exp_labels: { job: bad, weft_provider: p, severity: critical }
             exp_annotations:
               summary: "The provider p is unavailable."
-              runbook: docs/operations.md#weftproviderdown
+              runbook: /user/runbooks.html#weftproviderdown
   - input_series:
       - { series: 'weft_provider_duration_seconds_bucket{job="bad", weft_provider="p", le="0.25"}', values: 0+50x15 }
       - { series: 'weft_provider_duration_seconds_bucket{job="bad", weft_provider="p", le="1"}', values: 0+100x15 }
@@ -80,7 +81,7 @@ tests:
           - exp_labels: { job: bad, weft_provider: p, severity: warning }
             exp_annotations:
               summary: "Over 5 % of the operations of p take 250 ms or more."
-              runbook: docs/operations.md#weftproviderslow
+              runbook: /user/runbooks.html#weftproviderslow
   - input_series:
       - { series: 'weft_actor_results_total{weft_actor="a", weft_outcome="shed", job="bad"}', values: 0x9 25x5 }
       - { series: 'weft_actor_results_total{weft_actor="a", weft_outcome="shed", job="few"}', values: 0x9 15x5 }
@@ -91,7 +92,7 @@ tests:
           - exp_labels: { job: bad, weft_actor: a, severity: warning }
             exp_annotations:
               summary: "a rejects calls because it is overloaded."
-              runbook: docs/operations.md#weftactorsaturated
+              runbook: /user/runbooks.html#weftactorsaturated
   - input_series:
       - { series: 'weft_lattice_connected{job="bad"}', values: 1x9 }
       - { series: 'weft_lattice_connected{job="gone"}', values: 1x9 }
@@ -107,11 +108,11 @@ tests:
           - exp_labels: { job: bad, severity: critical }
             exp_annotations:
               summary: "The controllers have no leader, so deploys and other changes are blocked."
-              runbook: docs/operations.md#weftnoleader
+              runbook: /user/runbooks.html#weftnoleader
           - exp_labels: { job: gone, severity: critical }
             exp_annotations:
               summary: "The controllers have no leader, so deploys and other changes are blocked."
-              runbook: docs/operations.md#weftnoleader
+              runbook: /user/runbooks.html#weftnoleader
   - input_series:
       - { series: 'weft_controller_failure_tolerance{job="bad"}', values: 0x9 }
       - { series: 'weft_controller_failure_tolerance{job="good"}', values: 1x9 }
@@ -128,7 +129,7 @@ tests:
           - exp_labels: { job: bad, severity: warning }
             exp_annotations:
               summary: "If one more controller fails, deploys and other changes will be blocked."
-              runbook: docs/operations.md#weftquorumatrisk
+              runbook: /user/runbooks.html#weftquorumatrisk
   - input_series:
       - { series: 'weft_controller_term{job="bad"}', values: 7x9 8 9 10 11x9 }
       - { series: 'weft_controller_term{job="good"}', values: 7x9 8 9 10x9 }
@@ -140,7 +141,7 @@ tests:
           - exp_labels: { job: bad, severity: warning }
             exp_annotations:
               summary: "The controllers had 4 or more elections in 15 minutes."
-              runbook: docs/operations.md#weftleaderchangesoften
+              runbook: /user/runbooks.html#weftleaderchangesoften
   - input_series:
       - { series: 'weft_controller_sync_duration_seconds_bucket{instance="h1", le="0.5", job="bad"}', values: 0+950x20 }
       - { series: 'weft_controller_sync_duration_seconds_bucket{instance="h1", le="0.5", job="good"}', values: 0+995x20 }
@@ -155,7 +156,7 @@ tests:
           - exp_labels: { job: bad, severity: warning, instance: h1 }
             exp_annotations:
               summary: "Syncs of the control store on h1 take over 0.5 s."
-              runbook: docs/operations.md#weftsyncslow
+              runbook: /user/runbooks.html#weftsyncslow
   - input_series:
       - { series: 'weft_provider_usage_bytes{weft_provider="p", job="bad"}', values: 95x9 }
       - { series: 'weft_provider_usage_bytes{weft_provider="p", job="good"}', values: 94x9 }
@@ -168,7 +169,7 @@ tests:
           - exp_labels: { job: bad, severity: critical, weft_provider: p }
             exp_annotations:
               summary: "The store of p is 95 % full."
-              runbook: docs/operations.md#weftstorefull
+              runbook: /user/runbooks.html#weftstorefull
   - input_series:
       - { series: 'weft_provider_usage_bytes{weft_provider="p", job="bad"}', values: 0+4x90 }
       - { series: 'weft_provider_usage_bytes{weft_provider="p", job="good"}', values: 0+2x90 }
@@ -183,11 +184,11 @@ tests:
           - exp_labels: { job: bad, severity: warning, weft_provider: p }
             exp_annotations:
               summary: "The store of p will be full within 4 hours."
-              runbook: docs/operations.md#weftstorefillsup
+              runbook: /user/runbooks.html#weftstorefillsup
           - exp_labels: { job: shared, severity: warning, weft_provider: p }
             exp_annotations:
               summary: "The store of p will be full within 4 hours."
-              runbook: docs/operations.md#weftstorefillsup
+              runbook: /user/runbooks.html#weftstorefillsup
   - input_series:
       - { series: 'weft_disk_available_bytes{instance="h1", job="bad"}', values: 14x9 }
       - { series: 'weft_disk_available_bytes{instance="h1", job="good"}', values: 15x9 }
@@ -200,7 +201,7 @@ tests:
           - exp_labels: { job: bad, severity: warning, instance: h1 }
             exp_annotations:
               summary: "Less than 15 % of the disk of h1 is available."
-              runbook: docs/operations.md#weftdisklow
+              runbook: /user/runbooks.html#weftdisklow
   - input_series:
       - { series: 'weft_condition_active{job="bad", instance="h1", weft_kind="backup", weft_subject="p"}', values: 1x20 }
       - { series: 'weft_condition_active{job="bad", instance="h2", weft_kind="backup", weft_subject="p"}', values: 1x20 }
@@ -213,7 +214,7 @@ tests:
           - exp_labels: { job: bad, severity: warning, weft_subject: p }
             exp_annotations:
               summary: "The scheduled backup of p is failing or overdue."
-              runbook: docs/operations.md#weftbackupfailing
+              runbook: /user/runbooks.html#weftbackupfailing
   - input_series:
       - { series: 'weft_lattice_builds{job="bad"}', values: 2x40 }
       - { series: 'weft_lattice_builds{job="good"}', values: 1x40 }
@@ -225,7 +226,7 @@ tests:
           - exp_labels: { job: bad, severity: warning }
             exp_annotations:
               summary: "Hosts have run different builds for 30 minutes."
-              runbook: docs/operations.md#weftbuildsmixed
+              runbook: /user/runbooks.html#weftbuildsmixed
   - input_series:
       - { series: 'weft_actor_results_total{weft_actor="a", weft_outcome="failed", job="bad"}', values: 0x9 25x5 }
       - { series: 'weft_actor_results_total{weft_actor="a", weft_outcome="failed", job="few"}', values: 0x9 15x5 }
@@ -240,7 +241,7 @@ tests:
           - exp_labels: { job: bad, severity: critical, weft_actor: a }
             exp_annotations:
               summary: "Over 5 % of the calls to a failed."
-              runbook: docs/operations.md#weftactorfailing
+              runbook: /user/runbooks.html#weftactorfailing
   - input_series:
       - { series: 'weft_http_results_total{weft_actor="a", weft_outcome="failed", job="bad"}', values: 0+6x15 }
       - { series: 'weft_http_results_total{weft_actor="a", weft_outcome="failed", job="few"}', values: 0+1x15 }
@@ -255,7 +256,7 @@ tests:
           - exp_labels: { job: bad, severity: critical, weft_actor: a }
             exp_annotations:
               summary: "Over 5 % of the requests to a got a 5xx response."
-              runbook: docs/operations.md#weftroutefailing
+              runbook: /user/runbooks.html#weftroutefailing
   - input_series:
       - { series: 'weft_app_below_minimum{weft_app="a", job="bad"}', values: 1x9 }
       - { series: 'weft_app_below_minimum{weft_app="a", job="good"}', values: 0x9 }
@@ -267,7 +268,7 @@ tests:
           - exp_labels: { job: bad, severity: warning, weft_app: a }
             exp_annotations:
               summary: "a has actors on fewer hosts than their placement requests."
-              runbook: docs/operations.md#weftappbelowminimum
+              runbook: /user/runbooks.html#weftappbelowminimum
   - input_series:
       - { series: 'weft_tls_certificate_expiry_seconds{weft_tls_server_name="shop", job="bad"}', values: 1200000x9 }
       - { series: 'weft_tls_certificate_expiry_seconds{weft_tls_server_name="shop", job="good"}', values: 1300000x9 }
@@ -278,7 +279,7 @@ tests:
           - exp_labels: { job: bad, severity: warning, weft_tls_server_name: shop }
             exp_annotations:
               summary: "The certificate of shop expires within 14 days."
-              runbook: docs/operations.md#weftcertificateends
+              runbook: /user/runbooks.html#weftcertificateends
   - input_series:
       - { series: 'weft_build_info{instance="h1", weft_region="eu", job="bad"}', values: 1x30 }
       - { series: 'weft_build_info{instance="h1", weft_region="eu", job="good"}', values: 1x30 }
@@ -304,4 +305,4 @@ tests:
           - exp_labels: { job: bad, severity: warning, instance: h1 }
             exp_annotations:
               summary: "h1 receives no calls, although other hosts in its region do."
-              runbook: docs/operations.md#wefthostidle
+              runbook: /user/runbooks.html#wefthostidle

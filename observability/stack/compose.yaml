@@ -67,6 +67,9 @@ services:
     command:
       - --config.file=/etc/prometheus/prometheus.yaml
       - --enable-feature=exemplar-storage
+      # Alerts link to the runbooks in this folder.
+      - --web.user-assets=/etc/alerts
+      - --web.external-url=http://localhost:9090
       # For Tempo's service graph.
       - --web.enable-remote-write-receiver
     ports: ["127.0.0.1:9090:9090"]

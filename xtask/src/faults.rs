@@ -62,6 +62,8 @@ enum Part {
     Controllers,
     /// Bad releases, drains, dead hosts and lost regions: how long recovery takes, and which requests fail
     Releases,
+    /// Eight faults in the console, `top`, `doctor`, traces and alerts, and export to the Collector's OTLP receiver
+    Signals,
 }
 
 /// The longest time for which changes may be blocked while a majority of the controllers is available.
@@ -70,6 +72,7 @@ const ELECTION_MAX: Duration = Duration::from_secs(3);
 /// Runs all parts, even if tests fail. Returns a failure if any test failed, or if a target was missed.
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let tests = match args.only {
+        Some(Part::Signals) => return test::signals(project),
         Some(Part::Controllers | Part::Releases) => ExitCode::SUCCESS,
         Some(Part::Tests) | None => test::faults(project, args.seeds, &args.args)?,
     };
@@ -80,6 +83,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     if args.only != Some(Part::Controllers) {
         releases::run(project, &prepare(project, args)?)?;
     }
+    let has_missed = args.only.is_none() && test::signals(project)? != ExitCode::SUCCESS || has_missed;
     Ok(if has_missed { ExitCode::FAILURE } else { tests })
 }
 

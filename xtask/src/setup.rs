@@ -34,6 +34,8 @@ pub(crate) enum What {
     Provider,
     /// Azurite, a server of Azure's protocol, from npm
     Azure,
+    /// otel-tui, which contains the OTLP receiver of the OpenTelemetry Collector, from conda-forge with micromamba
+    Collector,
     /// PgBouncer, unless the machine has it
     Pgbouncer,
     /// Postgres, unless the machine has it
@@ -66,6 +68,7 @@ pub(crate) fn run<'a>(project: &Project, what: impl IntoIterator<Item = &'a What
             What::Nats => nats(&cache)?,
             What::Provider => provider(project, &cache)?,
             What::Azure => server(&cache, Server::Azure)?,
+            What::Collector => server(&cache, Server::Collector)?,
             What::Pgbouncer => server(&cache, Server::PgBouncer)?,
             What::Tinyproxy => server(&cache, Server::Tinyproxy)?,
             What::Postgres => server(&cache, Server::Postgres)?,

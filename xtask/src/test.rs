@@ -62,6 +62,14 @@ pub(crate) fn faults(project: &Project, seeds: u64, args: &[String]) -> anyhow::
     lattice_tests(project, seeds, "", args)
 }
 
+/// Runs the long tests of what the console, the commands, the alerts and an OTLP receiver show.
+pub(crate) fn signals(project: &Project) -> anyhow::Result<ExitCode> {
+    setup::run(project, &[What::Collector])?;
+    // cargo and nextest both accept these arguments.
+    let args = ["--", "--ignored", "console::all_views::", "mesh::collector::"];
+    run(project, &args.map(str::to_owned))
+}
+
 /// Runs only the simulations, which need no server.
 pub(crate) fn simulations(project: &Project, seeds: u64) -> anyhow::Result<ExitCode> {
     lattice_tests(project, seeds, "simulation::", &[])

@@ -5,6 +5,7 @@ import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
+import { resolve as resolvePath } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { FOLDER, NATS, WAIT_MS, WEFT } from "./lattice.js";
 
@@ -54,6 +55,7 @@ async function prometheus(program, targets) {
   const address = `127.0.0.1:${/** @type {import("node:net").AddressInfo} */ (free.address()).port}`;
   await once(free.close(), "close");
   const args = ["--config.file=prometheus.yaml", "--storage.tsdb.path=tsdb", `--web.listen-address=${address}`];
+  args.push(`--web.external-url=http://${address}`, `--web.user-assets=${resolvePath("../../alerts")}`);
   const child = spawn(program, args, { cwd: FOLDER, stdio: "ignore" });
   process.on("exit", () => child.kill("SIGKILL"));
   return address;
@@ -94,5 +96,10 @@ export async function watch(hosts, nats = NATS) {
     if (trace) await expectText("trace", trace, lastTrace);
     // An alert that is pending has seen the fault. `alerts/tests.yaml` tests when it begins to fire.
     await expectText("alert", new RegExp(alert), () => ask("ALERTS"));
+    const { data } = await (await fetch(`http://${address}/api/v1/alerts`)).json();
+    for (const { labels, annotations } of data.alerts) {
+      const runbook = await (await fetch(annotations.runbook)).text();
+      assert(runbook.includes(`id="${new URL(annotations.runbook).hash.slice(1)}">${labels.alertname}<`));
+    }
   };
 }

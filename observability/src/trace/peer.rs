@@ -71,11 +71,10 @@ pub(super) fn operation_attributes(operation: Operation, peer: Option<&Peer>) ->
         Some("postgres") => Some("postgresql"),
         Some("jetstream") => Some("nats"),
         Some("lattice") => Some("weft"),
-        None if capability == "redis" => Some("redis"),
         other => other,
     };
     match (capability, system) {
-        ("key-value" | "sql" | "redis", Some(system)) => {
+        ("key-value" | "sql", Some(system)) => {
             all.extend([("db.system.name", system.into()), ("db.operation.name", name)]);
         }
         ("messaging", Some(system)) => all.extend([

@@ -77,9 +77,9 @@ pub fn join(step: &tracing::Span, headers: &mut HeaderMap) {
     propagator.inject_context(&step.context(), &mut HeaderInjector(headers));
 }
 
-/// Makes the last of `causes` the parent of `step`, which must not have been entered yet. The step links to the others.
+/// Makes the first of `causes` the parent of `step`, which must not have been entered yet. The step links to the others.
 pub fn follow(step: &tracing::Span, causes: &[TraceContext]) {
-    let Some((parent, others)) = causes.split_last() else {
+    let Some((parent, others)) = causes.split_first() else {
         return;
     };
     let _ = step.set_parent(parent.to_sdk());

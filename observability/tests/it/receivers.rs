@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
+use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
@@ -18,9 +19,11 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::either::Either;
+use tonic_types::{ErrorDetails, StatusExt as _};
 use weft_observability::{LogFormat, Telemetry};
 use weft_servers::{Certificate, Tinyproxy, eventually};
 
@@ -33,6 +36,31 @@ const HANGS: u16 = 0;
 const CLOSES: u16 = 1;
 /// In place of a status: the receiver rejects one item of each request, in a compressed response.
 const REJECTS: u16 = 2;
+/// In place of a status: the receiver speaks gRPC. It accepts each request, asks for a pause of 3 s, reports that it is
+/// exhausted without asking for a pause, or closes the connection after it has read a request.
+const GRPC_ACCEPTS: u16 = 3;
+const GRPC_THROTTLES: u16 = 4;
+const GRPC_EXHAUSTED: u16 = 5;
+const GRPC_DIES: u16 = 6;
+
+type Body = BoxBody<Bytes, Infallible>;
+
+#[cfg(test)]
+fn grpc_response(status: u16) -> Response<Body> {
+    if status == GRPC_ACCEPTS {
+        let trailers = HeaderMap::from_iter([("grpc-status".parse().unwrap(), 0.into())]);
+        // An empty message is a header of five zeros.
+        let body = Full::new(Bytes::from_static(&[0; 5])).with_trailers(async { Some(Ok(trailers)) });
+        let response = Response::builder().header("content-type", "application/grpc");
+        return response.body(body.boxed()).unwrap();
+    }
+    let details = if status == GRPC_THROTTLES {
+        ErrorDetails::with_retry_info(Some(Duration::from_secs(3)))
+    } else {
+        ErrorDetails::new()
+    };
+    tonic::Status::with_error_details(tonic::Code::ResourceExhausted, "busy", details).into_http()
+}
 
 #[cfg(test)]
 fn rejection() -> Full<Bytes> {
@@ -62,8 +90,10 @@ impl Receiver {
         let port = listener.local_addr().unwrap().port();
         let (status, requests) = (Arc::new(AtomicU16::new(status)), Arc::<Mutex<Vec<_>>>::default());
         let (answer, stored, accepts) = (status.clone(), requests.clone(), status.clone());
+        let death = Arc::new(Notify::new());
+        let dies = death.clone();
         let service = hyper::service::service_fn(move |request: Request<hyper::body::Incoming>| {
-            let (status, stored) = (answer.load(Relaxed), stored.clone());
+            let (status, stored, dies) = (answer.load(Relaxed), stored.clone(), dies.clone());
             async move {
                 if status == HANGS {
                     std::future::pending::<()>().await;
@@ -72,13 +102,18 @@ impl Receiver {
                 let body = body.collect().await.unwrap_or_default().to_bytes();
                 stored.lock().push(Request::from_parts(head, body));
                 let response = match status {
+                    GRPC_DIES => {
+                        dies.notify_one();
+                        std::future::pending().await
+                    }
+                    GRPC_ACCEPTS | GRPC_THROTTLES | GRPC_EXHAUSTED => Ok(grpc_response(status)),
                     REJECTS => Response::builder()
                         .header("content-encoding", "gzip")
-                        .body(rejection()),
+                        .body(rejection().boxed()),
                     status => Response::builder()
                         .status(status)
                         .header("retry-after", if status == 429 { "3" } else { "" })
-                        .body(Full::default()),
+                        .body(Body::default()),
                 };
                 Ok::<_, Infallible>(response.unwrap())
             }
@@ -87,17 +122,18 @@ impl Receiver {
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (service, tls) = (service.clone(), tls.clone());
+                let (service, tls, death) = (service.clone(), tls.clone(), death.clone());
                 if accepts.load(Relaxed) != CLOSES {
                     connections.spawn(async move {
                         let stream = match tls {
                             Some(tls) => Either::Left(tls.accept(stream).await.ok()?),
                             None => Either::Right(stream),
                         };
-                        Builder::new(TokioExecutor::new())
-                            .serve_connection(TokioIo::new(stream), service)
-                            .await
-                            .ok()
+                        let server = Builder::new(TokioExecutor::new());
+                        tokio::select! {
+                            served = server.serve_connection(TokioIo::new(stream), service) => served.ok(),
+                            () = death.notified() => None,
+                        }
                     });
                 }
             }
@@ -302,11 +338,12 @@ fn end_span(is_step: bool, telemetry: &Telemetry) {
 }
 
 #[cfg(test)]
-fn traces_only(receiver: &Receiver) -> (Telemetry, tracing::Dispatch, crate::Lines) {
-    let address = format!("http://127.0.0.1:{}/v1/traces", receiver.port);
+fn traces_only(receiver: &Receiver, protocol: &str) -> (Telemetry, tracing::Dispatch, crate::Lines) {
+    let path = if protocol == "grpc" { "" } else { "/v1/traces" };
+    let address = format!("http://127.0.0.1:{}{path}", receiver.port);
     let variables = [
         ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &*address),
-        (PROTOCOL, "http/protobuf"),
+        (PROTOCOL, protocol),
         ("OTEL_BSP_SCHEDULE_DELAY", "50"),
     ];
     start(&variables, LogFormat::Text).unwrap()
@@ -316,7 +353,7 @@ fn traces_only(receiver: &Receiver) -> (Telemetry, tracing::Dispatch, crate::Lin
 async fn partial_success_is_counted_and_its_message_is_logged() {
     for is_step in [true, false] {
         let receiver = Receiver::start(REJECTS, None).await;
-        let (telemetry, dispatch, lines) = traces_only(&receiver);
+        let (telemetry, dispatch, lines) = traces_only(&receiver, "http/protobuf");
         let _logs = tracing::dispatcher::set_default(&dispatch);
         (0..3).for_each(|_| end_span(is_step, &telemetry));
         eventually("two spans are accepted", async || {
@@ -329,24 +366,58 @@ async fn partial_success_is_counted_and_its_message_is_logged() {
     }
 }
 
+/// Exports one span to a receiver that first answers with `failure` and then with `success`. Returns how long that took.
+#[cfg(test)]
+async fn export_after(is_step: bool, protocol: &str, [failure, success]: [u16; 2]) -> Duration {
+    let receiver = Receiver::start(failure, None).await;
+    let (telemetry, dispatch, _) = traces_only(&receiver, protocol);
+    let _logs = tracing::dispatcher::set_default(&dispatch);
+    let started = std::time::Instant::now();
+    end_span(is_step, &telemetry);
+    eventually("the first attempt arrives", async || {
+        !receiver.requests.lock().is_empty()
+    })
+    .await;
+    receiver.status.store(success, Relaxed);
+    eventually("the span is accepted", async || {
+        count(&telemetry, "traces", "exported") == Some(1)
+    })
+    .await;
+    assert_eq!(count(&telemetry, "traces", "dropped"), Some(0));
+    started.elapsed()
+}
+
 #[tokio::test]
 async fn throttled_batch_is_sent_again_after_the_requested_pause() {
+    for (protocol, answers) in [
+        ("http/protobuf", [429, 200]),
+        ("grpc", [GRPC_THROTTLES, GRPC_ACCEPTS]),
+    ] {
+        for is_step in [true, false] {
+            let took = export_after(is_step, protocol, answers).await;
+            assert!(took >= Duration::from_secs(3), "{protocol} {is_step}: {took:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn batch_is_sent_again_if_the_receiver_dies_during_the_request() {
     for is_step in [true, false] {
-        let receiver = Receiver::start(429, None).await;
-        let (telemetry, dispatch, _) = traces_only(&receiver);
+        export_after(is_step, "grpc", [GRPC_DIES, GRPC_ACCEPTS]).await;
+    }
+}
+
+#[tokio::test]
+async fn batch_is_dropped_if_an_exhausted_receiver_asks_for_no_pause() {
+    for is_step in [true, false] {
+        let receiver = Receiver::start(GRPC_EXHAUSTED, None).await;
+        let (telemetry, dispatch, _) = traces_only(&receiver, "grpc");
         let _logs = tracing::dispatcher::set_default(&dispatch);
-        let started = std::time::Instant::now();
         end_span(is_step, &telemetry);
-        eventually("the first attempt arrives", async || {
-            !receiver.requests.lock().is_empty()
+        eventually("the span is dropped", async || {
+            count(&telemetry, "traces", "dropped") == Some(1)
         })
         .await;
-        receiver.status.store(200, Relaxed);
-        eventually("the span is accepted", async || {
-            count(&telemetry, "traces", "exported") == Some(1)
-        })
-        .await;
-        assert!(started.elapsed() >= Duration::from_secs(3));
-        assert_eq!(count(&telemetry, "traces", "dropped"), Some(0));
+        assert_eq!(receiver.requests.lock().len(), 1);
     }
 }

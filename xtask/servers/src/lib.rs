@@ -11,6 +11,7 @@
 mod azure;
 mod browser;
 mod certificate;
+mod collector;
 mod nats;
 mod pgbouncer;
 mod postgres;
@@ -36,6 +37,7 @@ use rustix::process::{Pid, Signal, kill_process};
 pub use crate::azure::Azure;
 pub use crate::browser::chromium;
 pub use crate::certificate::Certificate;
+pub use crate::collector::Collector;
 pub use crate::nats::Nats;
 pub use crate::pgbouncer::PgBouncer;
 pub use crate::postgres::Postgres;

@@ -237,8 +237,9 @@ fn app() -> Vec<Vec<Panel>> {
     );
     let (requests, invocations) = (
         "weft_http_route_duration_seconds_count{ACTORS}",
-        "weft_invocation_count_total{ACTORS}",
+        "weft_actor_results_total{ACTORS}",
     );
+    let call_errors = rate(pair, "weft_call_errors_total{ACTORS}");
     vec![
         vec![
             stat(
@@ -274,7 +275,7 @@ fn app() -> Vec<Vec<Panel>> {
             table(
                 "Who calls whom",
                 vec![
-                    ("Success", "percentunit", format!("1 - {}", failed(pair, calls))),
+                    ("Success", "percentunit", format!("1 - {call_errors} / ({} > 0)", rate(pair, calls))),
                     ("Rate", "ops", rate(pair, calls)),
                     (
                         "p95",
@@ -306,7 +307,7 @@ fn app() -> Vec<Vec<Panel>> {
                 "percentunit",
                 "{{http_route}}",
                 &failed("http_route", requests),
-                "If no invocations fail, the actor itself is returning 5xx. See `weft logs --actor NAME`.",
+                "Run `weft get traces --failed --actor NAME` to find the cause.",
             ),
             graph(
                 "p95 by route",

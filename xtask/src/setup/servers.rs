@@ -1,5 +1,6 @@
 //! Installs the servers that tests use: Redis, Postgres, PgBouncer, Prometheus, a proxy and an OCI registry from
-//! Debian packages if the machine has none, an S3 server compiled by cargo, and an Azure server from npm.
+//! Debian packages if the machine has none, an S3 server compiled by cargo, an Azure server from npm, and an OTLP
+//! receiver from conda-forge.
 //!
 //! `xtask/servers` finds them again; it lists the paths where it looks.
 
@@ -24,6 +25,7 @@ const S3: &str = "0.14.1";
 /// The version of Azurite, the Azure server. Its lock file has old versions of packages that it loads but does not use
 /// here, for telemetry and SQL Server; the versions that it asks for take 280 MB.
 const AZURITE: &str = "3.37.0";
+const OTEL_TUI: &str = "otel-tui=0.7.1";
 /// The files that define an installation.
 const AZURITE_FILES: [(&str, &str); 3] = [
     ("package.json", include_str!("../../servers/azurite/package.json")),
@@ -41,6 +43,7 @@ const POSTGRES_PROGRAMS: [&str; 2] = ["initdb", "postgres"];
 #[derive(Clone, Copy)]
 pub(crate) enum Server {
     Azure,
+    Collector,
     PgBouncer,
     Postgres,
     Prometheus,
@@ -54,6 +57,9 @@ pub(crate) enum Server {
 pub(crate) fn ensure(cache: &Cache, server: Server) -> anyhow::Result<PathBuf> {
     match server {
         Server::Azure => azure(cache).context("Azurite is missing"),
+        Server::Collector => {
+            collector(cache).context("otel-tui is missing. Put otel-tui or micromamba into PATH")
+        }
         Server::PgBouncer => single(
             cache,
             "pgbouncer",
@@ -95,6 +101,29 @@ fn azure(cache: &Cache) -> anyhow::Result<PathBuf> {
         }
         js::install("Azurite", folder, &["--omit=optional", "--omit=peer"])
     })
+}
+
+fn collector(cache: &Cache) -> anyhow::Result<PathBuf> {
+    if let Some(program) = sh::which("otel-tui") {
+        return Ok(program);
+    }
+    let folder = cache.entry("otel-tui", |folder| {
+        let mut micromamba = Command::new("micromamba");
+        micromamba.args([
+            "create",
+            "--yes",
+            "--channel",
+            "conda-forge",
+            OTEL_TUI,
+            "--prefix",
+        ]);
+        sh::run(
+            "Getting otel-tui from conda-forge",
+            COMPILE_LIMIT,
+            micromamba.arg(folder.join("root")),
+        )
+    })?;
+    Ok(folder.join("root/bin/otel-tui"))
 }
 
 fn s3(cache: &Cache) -> anyhow::Result<PathBuf> {

@@ -266,7 +266,7 @@ impl AdminClient {
             if output == Output::Text && (result.is_err() || span.elapsed() >= SLOW_COMMAND) {
                 let id = span.context().trace_id;
                 print_stderr(&format!(
-                    "to see the steps on each host, run `weft trace {id:032x}`"
+                    "to see the steps on each host, run `weft trace {id:032x}` with the same connection flags"
                 ));
             }
             self.runtime.block_on(span.export(result.is_err()));

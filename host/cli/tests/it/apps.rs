@@ -7,7 +7,7 @@ mod blob_store;
 mod calls;
 mod crash;
 mod foreign;
-mod http_client;
+pub(crate) mod http_client;
 mod key_value;
 mod link_names;
 mod messages;

@@ -46,6 +46,16 @@ fn describes_senders_as_the_command_line_does() {
 }
 
 #[test]
+fn dashboards_match_the_schema_of_grafana() {
+    run(&["dashboards.js"]);
+}
+
+#[test]
+fn alerts_link_to_runbooks_that_are_up_to_date() {
+    run(&["runbooks.js"]);
+}
+
+#[test]
 fn names_a_slow_database() {
     run(&["faults.js", "slow", &Postgres::start().url()]);
 }
@@ -92,7 +102,7 @@ mod all_views {
     macro_rules! scenarios {
         ($($name:ident: $args:expr;)+) => {$(
             #[test]
-            #[ignore = "together, these tests take minutes"]
+            #[ignore = "`cargo xtask faults --only signals` runs these tests, which take minutes"]
             fn $name() {
                 run_with_all_views($args);
             }

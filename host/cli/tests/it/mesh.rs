@@ -3,6 +3,7 @@
 mod archive;
 mod backups;
 mod clients;
+mod collector;
 mod controllers;
 mod copies;
 mod credentials;

@@ -1,11 +1,12 @@
 //! Records the operations that guests request from capabilities: duration, outcome and span.
 
 use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Instant;
 
 use weft_lattice::envelope::Trace;
 use weft_observability::TraceContext;
-use weft_observability::metrics::{Operation, OperationOutcome, Outcome};
+use weft_observability::metrics::{Operation, OperationOutcome, Outcome, Value};
 use weft_observability::trace::{Kind, Name, Span, current};
 use weft_remote::called_by;
 
@@ -21,6 +22,34 @@ pub(super) async fn observed<T, E: Display>(
     let running = Running::start(call, operation);
     let mut future = std::pin::pin!(called_by(call.actor.caller.clone(), future));
     running.run(future.as_mut()).await
+}
+
+/// A database server that a guest has named by its address, instead of using a provider.
+pub(super) struct Server {
+    /// The value of `db.system.name`.
+    pub(super) system: &'static str,
+    pub(super) host: Arc<str>,
+    pub(super) port: u16,
+}
+
+impl Server {
+    /// Like [`observed`], and adds the attributes by which the server appears on service maps.
+    pub(super) async fn observed<T, E: Display>(
+        &self,
+        call: &Invocation,
+        operation: Operation,
+        future: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let running = Running::start(call, operation);
+        running.span.set_attributes([
+            ("server.address", Value::Shared(self.host.clone())),
+            ("server.port", Value::Int(self.port.into())),
+            ("peer.service", Value::Shared(self.host.clone())),
+            ("db.system.name", Value::Static(self.system)),
+            ("db.operation.name", Value::Static(operation.as_str())),
+        ]);
+        running.run(future).await
+    }
 }
 
 /// An operation that has started.

@@ -12,13 +12,13 @@ use crate::support::{AppFile, Weft, guest};
 
 /// A server on the loopback interface that echoes the request's head and body; `/away` redirects to the address where
 /// clouds serve credentials. Stops on drop.
-struct Server {
-    address: SocketAddr,
+pub(crate) struct EchoServer {
+    pub(crate) address: SocketAddr,
     _accepting: JoinSet<()>,
 }
 
-impl Server {
-    async fn start() -> Self {
+impl EchoServer {
+    pub(crate) async fn start() -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut accepting = JoinSet::new();
@@ -68,9 +68,9 @@ fn app(allowed: &[String]) -> AppFile {
 
 #[tokio::test]
 async fn outgoing_requests_reach_only_destinations_that_the_link_allows() {
-    let server = Server::start().await;
+    let server = EchoServer::start().await;
     let (there, port) = (server.address, server.address.port());
-    let other = Server::start().await;
+    let other = EchoServer::start().await;
     let app = app(&[
         format!("http://{there}"),
         format!("http://localhost:{port}"),
@@ -120,7 +120,7 @@ async fn outgoing_requests_reach_only_destinations_that_the_link_allows() {
 
 #[tokio::test]
 async fn outgoing_request_sends_its_body_and_continues_the_trace() {
-    let server = Server::start().await;
+    let server = EchoServer::start().await;
     let weft = Weft::app(&app(&[format!("http://{}", server.address)]), &[]);
     let parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let path = format!("/0/?method=POST&url=http://{}/there", server.address);
@@ -135,8 +135,31 @@ async fn outgoing_request_sends_its_body_and_continues_the_trace() {
 }
 
 #[tokio::test]
+async fn span_of_an_outgoing_request_names_the_server_and_hides_the_query() {
+    let server = EchoServer::start().await;
+    let there = format!("http://{}", server.address);
+    let weft = Weft::app(&app(std::slice::from_ref(&there)), &[]);
+    assert_eq!(weft.get(&format!("/0/?url={there}/prices?key")).await.status, 200);
+    let listed = weft.api("/v1/traces");
+    let trace = weft.api(&format!(
+        "/v1/trace?id={}",
+        listed["traces"][0]["root_id"].as_str().unwrap()
+    ));
+    let attributes = &trace["spans"][1]["attributes"];
+    for (key, expected) in [
+        ("http.request.method", "GET"),
+        ("url.full", &format!("{there}/prices?REDACTED")),
+        ("server.address", "127.0.0.1"),
+        ("server.port", &server.address.port().to_string()),
+        ("http.response.status_code", "200"),
+    ] {
+        assert_eq!(attributes[key], expected, "{key} in {trace}");
+    }
+}
+
+#[tokio::test]
 async fn bare_component_may_send_requests_to_hosts_given_by_allow_http() {
-    let server = Server::start().await;
+    let server = EchoServer::start().await;
     let allowed = format!("http://{}", server.address);
     let url = format!("/?url=http://{}/", server.address);
     let data = std::sync::Arc::new(tempfile::tempdir().unwrap());

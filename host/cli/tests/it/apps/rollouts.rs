@@ -103,6 +103,8 @@ async fn a_release_that_fails_its_probe_or_cannot_start_gets_no_call() {
         assert_has(&told, reason);
         assert_all_ok(&replies);
     }
+    // The probe that failed is not real traffic.
+    assert_eq!(host.api("/v1/stats")["actors"][0]["errors"], 0);
     let unknown = web("probe: 'a:b/c.d'", "");
     assert_has(
         &host.cli_fails(3, &["deploy", &unknown.arg()]).await,

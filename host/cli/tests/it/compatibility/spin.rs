@@ -138,6 +138,17 @@ async fn redis_connections_are_pooled_unless_they_were_changed() {
         "[RedisResult::Nil, RedisResult::Binary([50])]"
     );
     assert_has(&run("NOPE").await, "unknown command");
+    let listed = new.api("/v1/traces?limit=1");
+    let trace = new.api(&format!(
+        "/v1/trace?id={}",
+        listed["traces"][0]["root_id"].as_str().unwrap()
+    ));
+    let attributes = &trace["spans"][2]["attributes"];
+    assert_eq!(
+        ["db.system.name", "server.address"].map(|key| &attributes[key]),
+        ["redis", "127.0.0.1"],
+        "{trace}"
+    );
     run("UNSUBSCRIBE a b").await;
     assert_has(&run("PING").await, "PONG");
     run("PING").await;

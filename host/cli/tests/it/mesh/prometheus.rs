@@ -117,7 +117,7 @@ async fn alert_selectors(prometheus: &Prometheus) -> BTreeSet<String> {
 }
 
 #[test]
-fn each_alert_fires_stays_quiet_and_has_a_runbook() {
+fn each_alert_fires_and_stays_quiet() {
     let tests = format!("{FOLDER}/alerts/tests.yaml");
     let output = Prometheus::tool()
         .args(["test", "rules", &tests])
@@ -135,10 +135,6 @@ fn each_alert_fires_stays_quiet_and_has_a_runbook() {
         assert_has(
             &fs::read_to_string(&tests).unwrap(),
             &format!("alertname: {name}\n"),
-        );
-        assert_has(
-            include_str!("../../../../../docs/operations.md"),
-            &format!("### {name}\n"),
         );
     }
 }

@@ -7,8 +7,11 @@ use weft_observability::test_collector::TestCollector;
 use weft_servers::{Nats, Redis, eventually};
 
 use super::Lattice;
+use crate::apps::http_client::EchoServer;
 use crate::apps::shop::manifest;
-use crate::support::{AppFile, assert_has, command, guest};
+use crate::support::guests::{FAULT, FETCH};
+use crate::support::terminal::Terminal;
+use crate::support::{AppFile, Weft, assert_has, command, empty, guest, request, send, weft};
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 
@@ -79,6 +82,12 @@ async fn a_deploy_on_three_hosts_is_one_trace() {
     }
     let shown = lattice.cli(&["trace", TRACE]);
     assert_eq!(shown.matches("load actor blog/web").count(), 3, "{shown}");
+    // Steps may name the objects of any namespace, so a client of one namespace does not see them.
+    for args in [&["trace", TRACE][..], &["get", "traces", "--control"]] {
+        let output = weft(&[args, &["--namespace", "other", "--nats", &lattice.nats.url()]].concat());
+        let shown = String::from_utf8(output.stdout).unwrap();
+        assert!(!shown.contains("deploy") && !shown.contains("blog"), "{shown}");
+    }
     assert_has(&lattice.cli(&["get", "traces", "--control"]), "POST /v1/deploy");
     assert_eq!(
         lattice.json(&["get", "traces"])["traces"],
@@ -161,4 +170,34 @@ async fn each_view_names_a_store_that_is_down_and_a_missing_product_is_no_error(
     );
     edge.cli_until(&["events", "shop"], "provider default/shop/goods is unavailable")
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn baggage_reaches_an_outside_service_through_an_actor_on_another_host() {
+    let (lattice, service) = (Lattice::of(2).await, EchoServer::start().await);
+    let app = AppFile::new(&format!(
+        "{{ apiVersion: weft/v1, name: fetch, routes: [{{ actor: fetch }}], actors: {{ fetch: {{ component: {}, \
+         links: {{ wasi:http/outgoing-handler: {{ allow: ['http://{}'] }} }} }} }} }}",
+        guest(FETCH).display(),
+        service.address
+    ));
+    lattice.deploy(&app).await;
+    lattice.place("fetch", "h2").await;
+    let sent =
+        request("GET", &format!("/?url=http://{}/", service.address)).header("baggage", "tenant=a%20b;p=1");
+    let reply = send(lattice.hosts[0].http, sent.body(empty()).unwrap()).await;
+    assert_has(reply.text(), "baggage: tenant=a%20b;p=1\r\n");
+}
+
+#[tokio::test]
+async fn followed_log_continues_after_its_host_has_restarted() {
+    let host = Weft::start(&[FAULT], &[]);
+    let mut follower = Terminal::open(host.data.path(), "weft logs -f --data .");
+    host.get("/log?n=1&len=40").await;
+    let before = follower.wait_for(&"x".repeat(40));
+    let host = Weft::up(&[guest(FAULT)], &[], &[], host.stop());
+    follower.wait_for("reconnected");
+    host.get("/log?n=1&len=20").await;
+    let after = follower.wait_for(&"x".repeat(20));
+    assert_ne!(after, before, "a line was printed twice");
 }

@@ -23,7 +23,7 @@ use super::wit::spin::postgres4_2_0::postgres::{self as v4, Error, ParameterValu
 use crate::bindings::function::{
     Context, HeapLen, Held, Interface, define, handle, hold, method, plain, resource, streamed,
 };
-use crate::bindings::operation::observed;
+use crate::bindings::operation::{Server, observed};
 use crate::engine::Abi;
 use crate::invocation::Invocation;
 
@@ -34,6 +34,8 @@ type Connection = Arc<Open>;
 
 struct Open {
     session: Mutex<direct::Connection>,
+    /// The first server of the address.
+    server: Server,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -164,6 +166,12 @@ async fn open(call: &Invocation, text: &str, roots: Option<Arc<str>>) -> Result<
             ));
         }
         let address = Address::of_guest(text).map_err(|error| error.to_string())?;
+        let (host, port) = address.servers().next().ok_or("the address names no server")?;
+        let server = Server {
+            system: "postgresql",
+            host: host.into(),
+            port,
+        };
         let mut found = Vec::new();
         for (host, port) in address.servers() {
             found.push(
@@ -188,6 +196,7 @@ async fn open(call: &Invocation, text: &str, roots: Option<Arc<str>>) -> Result<
         let session = pool.await?.get().await.map_err(|error| error.to_string())?;
         Ok(Arc::new(Open {
             session: Mutex::new(session),
+            server,
             _permit: permit,
         }))
     };
@@ -214,7 +223,10 @@ impl Open {
             Operation::SqlExecute
         };
         let mut session = self.session.lock().await;
-        let output = observed(call, operation, session.run(statement, &params, effect)).await;
+        let output = self
+            .server
+            .observed(call, operation, session.run(statement, &params, effect))
+            .await;
         output.map_err(|error| Error::QueryFailed(query_error(error)))
     }
 }

@@ -9,7 +9,7 @@ use weft_redis::direct::{self, Address, Pool, Reply};
 use super::servers::{ADDRESS_LEN_MAX, Unreachable, addresses};
 use super::wit::fermyon::spin::redis::{Error, RedisParameter, RedisResult};
 use crate::bindings::function::{HeapLen, Interface, define, handle, method, plain, resource};
-use crate::bindings::operation::observed;
+use crate::bindings::operation::{Server, observed};
 use crate::engine::Abi;
 use crate::invocation::Invocation;
 
@@ -17,6 +17,7 @@ type Connection = Arc<Open>;
 
 struct Open {
     connection: Mutex<direct::Connection>,
+    server: Server,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -131,6 +132,11 @@ async fn open(call: &Invocation, text: &str) -> Result<Connection, Error> {
         .filter(|text| text.len() <= ADDRESS_LEN_MAX)
         .and_then(Address::parse)
         .ok_or(Error::InvalidAddress)?;
+    let server = Server {
+        system: "redis",
+        host: address.host.as_str().into(),
+        port: address.port,
+    };
     let scheme = if address.is_tls { "rediss" } else { "redis" };
     let found = addresses(call, scheme, &address.host, address.port)
         .await
@@ -157,6 +163,7 @@ async fn open(call: &Invocation, text: &str) -> Result<Connection, Error> {
         .map_err(Error::Other)?;
     Ok(Arc::new(Open {
         connection: Mutex::new(connection),
+        server,
         _permit: permit,
     }))
 }
@@ -176,7 +183,7 @@ impl Open {
         let arguments = arguments.into_iter().map(Into::into).collect();
         let mut connection = self.connection.lock().await;
         let ran = async { connection.run(command, arguments).await.map_err(Refusal) };
-        let ran = observed(call, Operation::RedisCommand, ran).await;
+        let ran = self.server.observed(call, Operation::RedisCommand, ran).await;
         ran.map_err(|Refusal(text)| Error::Other(text))
     }
 }

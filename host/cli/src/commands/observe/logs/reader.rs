@@ -119,7 +119,9 @@ impl<'a> Reader<'a> {
                     }
                     // The overlap with this host's earlier lines has ended.
                     known.remove(&line.host);
-                    lost = None;
+                    if lost.take().is_some() {
+                        print_stderr("reconnected");
+                    }
                 }
                 let shown = if self.note(&line) { show(json) } else { Ok(()) };
                 shown.map_err(|error| {

@@ -226,7 +226,8 @@ impl Screen {
         (name, style): (&str, Style),
         count: fn(&StatsSample) -> u64,
     ) {
-        let [label, graph] = Layout::horizontal([Constraint::Length(8), Constraint::Fill(1)]).areas(Rect {
+        let widths = [Constraint::Length(8), Constraint::Fill(1), Constraint::Length(16)];
+        let [label, graph, scale] = Layout::horizontal(widths).areas(Rect {
             height: area.height.min(1),
             ..area
         });
@@ -235,7 +236,12 @@ impl Screen {
             .chunks(samples.len().div_ceil(width).max(1))
             .map(|part| part.iter().map(count).max());
         let bar_width = (width / samples.len().max(1)).max(1);
+        let rate = |pair: &[StatsSample]| {
+            count(&pair[1]) as f64 / pair[1].end.saturating_sub(pair[0].end).max(1) as f64
+        };
+        let peak = samples.windows(2).map(rate).fold(0.0, f64::max);
         frame.render_widget(Line::from(name), label);
+        frame.render_widget(Line::from(format!("peak {peak:.1}/s")).right_aligned(), scale);
         frame.render_widget(
             Sparkline::default()
                 .style(style)
