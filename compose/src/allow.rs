@@ -160,6 +160,37 @@ impl AllowPattern {
         }
     }
 
+    /// The first and the last port that it matches, with any of its schemes.
+    fn port_range(&self) -> (u16, u16) {
+        let default = self.scheme.default_port().map(|port| (port, port));
+        self.ports.or(default).unwrap_or((80, 443))
+    }
+
+    /// Whether it matches every host and port that `other` matches, regardless of the schemes.
+    pub fn covers(&self, other: &Self) -> bool {
+        let ((first, last), (other_first, other_last)) = (self.port_range(), other.port_range());
+        let covers_host = match (&self.host, &other.host) {
+            (Host::Any, _) => true,
+            (Host::Net(net), Host::Net(other)) => net.contains(other),
+            (Host::Name(name), Host::Name(other)) => name == other,
+            (Host::Subdomains(suffix), Host::Name(other) | Host::Subdomains(other)) => {
+                other.ends_with(suffix)
+            }
+            _ => false,
+        };
+        covers_host && first <= other_first && other_last <= last
+    }
+
+    /// Its host and ports, without the scheme: `db.internal:5432`.
+    pub fn server_text(&self) -> String {
+        let explicit = Self {
+            scheme: Scheme::Tcp,
+            host: self.host.clone(),
+            ports: Some(self.port_range()),
+        };
+        explicit.to_string().trim_start_matches("tcp://").to_owned()
+    }
+
     fn matches_scheme_and_port(&self, scheme: &str, port: u16) -> bool {
         let Ok(scheme) = scheme.parse::<Scheme>() else {
             return false;

@@ -538,6 +538,11 @@ pub fn is_single_host(backend: &str) -> bool {
         .any(|own| own.name == backend && own.is_single_host)
 }
 
+/// Whether the backend with this name is a server that each host connects to.
+pub fn is_server(backend: &str) -> bool {
+    !is_single_host(backend) && ![OUTSIDE, LATTICE].contains(&backend)
+}
+
 /// Whether the backend with this name stores its data in files of one host.
 pub fn has_files(backend: &str) -> bool {
     is_single_host(backend) && backend != "memory"

@@ -14,6 +14,8 @@ pub const EVENTS: &str = "~event/";
 pub const TICKS: &str = "~tick/";
 /// The prefix of the keys of [`RunRecord`]s. The schedule's name follows it.
 pub const RUNS: &str = "~run/";
+/// The prefix of the keys under which the leader stores the call counts of a rollout. The app follows it.
+pub const EVIDENCE: &str = "~evidence/";
 
 /// An event that records one change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

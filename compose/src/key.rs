@@ -2,7 +2,7 @@
 //!
 //! Owns all formats: `app/NS/APP`, `actor/NS/APP/NAME`, `provider/NS/APP/NAME`, `link/NS/APP/NAME/INTERFACE#LINK`,
 //! `placement/NS/APP/NAME/HOST`, `move/NS/APP/NAME`, `home/NS/APP/NAME`, `backup/NS/APP/NAME`,
-//! `secret/NS/APP/NAME`, `quota/NS`,
+//! `home-labels/NS/APP/NAME`, `secret/NS/APP/NAME`, `quota/NS`, `policy/NS`,
 //! `revision/NS/APP/NUMBER/PART`, `rollout/NS/APP`, `canary/NS/APP/PART`, `plan/NS/APP/NAME`, `cordon/HOST`, `gone/HOST`,
 //! `token/NAME`, `schedule/NS/APP/NAME`,
 //! `subscription/NS/APP/ACTOR/NS/APP/PROVIDER/SUBJECT`, `watch/NS/APP/ACTOR/NS/APP/PROVIDER/BUCKET/KEYS` and
@@ -42,6 +42,8 @@ const PLANS: &str = "plan/";
 const CORDONS: &str = "cordon/";
 const GONE: &str = "gone/";
 const TOKENS: &str = "token/";
+const HOME_LABELS: &str = "home-labels/";
+const POLICIES: &str = "policy/";
 
 /// A parsed key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +64,10 @@ pub enum Key {
     Migration(ProviderName),
     /// The key of a [`crate::record::HomeRecord`].
     Home(ProviderName),
+    /// The key of a [`crate::record::HomeLabelsRecord`].
+    HomeLabels(ProviderName),
+    /// The key of a [`crate::policy::PolicyRecord`], with the namespace.
+    Policy(String),
     /// The key of a [`crate::backup::BackupRecord`].
     Backup(ProviderName),
     /// The key of a [`crate::QuotaRecord`], with the namespace.
@@ -122,6 +128,16 @@ pub fn migration(provider: &ProviderName) -> String {
 /// The key of the home of a provider's data.
 pub fn home(provider: &ProviderName) -> String {
     format!("{HOMES}{provider}")
+}
+
+/// The key of the labels that the home of a provider's data must have.
+pub fn home_labels(provider: &ProviderName) -> String {
+    format!("{HOME_LABELS}{provider}")
+}
+
+/// The key of the policy of a namespace.
+pub fn policy(namespace: &str) -> String {
+    format!("{POLICIES}{namespace}")
 }
 
 /// The key of the results of a provider's scheduled backups.
@@ -197,6 +213,8 @@ pub fn parse(key: &str) -> Option<Key> {
         SECRETS => Key::Secret(rest.parse().ok()?),
         MIGRATIONS => Key::Migration(rest.parse().ok()?),
         HOMES => Key::Home(rest.parse().ok()?),
+        HOME_LABELS => Key::HomeLabels(rest.parse().ok()?),
+        POLICIES => Key::Policy(is_label(rest).then(|| rest.to_owned())?),
         BACKUPS => Key::Backup(rest.parse().ok()?),
         QUOTAS => Key::Quota(is_label(rest).then(|| rest.to_owned())?),
         ROLLOUTS => Key::Rollout(rest.parse().ok()?),

@@ -28,6 +28,7 @@ pub mod name;
 pub mod note;
 pub mod placement;
 pub mod platform;
+pub mod policy;
 pub mod record;
 pub mod revision;
 pub mod rollout;

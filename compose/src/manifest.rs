@@ -17,6 +17,7 @@ pub(crate) use keys::{ACTOR_LINK, HTTP_LINK, LIMITS, MANIFEST, PROVIDER_LINK};
 pub use layers::Layer;
 pub use read::{parse, parse_layers};
 
+use crate::ProviderRecord;
 use crate::call::ActorCall;
 use crate::capability::Capability;
 use crate::fault::{Fault, FaultKind, Span, Spanned};
@@ -246,26 +247,24 @@ impl Manifest {
             .sort_by_cached_key(|declared| (kind(&declared.trigger), declared.trigger.keys()));
     }
 
-    /// Prepares the manifest for display. The values of actors' `config` and `env`, and secrets in the options of
-    /// backends, are replaced by `***`.
+    /// Prepares the manifest for display. The values of `config`, `env` and `args` of actors and commands, and secrets in
+    /// the options of backends, are replaced by `***`.
     #[must_use]
     pub fn without_secrets(mut self) -> Self {
-        for value in self
-            .actors
-            .values_mut()
-            .flat_map(|actor| actor.config.values_mut().chain(actor.env.values_mut()))
-        {
+        for value in self.actors.values_mut().flat_map(|actor| {
+            actor
+                .config
+                .values_mut()
+                .chain(actor.env.values_mut())
+                .chain(&mut actor.args)
+        }) {
             "***".clone_into(value);
         }
         for provider in self.providers.values_mut() {
             for (option, value) in &mut provider.config {
                 *value = secret::shown(option, value);
             }
-            if let Some(command) = &mut provider.command {
-                for (name, value) in &mut command.env {
-                    *value = secret::shown(name, value);
-                }
-            }
+            provider.command = provider.command.take().map(CommandRecord::without_secrets);
         }
         self
     }
@@ -321,6 +320,25 @@ impl Actor {
     /// The names of its links.
     pub fn link_names(&self) -> BTreeSet<&str> {
         self.links.keys().map(LinkKey::name).collect()
+    }
+}
+
+impl Provider {
+    /// The record that describes its backend, without a revision or a home.
+    pub fn record(&self) -> ProviderRecord {
+        ProviderRecord {
+            v: crate::encoding::VERSION,
+            name: self.name.value.clone(),
+            revision: 0,
+            capability: self.capability,
+            backend: self.backend.value.clone(),
+            config: self.config.clone(),
+            allow_from: self.allow_from.clone(),
+            command: self.command.clone(),
+            host: None,
+            has_files: false,
+            backup: None,
+        }
     }
 }
 

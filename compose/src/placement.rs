@@ -57,6 +57,10 @@ pub struct CordonRecord {
     pub v: u32,
     /// Whether the host's current actors are also moved to other hosts.
     pub drain: bool,
+    /// The process that a drain allowed to stop, by its address in the lattice. Until the host has restarted, other drains
+    /// do not count on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<String>,
 }
 
 /// A host that has left the lattice, or died.

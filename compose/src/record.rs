@@ -171,6 +171,16 @@ pub struct HomeRecord {
     pub host: HostName,
 }
 
+/// The `hostLabels` of a provider whose data is on one host. A drain moves the data only to a host with these labels.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HomeLabelsRecord {
+    /// [`VERSION`].
+    #[serde(deserialize_with = "known_version")]
+    pub v: u32,
+    /// The labels.
+    pub labels: BTreeMap<String, String>,
+}
+
 /// The process of a provider with the backend `outside`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandRecord {
@@ -189,6 +199,38 @@ pub struct CommandRecord {
 }
 
 impl CommandRecord {
+    /// Prepares the command for display. Any argument or variable may be a password, so only the program and references
+    /// to secrets remain.
+    #[must_use]
+    pub fn without_secrets(mut self) -> Self {
+        let is_reference = |text: &str| {
+            let source = text.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
+            source.is_some_and(|source| source.parse::<crate::SecretSource>().is_ok())
+        };
+        let values = self.env.values_mut().filter(|value| !is_reference(value));
+        for value in values.chain(self.args.iter_mut().skip(1)) {
+            "***".clone_into(value);
+        }
+        self
+    }
+
+    /// The first of its variables by which an interpreter or the C library would load other code than the program.
+    pub fn code_loading_variable(&self) -> Option<&str> {
+        const NAMES: &str = "BASH_ENV BASHOPTS BUN_OPTIONS CDPATH CLASSPATH ENV GCONV_PATH GETCONF_DIR GLIBC_TUNABLES HOME IFS \
+            JAVA_HOME JAVA_OPTS JAVA_OPTIONS LOCPATH NLSPATH NODE_OPTIONS NODE_PATH NODE_REPL_EXTERNAL_MODULE \
+            OPENSSL_CONF OPENSSL_ENGINES OPENSSL_MODULES PHPRC PHP_INI_SCAN_DIR PS4 SHELLOPTS TCLLIBPATH TCL_LIBRARY \
+            VIRTUAL_ENV XDG_CONFIG_HOME XDG_DATA_HOME ZDOTDIR";
+        const PREFIXES: &str = "BASH_FUNC_ BUNDLE_ CORECLR_ COR_ DENO_ DOTNET_ADDITIONAL_DEPS DOTNET_ROOT DOTNET_STARTUP_HOOKS \
+            ELIXIR_ERL_ ERL_ GEM_ JAVA_TOOL_ JDK_JAVA_ JULIA_ LUA_ NPM_CONFIG_ PERL PYTHON RUBY R_ENVIRON R_LIBS R_PROFILE _JAVA_ __PYVENV";
+        const HARMLESS: &str =
+            "PYTHONDONTWRITEBYTECODE PYTHONFAULTHANDLER PYTHONHASHSEED PYTHONUNBUFFERED PYTHONUTF8";
+        let is_in = |list: &str, name: &str| list.split(' ').any(|listed| listed == name);
+        self.env.keys().map(String::as_str).find(|name| {
+            !is_in(HARMLESS, name)
+                && (is_in(NAMES, name) || PREFIXES.split(' ').any(|prefix| name.starts_with(prefix)))
+        })
+    }
+
     /// Whether the host of this name and these labels starts it.
     pub fn is_for(&self, host: &HostName, labels: &BTreeMap<String, String>) -> bool {
         match &self.host {

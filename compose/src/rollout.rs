@@ -28,6 +28,8 @@ const EACH: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_h
 const P99: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_hours(1);
 /// The number of bad calls needed to fail a step early. Smaller numbers are judged only at the end of the step.
 const EARLY_VERDICT_MIN: u64 = 10;
+/// The z-score from which a lower share of bad calls is not taken for chance. Chance gives it in one of 44 rollouts.
+const SIGNIFICANT: f64 = 2.0;
 /// The share of calls that may be slower than the 99th percentile.
 const ABOVE_P99: Percent = Percent(100);
 
@@ -247,28 +249,45 @@ impl Strategy {
         self.max_p99_ms.map(Duration::from_millis)
     }
 
-    /// Describes the threshold that the calls of a step exceed, if any.
+    /// Describes the threshold that the calls of a step exceed, if any. A revision that does better than the current
+    /// revision, whose calls are `baseline`, passes even above a threshold, because rolling back would do more harm.
     #[must_use]
-    pub fn exceeded(&self, counts: Counts, step_is_over: bool) -> Option<String> {
+    pub fn exceeded(&self, counts: Counts, baseline: Counts, step_is_over: bool) -> Option<String> {
         let Counts { calls, errors, slow } = counts;
-        let exceeds = |bad, bound: Percent| {
-            (step_is_over || bad >= EARLY_VERDICT_MIN) && bound.is_exceeded_by(bad, calls)
+        let exceeds = |bad, bad_before, bound: Percent| {
+            // Until the step is over, any advantage is enough to continue.
+            let needed = if step_is_over { SIGNIFICANT } else { 0.0 };
+            let is_better = advantage((bad, calls), (bad_before, baseline.calls)) > needed;
+            (step_is_over || bad >= EARLY_VERDICT_MIN) && bound.is_exceeded_by(bad, calls) && !is_better
         };
-        if exceeds(errors, self.max_errors) {
+        if exceeds(errors, baseline.errors, self.max_errors) {
             return Some(format!(
                 "{errors} of {calls} calls failed, more than maxErrors ({})",
                 self.max_errors
             ));
         }
-        let bound = duration_text(self.max_p99().filter(|_| exceeds(slow, ABOVE_P99))?);
+        let bound = duration_text(
+            self.max_p99()
+                .filter(|_| exceeds(slow, baseline.slow, ABOVE_P99))?,
+        );
         Some(format!(
             "{slow} of {calls} calls took longer than maxP99 ({bound})"
         ))
     }
 }
 
-/// The calls of a new revision that have ended.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+/// The z-score by which the share of bad calls in `new` lies below that in `current`. Each is a number of bad calls and the
+/// number of all calls. It is not a number if there are no calls to compare.
+fn advantage(new: (u64, u64), current: (u64, u64)) -> f64 {
+    let [bad, calls, bad_before, calls_before] =
+        [new.0, new.1, current.0, current.1].map(|count| count as f64);
+    let pooled = (bad + bad_before) / (calls + calls_before);
+    (bad_before / calls_before - bad / calls)
+        / (pooled * (1.0 - pooled) * (1.0 / calls + 1.0 / calls_before)).sqrt()
+}
+
+/// The calls of a revision that have ended.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     /// All of them.
     pub calls: u64,
@@ -407,11 +426,33 @@ mod tests {
             (1_000, 11, 0, false, Some("maxErrors (1%)")),
             (1_000, 0, 11, false, Some("maxP99 (200ms)")),
         ] {
-            let verdict = strategy.exceeded(Counts { calls, errors, slow }, is_over);
+            let verdict = strategy.exceeded(Counts { calls, errors, slow }, Counts::default(), is_over);
             assert_eq!(
                 verdict.as_deref().and_then(|text| text.rsplit("than ").next()),
                 bound
             );
+        }
+    }
+
+    #[test]
+    fn revision_above_its_threshold_passes_only_if_it_clearly_beats_the_current_revision() {
+        let of = |errors, calls| Counts {
+            calls,
+            errors,
+            slow: 0,
+        };
+        for (new, current, is_over, passes) in [
+            (of(10, 500), of(500, 500), true, true),
+            (of(400, 1000), of(600, 1000), true, true),
+            // A store that is down makes both revisions fail alike.
+            (of(495, 1000), of(505, 1000), true, false),
+            (of(495, 1000), of(505, 1000), false, true),
+            (of(500, 500), of(500, 500), false, false),
+            (of(30, 500), of(10, 500), true, false),
+            (of(30, 500), of(0, 0), true, false),
+        ] {
+            let verdict = Strategy::default().exceeded(new, current, is_over);
+            assert_eq!(verdict.is_none(), passes, "{new:?} {current:?} {is_over}");
         }
     }
 }

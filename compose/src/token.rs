@@ -36,12 +36,44 @@ pub struct TokenRecord {
     /// Whether it may access the data in providers. An admin always may.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stores: bool,
-    /// `sha256:` and the digest of its secret.
+    /// `sha256:` and the digest of its secret. Empty if the token expires, so that a host which would ignore the expiry
+    /// rejects the token.
     pub digest: String,
+    /// The end of its validity, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expiry: Option<Expiry>,
     /// The user who created the token.
     pub by: String,
     /// The time of creation, in RFC 3339 format.
     pub at: String,
+}
+
+/// The end of a token's validity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiry {
+    /// The time, in RFC 3339 format.
+    pub at: String,
+    /// `sha256:` and the digest of the token's secret.
+    pub digest: String,
+}
+
+impl Expiry {
+    /// Whether the time has come, according to this machine's clock.
+    #[must_use]
+    pub fn has_passed(&self) -> bool {
+        !self
+            .at
+            .parse()
+            .is_ok_and(|at: jiff::Timestamp| jiff::Timestamp::now() < at)
+    }
+}
+
+impl TokenRecord {
+    /// `sha256:` and the digest of its secret.
+    #[must_use]
+    pub fn digest(&self) -> &str {
+        self.expiry.as_ref().map_or(&self.digest, |expiry| &expiry.digest)
+    }
 }
 
 /// The permissions of a token.

@@ -11,7 +11,8 @@ data:
       - seriesQuery: weft_capacity_hosts_wanted
         resources:
           namespaced: false
-        metricsQuery: max by (weft_region) (<<.Series>>{<<.LabelMatchers>>})
+        # The figure includes the three controllers of the region, which are not in the StatefulSet.
+        metricsQuery: clamp_min(max by (weft_region) (<<.Series>>{<<.LabelMatchers>>}) - 3, 1)
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
@@ -22,7 +23,7 @@ spec:
     apiVersion: apps/v1
     kind: StatefulSet
     name: weft-eu
-  minReplicas: 3
+  minReplicas: 1
   maxReplicas: 30
   behavior:
     scaleDown:

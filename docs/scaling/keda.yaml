@@ -8,7 +8,7 @@ spec:
     apiVersion: apps/v1
     kind: StatefulSet
     name: weft-eu
-  minReplicaCount: 3
+  minReplicaCount: 1
   maxReplicaCount: 30
   advanced:
     horizontalPodAutoscalerConfig:
@@ -20,7 +20,8 @@ spec:
       metricType: AverageValue
       metadata:
         serverAddress: http://prometheus.monitoring:9090
-        query: max(weft_capacity_hosts_wanted{weft_region="eu"})
+        # The figure includes the three controllers of the region, which are not in this StatefulSet.
+        query: clamp_min(max(weft_capacity_hosts_wanted{weft_region="eu"}) - 3, 1)
         threshold: "1"
         # Without a value, the number of hosts stays as it is.
         ignoreNullValues: "false"

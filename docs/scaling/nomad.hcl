@@ -1,5 +1,5 @@
 # The Nomad Autoscaler scales the hosts of the region eu to the number that Weft reports.
-# This block goes into the task group that runs them.
+# This block goes into the task group that runs them. If the controllers are in another group, subtract them in the query.
 scaling {
   enabled = true
   min     = 3

@@ -7,8 +7,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// The queue group that all servers of a subject join.
-pub(crate) const QUEUE: &str = "weft";
+/// The queue group that all servers of a shared subject join.
+const QUEUE: &str = "weft";
 
 /// The longest token, in bytes: the length of a sha256 in hex.
 pub const TOKEN_LEN_MAX: usize = 64;
@@ -256,6 +256,12 @@ impl Subject {
     /// The subject as text.
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// The queue group in which this subject is served, or `None` if the subject belongs to one process of a host. If a NATS
+    /// server hangs, the other servers keep sending it its share of a queue group, even after its clients have moved.
+    pub(crate) fn queue_group(&self) -> Option<&'static str> {
+        (self.0.split('.').nth(2) != Some("h")).then_some(QUEUE)
     }
 
     /// Whether it is a wildcard, and so can only be subscribed to.

@@ -1,61 +1,81 @@
-# A lattice with all its monitoring, to try on one machine. All ports are bound to loopback, because only the console
-# requires authentication. docs/deployment.md lists the ports.
+# A lattice with all its monitoring, to try on one machine. All ports are bound to loopback, because only NATS and
+# the console require a login. docs/deployment.md lists the ports.
 name: weft
 
 x-weft: &weft
   image: weft
   pull_policy: never
   restart: unless-stopped
+  working_dir: /etc/weft
   depends_on:
     nats: { condition: service_started }
-    root-key: { condition: service_completed_successfully }
+    init: { condition: service_completed_successfully }
+
+# Each service sees only its own folder of the lattice.
+x-folder: &folder { type: volume, source: lattice, target: /etc/weft, read_only: true }
 
 x-host: &host
   <<: *weft
   # Longer than --drain-timeout.
   stop_grace_period: 40s
   environment:
-    WEFT_NATS: nats://nats:4222
-    WEFT_CONTROLLER: "true"
-    WEFT_BOOTSTRAP_EXPECT: "3"
-    WEFT_ROOT_KEY_FILE: /etc/weft/root.key
     OTEL_EXPORTER_OTLP_ENDPOINT: http://collector:4317
     # Prometheus scrapes the metrics instead.
     OTEL_METRICS_EXPORTER: none
 
 services:
-  # Creates the key that all hosts share, once.
-  root-key:
+  # Creates the certificates and credentials, once. A root key from an earlier version of this stack is kept.
+  init:
     image: weft
     pull_policy: never
     build: { context: ../.., dockerfile: host/packaging/Dockerfile }
-    entrypoint: [sh, -c, "test -e /etc/weft/root.key || weft secret key new --root-key /etc/weft/root.key"]
-    volumes: ["root-key:/etc/weft"]
+    entrypoint:
+      - sh
+      - -c
+      - >-
+        test -e stack || weft lattice init stack --server nats --host eu-1,eu-2,us-1
+        $$(test -e /etc/weft/root.key && echo --root-key /etc/weft/root.key)
+    volumes: ["lattice:/var/lib/weft", "root-key:/etc/weft:ro"]
   eu-1:
     <<: *host
-    command: host --name eu-1 --label region=eu --label zone=a
+    command: host --config host.yaml --label region=eu --label zone=a
     ports: ["127.0.0.1:8080:8080"]
-    volumes: ["eu-1:/var/lib/weft", "root-key:/etc/weft:ro"]
+    volumes:
+      - eu-1:/var/lib/weft
+      - { <<: *folder, volume: { subpath: stack/hosts/eu-1 } }
   eu-2:
     <<: *host
-    command: host --name eu-2 --label region=eu --label zone=b
+    command: host --config host.yaml --label region=eu --label zone=b
     ports: ["127.0.0.1:8081:8080"]
-    volumes: ["eu-2:/var/lib/weft", "root-key:/etc/weft:ro"]
+    volumes:
+      - eu-2:/var/lib/weft
+      - { <<: *folder, volume: { subpath: stack/hosts/eu-2 } }
   us-1:
     <<: *host
-    command: host --name us-1 --label region=us --label zone=a
+    command: host --config host.yaml --label region=us --label zone=a
     ports: ["127.0.0.1:8082:8080"]
-    volumes: ["us-1:/var/lib/weft", "root-key:/etc/weft:ro"]
+    volumes:
+      - us-1:/var/lib/weft
+      - { <<: *folder, volume: { subpath: stack/hosts/us-1 } }
   console:
     <<: *weft
-    command: console --nats nats://nats:4222 --listen 0.0.0.0:8070
+    command: console --nats tls://nats:4222 --nats-ca ca.pem --nats-creds nats.creds --listen 0.0.0.0:8070
     ports: ["127.0.0.1:8070:8070"]
+    volumes: [{ <<: *folder, volume: { subpath: stack/operators/admin } }]
 
   nats:
-    image: nats:2.11
+    image: nats:2.11-alpine
     restart: unless-stopped
-    command: --jetstream --store_dir /data
+    depends_on: { init: { condition: service_completed_successfully } }
+    working_dir: /etc/weft
+    command: nats-server -c nats.conf
     ports: ["127.0.0.1:4222:4222"]
+    volumes: [{ <<: *folder, volume: { subpath: stack/nats/nats } }]
+  # A server for the `nats` providers of apps. It has no access to the lattice, and no published port.
+  jetstream:
+    image: nats:2.11-alpine
+    restart: unless-stopped
+    command: nats-server --jetstream --store_dir /data
     volumes: ["nats:/data"]
   collector:
     image: otel/opentelemetry-collector:0.135.0
@@ -102,4 +122,4 @@ services:
       - ./grafana-dashboards.yaml:/etc/grafana/provisioning/dashboards/weft.yaml:ro
       - ../dashboards:/etc/dashboards:ro
 
-volumes: { root-key: {}, eu-1: {}, eu-2: {}, us-1: {}, nats: {}, prometheus: {}, tempo: {}, loki: {} }
+volumes: { lattice: {}, root-key: {}, eu-1: {}, eu-2: {}, us-1: {}, nats: {}, prometheus: {}, tempo: {}, loki: {} }

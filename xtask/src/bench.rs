@@ -20,6 +20,7 @@ mod lattice;
 mod placement;
 mod probe;
 mod process;
+mod regions;
 mod shop;
 mod telemetry;
 mod wasi_0_3;
@@ -102,6 +103,8 @@ enum Part {
     Commits,
     /// The planner, and the distribution of a new component to ten hosts
     Placement,
+    /// Deploys, commits, calls and outages with 30 hosts in three distant regions
+    Regions,
 }
 
 impl Part {
@@ -227,6 +230,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Compile => compile::measure(&subjects, &mut rows),
             Part::Lattice => lattice::measure(&subjects, &mut rows),
             Part::Commits => commits::measure(&subjects, &mut rows),
+            Part::Regions => regions::measure(&subjects, &mut rows),
             Part::Placement => placement::measure(&subjects, &mut rows),
         };
         let name = part.to_possible_value().map(|value| value.get_name().to_owned());
@@ -246,6 +250,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
         let cache = Cache::open()?;
         let between_hosts = parts.contains(&Part::Lattice)
             || parts.contains(&Part::Commits)
+            || parts.contains(&Part::Regions)
             || parts.contains(&Part::Growth)
             || parts.contains(&Part::Placement);
         let nats = between_hosts.then(|| setup::nats::ensure(&cache)).transpose()?;
@@ -274,6 +279,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
         "bench-quote",
         "callee",
         "caller",
+        "config",
         "echo",
         "fault",
         "logger",

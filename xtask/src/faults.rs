@@ -7,13 +7,14 @@
 //! failure, add a function and a line in `failures`.
 //!
 //! A second table covers bad releases, drains and lost regions (`releases`), each in a separate lattice (`site`).
+//! `chaos` combines random failures with deploys and moves.
 
 #![expect(clippy::print_stdout, reason = "the table is this command's result")]
 
 mod changes;
+mod chaos;
 mod disk;
 mod failures;
-mod line;
 mod load;
 mod releases;
 mod site;
@@ -43,7 +44,10 @@ pub(crate) struct Args {
     /// Number of seeds for each simulation; the slowest simulations run every tenth seed
     #[arg(long, default_value_t = 2_000)]
     seeds: u64,
-    /// Make process failures last 4 s instead of 10 s, and the outage of all controllers 10 s instead of a minute
+    /// The seed of the part `chaos`. Runs with different seeds can share a machine
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Make `chaos` last one minute instead of five. Make process failures last 4 s instead of 10 s, and the outage of all controllers 10 s instead of a minute
     #[arg(long)]
     quick: bool,
     /// Use `weft` and `weft-load` in this folder instead of building them
@@ -62,6 +66,8 @@ enum Part {
     Controllers,
     /// Bad releases, drains, dead hosts and lost regions: how long recovery takes, and which requests fail
     Releases,
+    /// Random failures, drains, deploys and moves under load, for five minutes
+    Chaos,
     /// Eight faults in the console, `top`, `doctor`, traces and alerts, and export to the Collector's OTLP receiver
     Signals,
 }
@@ -73,6 +79,7 @@ const ELECTION_MAX: Duration = Duration::from_secs(3);
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let tests = match args.only {
         Some(Part::Signals) => return test::signals(project),
+        Some(Part::Chaos) => return chaos(project, args),
         Some(Part::Controllers | Part::Releases) => ExitCode::SUCCESS,
         Some(Part::Tests) | None => test::faults(project, args.seeds, &args.args)?,
     };
@@ -83,8 +90,14 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     if args.only != Some(Part::Controllers) {
         releases::run(project, &prepare(project, args)?)?;
     }
+    let has_missed = args.only.is_none() && chaos(project, args)? != ExitCode::SUCCESS || has_missed;
     let has_missed = args.only.is_none() && test::signals(project)? != ExitCode::SUCCESS || has_missed;
     Ok(if has_missed { ExitCode::FAILURE } else { tests })
+}
+
+fn chaos(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
+    let duration = Duration::from_mins(if args.quick { 1 } else { 5 });
+    chaos::run(project, prepare(project, args)?, args.seed, duration)
 }
 
 /// Causes all failures and prints the table. Returns whether a target was missed. Fails if changes are not
@@ -96,7 +109,7 @@ fn controllers(project: &Project, args: &Args) -> anyhow::Result<bool> {
     fs::create_dir_all(&scratch)?;
     let durations = Durations::new(args.quick);
     eprintln!("Starting three NATS servers, three controllers and another host");
-    let mut testbed = Testbed::start(programs, scratch, &project.guests().join("hello.wasm"))?;
+    let mut testbed = Testbed::start(programs, scratch, &project.guests().join("hello.wasm"), &[])?;
     println!(
         "\n{:<46} {:>8} {:>16} {:>16} {:>8} {:>5}",
         "failure", "lasted", "without changes", "requests lost", "changes", "lost"
@@ -146,7 +159,7 @@ fn controllers(project: &Project, args: &Args) -> anyhow::Result<bool> {
 
 fn prepare(project: &Project, args: &Args) -> anyhow::Result<Programs> {
     let nats = setup::nats::ensure(&Cache::open()?)?;
-    actors::run(project, &["hello", "config"])?;
+    actors::run(project, &["hello", "config", "kv"])?;
     let folder = match &args.programs {
         Some(folder) => std::path::absolute(folder)?,
         None => project.release(Profile::Release, &["weft", "weft-load"])?,

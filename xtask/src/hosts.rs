@@ -4,11 +4,12 @@
 //! writes its log beside its data folder. Commands reach a host over the socket of its admin API (`admin`).
 
 mod admin;
+mod line;
 mod nats;
 mod process;
 
 use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,6 +20,7 @@ use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 
 pub(crate) use self::admin::Admin;
+pub(crate) use self::line::Line;
 pub(crate) use self::nats::Nats;
 use self::process::Process;
 
@@ -158,18 +160,7 @@ impl Host {
 
     /// Fails unless the host answers a GET of `path` with 200.
     pub(crate) fn get(&self, path: &str) -> anyhow::Result<()> {
-        let mut stream = TcpStream::connect_timeout(&self.http, ANSWER_LIMIT)?;
-        stream.set_read_timeout(Some(ANSWER_LIMIT))?;
-        let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes())?;
-        let mut line = String::new();
-        BufReader::new(stream).read_line(&mut line)?;
-        ensure!(
-            line.starts_with("HTTP/1.1 200"),
-            "{path} answered {}",
-            line.trim_end()
-        );
-        Ok(())
+        request(self.http, "GET", path, "").map(drop)
     }
 
     /// Repeats `attempt` until it succeeds, and returns its result. After a minute it fails, with the reason of the last
@@ -226,4 +217,21 @@ impl Host {
 /// A loopback address with a port that was free a moment ago.
 pub(crate) fn free_address() -> io::Result<SocketAddr> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()
+}
+
+/// Sends a request to an app, and returns the body of the response. Fails unless the status is 200.
+pub(crate) fn request(host: SocketAddr, method: &str, path: &str, body: &str) -> anyhow::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&host, ANSWER_LIMIT)?;
+    stream.set_read_timeout(Some(ANSWER_LIMIT))?;
+    // HTTP/1.0 has no chunks, so the body of the response needs no decoding.
+    let request = format!(
+        "{method} {path} HTTP/1.0\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    stream.write_all(request.as_bytes())?;
+    let response = io::read_to_string(stream)?;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+    let status = head.split(' ').nth(1).unwrap_or("nothing");
+    ensure!(status == "200", "{path} answered {status}: {}", body.trim_end());
+    Ok(body.to_owned())
 }

@@ -65,6 +65,8 @@ enum Part {
     Templates,
     /// Components built with the SDKs of Spin, wasmCloud and others; writes their table in the docs
     Foreign,
+    /// A call of over two minutes in a secured lattice, and signatures; needs cosign 2.6 or later
+    Access,
 }
 
 /// The programs and folders that the parts use.
@@ -104,6 +106,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         Some(Part::Foreign) => return Ok(ExitCode::from(u8::from(!foreign::run(project)?.met))),
+        Some(Part::Access) => return test::access(project),
         Some(Part::Simulation) => return test::simulations(project, args.seeds),
         Some(Part::Overload | Part::Mixed | Part::Memory | Part::Templates) | None => {}
     }
@@ -122,6 +125,15 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             }),
             Part::Templates => templates::run(project, &subjects)?,
             Part::Foreign => vec![foreign::run(project)?],
+            Part::Access => {
+                let passed = test::access(project)? == ExitCode::SUCCESS;
+                vec![Finding::new(
+                    "long call and signatures",
+                    "2 tests",
+                    "both pass",
+                    passed,
+                )]
+            }
             Part::Fuzz => {
                 fuzz::run(project, budget)?;
                 vec![Finding::new("fuzz targets", "no crash", "no crash", true)]

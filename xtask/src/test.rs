@@ -70,6 +70,14 @@ pub(crate) fn signals(project: &Project) -> anyhow::Result<ExitCode> {
     run(project, &args.map(str::to_owned))
 }
 
+/// Runs the tests of secured lattices that take minutes or need cosign.
+pub(crate) fn access(project: &Project) -> anyhow::Result<ExitCode> {
+    run(
+        project,
+        &["--", "--ignored", "mesh::secured::", "mesh::signatures::"].map(str::to_owned),
+    )
+}
+
 /// Runs only the simulations, which need no server.
 pub(crate) fn simulations(project: &Project, seeds: u64) -> anyhow::Result<ExitCode> {
     lattice_tests(project, seeds, "simulation::", &[])

@@ -5,11 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::{ConnectErrorKind, ConnectOptions, Event, ServerAddr};
-use percent_encoding::percent_decode_str;
-use url::Url;
+use async_nats::{ConnectErrorKind, ConnectOptions, Event};
 use weft_capabilities::error_chain;
-use weft_nats_client::{Auth as Login, Client, ConnectError, Settings, Tls};
+use weft_nats_client::{Auth as Login, Client, ConnectError, Settings, Tls, split_url};
 
 use crate::error::{OpenError, Reason};
 use crate::link::INBOX;
@@ -42,7 +40,7 @@ pub enum Auth {
 /// How to connect to NATS.
 #[derive(Clone)]
 pub struct NatsOptions {
-    /// The URLs of the servers of one cluster, each `nats://HOST:PORT` or `tls://HOST:PORT`. At least one server must
+    /// The URLs of the servers of one cluster, each with the scheme `nats`, `tls`, `ws` or `wss`. At least one server must
     /// be reachable.
     pub urls: Vec<String>,
     /// The credentials.
@@ -96,8 +94,8 @@ impl Source {
         let mut is_encrypted = options.ca_file.is_some();
         let mut servers = Vec::new();
         for (n, address) in options.urls.iter().enumerate() {
-            let (server, of_address) = read(address).ok_or(OpenError::Address { n: n + 1 })?;
-            is_encrypted |= server.tls_required();
+            let (server, of_address) = split_url(address).ok_or(OpenError::Address { n: n + 1 })?;
+            is_encrypted |= matches!(server.scheme(), "tls" | "wss");
             servers.push(server);
             if n == 0 && matches!(options.auth, Auth::Address) {
                 login = of_address;
@@ -173,48 +171,23 @@ impl Source {
     }
 }
 
-/// Splits an address into the server without credentials, which the client would log, and the credentials.
-fn read(address: &str) -> Option<(ServerAddr, Login)> {
-    // NATS's own tools accept a bare `HOST:PORT`, too.
-    let mut url: Url = if address.contains("://") {
-        address.parse().ok()?
-    } else {
-        format!("nats://{address}").parse().ok()?
-    };
-    if !matches!(url.scheme(), "nats" | "tls") || url.host_str().is_none_or(str::is_empty) {
-        return None;
-    }
-    let decoded = |text| Some(percent_decode_str(text).decode_utf8().ok()?.into_owned());
-    let login = match (url.username(), url.password()) {
-        ("", None) => Login::None,
-        (token, None) => Login::Token(decoded(token)?),
-        (user, Some(password)) => Login::Password {
-            user: decoded(user)?,
-            password: decoded(password)?,
-        },
-    };
-    url.set_password(None).ok()?;
-    url.set_username("").ok()?;
-    Some((ServerAddr::from_url(url).ok()?, login))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn credentials_are_removed_from_a_nats_url() {
-        let (server, login) = read("tls://ann:p%40ss@nats.example:4443").unwrap();
+        let (server, login) = split_url("tls://ann:p%40ss@nats.example:4443").unwrap();
         assert_eq!(server.as_url_str(), "tls://nats.example:4443");
         assert!(matches!(login, Login::Password { user, password } if user == "ann" && password == "p@ss"));
-        let (server, login) = read("nats://t0ken@10.0.0.1").unwrap();
+        let (server, login) = split_url("nats://t0ken@10.0.0.1").unwrap();
         assert_eq!((server.host(), server.port()), ("10.0.0.1", 4222));
         assert!(matches!(login, Login::Token(token) if token == "t0ken"));
-        let (server, login) = read("localhost:4333").unwrap();
+        let (server, login) = split_url("localhost:4333").unwrap();
         assert_eq!((server.host(), server.port()), ("localhost", 4333));
         assert!(matches!(login, Login::None));
-        for other in ["ws://x:80", "http://x", "nats://", "", "nats://x:port"] {
-            assert!(read(other).is_none(), "{other}");
+        for other in ["http://x", "nats://", "", "nats://x:port"] {
+            assert!(split_url(other).is_none(), "{other}");
         }
     }
 }

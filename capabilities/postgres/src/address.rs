@@ -38,6 +38,16 @@ pub struct Address {
     pub(crate) is_pooler: bool,
 }
 
+/// What an address makes a host connect to or read.
+pub struct Reach {
+    /// The names or addresses of servers, with their ports.
+    pub servers: Vec<(String, u16)>,
+    /// The folders of Unix sockets.
+    pub sockets: Vec<PathBuf>,
+    /// Certificates and keys.
+    pub files: Vec<PathBuf>,
+}
+
 /// A parameter: as it is written, its key and its value.
 type Parameter<'a> = (&'a str, &'a str, String);
 
@@ -67,6 +77,37 @@ impl Address {
             .iter()
             .find(|(_, is_used)| *is_used)
             .map_or(Ok(address), |(name, _)| Err(unsupported(name)))
+    }
+
+    /// The servers and the paths on this machine that the address of a provider names.
+    ///
+    /// # Errors
+    /// [`OpenError`].
+    pub fn reach(text: &str) -> Result<Reach, OpenError> {
+        let address = Self::of_provider(text)?;
+        let ports = || address.hosts().map(|(_, port)| port);
+        let by_address = address
+            .config
+            .get_hostaddrs()
+            .iter()
+            .map(ToString::to_string)
+            .zip(ports());
+        let sockets = address.hosts().filter_map(|(host, _)| match host {
+            Host::Unix(path) => Some(path.clone()),
+            Host::Tcp(_) => None,
+        });
+        Ok(Reach {
+            servers: address
+                .servers()
+                .map(|(name, port)| (name.to_owned(), port))
+                .chain(by_address)
+                .collect(),
+            sockets: sockets.collect(),
+            files: [address.root_file, address.certificate_file, address.key_file]
+                .into_iter()
+                .flatten()
+                .collect(),
+        })
     }
 
     /// The names and ports of its servers on TCP.

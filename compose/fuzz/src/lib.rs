@@ -121,6 +121,8 @@ pub fn texts(text: &str) {
         Some(Key::Placement(actor, host)) => assert_eq!(key::placement(&actor, &host), text),
         Some(Key::Migration(provider)) => assert_eq!(key::migration(&provider), text),
         Some(Key::Home(provider)) => assert_eq!(key::home(&provider), text),
+        Some(Key::HomeLabels(provider)) => assert_eq!(key::home_labels(&provider), text),
+        Some(Key::Policy(namespace)) => assert_eq!(key::policy(&namespace), text),
         Some(Key::Backup(provider)) => assert_eq!(key::backup(&provider), text),
         Some(Key::Revision(app, revision, part)) => assert_eq!(key::revision(&app, revision, part), text),
         Some(Key::Quota(namespace)) => assert_eq!(key::quota(&namespace), text),

@@ -7,9 +7,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Change, Claims, CurrentApp, desired, plan_revision};
+use super::{Change, Claims, CurrentApp, Stored, desired, plan_revision};
+use crate::ProviderRecord;
+use crate::capability::is_server;
 use crate::diff::Sign;
-use crate::encoding::{VERSION, encode};
+use crate::encoding::{VERSION, decode, encode};
 use crate::fault::{Collector, Faults};
 use crate::key::{self, Key};
 use crate::manifest::{Manifest, parse};
@@ -27,6 +29,8 @@ pub struct Canary {
     pub manifest: Manifest,
     /// The sha256 of the manifest as it was deployed.
     pub digest: String,
+    /// Its providers whose backend is a server. Each host checks that those servers respond.
+    pub servers: Vec<ProviderRecord>,
     /// Its actors with their links.
     pub actors: BTreeMap<ActorName, (ActorRecord, Vec<LinkRecord>)>,
 }
@@ -55,7 +59,12 @@ impl Canary {
         for link in desired::links(&manifest, &first.by).into_values() {
             actors.get_mut(&link.actor)?.1.push(link);
         }
+        let servers = manifest
+            .providers
+            .values()
+            .filter(|provider| is_server(&provider.backend.value));
         Some(Self {
+            servers: servers.map(crate::manifest::Provider::record).collect(),
             revision: first.revision,
             manifest,
             digest: first.digest.clone(),
@@ -64,11 +73,20 @@ impl Canary {
     }
 }
 
-/// Whether a planned deploy changes actors or links, which are the only parts that a rollout can test.
+/// Whether a planned deploy changes actors, links or the server of a provider, which are the parts that a rollout can test.
 #[must_use]
-pub fn changes_actors(deploy: &Change) -> bool {
+pub fn is_testable(current: &CurrentApp, deploy: &Change) -> bool {
+    let changes_server = |(key, value): &(String, Vec<u8>)| {
+        let Some(Stored { record: before, .. }) = current.providers.get(key) else {
+            return false;
+        };
+        decode::<ProviderRecord>(key, value).is_ok_and(|new| {
+            is_server(&new.backend) && (&new.backend, &new.config) != (&before.backend, &before.config)
+        })
+    };
     let mut keys = deploy.puts.iter().map(|(key, _)| key).chain(&deploy.deletes);
     keys.any(|key| key.starts_with(key::ACTORS) || key.starts_with(key::LINKS))
+        || deploy.puts.iter().any(changes_server)
 }
 
 /// Turns the planned `deploy` of a manifest into the start of a rollout, which replaces any rollout in progress. The
@@ -111,7 +129,7 @@ pub fn begin(
             }
             Some(Key::Provider(name)) => change.warnings.push(format!(
                 "the change to the provider {name} takes effect only at the end of the rollout, because both revisions \
-                 use that provider. `--immediate` applies the change now, but skips the probes and the rollout"
+                 use that provider. Until then, hosts only check that a new server responds. `--immediate` applies the change now, but skips the probes and the rollout"
             )),
             _ => {}
         }

@@ -6,7 +6,7 @@
 //! A claim is one combination of host, path, method and headers. A route is stored once for each of its claims, with
 //! the claim as the key, so two routes cannot make the same claim, even in different apps.
 
-mod pattern;
+pub(crate) mod pattern;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -30,6 +30,9 @@ pub struct Deploy {
     /// A name that the client chooses for itself. It is recorded after the authenticated sender, such as `uid:N` or
     /// `token`.
     pub by: Option<String>,
+    /// Signatures of the components, if the policy of the namespace requires them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signatures: Vec<crate::Signature>,
     /// Only report what would change.
     #[serde(default)]
     pub dry_run: bool,
@@ -204,4 +207,20 @@ pub struct TakenOver {
     pub hosts: BTreeSet<String>,
     /// Index of the control store that includes the change.
     pub index: u64,
+}
+
+/// Which change to wait for.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct AppliedQuery {
+    /// The `index` that the change returned.
+    pub index: u64,
+}
+
+/// The running hosts that do not serve a change yet.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Applied {
+    /// Hosts that are still fetching, compiling or loading. Ask again until this list is empty.
+    pub pending: Vec<String>,
+    /// Hosts that cannot receive changes. Their conditions give the reason.
+    pub unable: Vec<String>,
 }

@@ -77,6 +77,9 @@ pub struct Actor {
     /// Whether the planner chose these hosts, and not an operator.
     #[serde(default)]
     pub planned: bool,
+    /// The labels that its hosts must have.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_labels: BTreeMap<String, String>,
     /// Revision that runs on this host; null if the actor does not run here.
     pub applied_revision: Option<u64>,
     /// Digest of the actor's component.

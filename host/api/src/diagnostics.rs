@@ -52,6 +52,9 @@ pub struct HostFacts {
     pub may_swap: Option<bool>,
     /// Expiry time of the certificate for each server name, in seconds since 1970.
     pub certificates: std::collections::BTreeMap<String, u64>,
+    /// The actors whose scheduled runs the host is executing or waiting for. Stopping the host would end those runs.
+    #[serde(default)]
+    pub scheduled_runs: Vec<String>,
     /// The state of the host's NATS servers, if the host is in a lattice.
     pub nats: Option<NatsFacts>,
 }
@@ -63,6 +66,9 @@ pub struct NatsFacts {
     pub version: String,
     /// Maximum message size of the connected server, in bytes.
     pub max_payload: usize,
+    /// Whether the connected server accepts clients without a login.
+    #[serde(default)]
+    pub is_open: bool,
     /// Number of servers that the host is configured with.
     pub servers: usize,
     /// Number of servers that accepted a connection at the last check.
@@ -76,7 +82,7 @@ pub struct NatsFacts {
 /// A problem that a check found.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// `nats`, `clock`, `disk`, `swap`, `builds`, `certificate` or `host`.
+    /// `nats`, `login`, `clock`, `disk`, `swap`, `builds`, `certificate` or `host`.
     pub check: String,
     /// The affected hosts.
     pub hosts: Vec<String>,

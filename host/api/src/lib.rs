@@ -21,6 +21,7 @@ mod event;
 mod host;
 mod message;
 mod operation;
+mod policy;
 mod problem;
 mod profile;
 mod provider;
@@ -47,8 +48,8 @@ pub use backup::{
 pub use call::{Call, Called};
 pub use capacity::{Capacity, CapacityQuery, RegionCapacity};
 pub use change::{
-    Changed, Condition, ConditionQuery, Conditions, DeleteLink, Deploy, LinkTo, Placement, PutLink, Reset,
-    Restore, TakenOver,
+    Applied, AppliedQuery, Changed, Condition, ConditionQuery, Conditions, DeleteLink, Deploy, LinkTo,
+    Placement, PutLink, Reset, Restore, TakenOver,
 };
 pub use controller::{Controller, ControllerName, Controllers, ReplaceController};
 pub use deployed::{
@@ -61,6 +62,7 @@ pub use event::{DataAccess, DataKind, Event, EventQuery, Events};
 pub use host::{Cordon, GoneHost, Host, Hosts, Lattice, LogQuery, NamedHost, Seen};
 pub use message::{DeadMessage, DeadMessageQuery, DeadMessages, Retried, RetryMessages};
 pub use operation::{Operation, operations};
+pub use policy::{ChangePolicy, DeletePolicy, Policies, Policy, Signature};
 pub use problem::{Fault, Problem};
 pub use profile::{Profile, ProfileQuery};
 pub use provider::{
@@ -70,7 +72,7 @@ pub use provider::{
 pub use quota::{DeleteQuota, PutQuota, Quota, Quotas, Refused};
 pub use revision::{DeployedManifest, ManifestQuery, Revision, Revisions, RollBack};
 pub use rollout::{
-    ChangeRollout, Rollout, RolloutAction, RolloutHost, RolloutQuery, Rollouts, StartedRollout,
+    BaselineCalls, ChangeRollout, Rollout, RolloutAction, RolloutHost, RolloutQuery, Rollouts, StartedRollout,
 };
 pub use schedule::{RunSchedule, Schedule, ScheduleRun, Schedules};
 pub use schema::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles};

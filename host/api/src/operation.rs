@@ -213,6 +213,18 @@ pub fn operations() -> Vec<Operation> {
         delete("/v1/tokens", "Revokes a token")
             .takes::<DeleteToken>()
             .answers::<Changed>("This host refuses the token."),
+        get("/v1/policies", "Lists the policies of namespaces")
+            .query::<ByName>()
+            .answers::<Policies>("The policies. With a name, the policy of that namespace, even if it has no apps."),
+        post("/v1/policies", "Adds or removes rules and limits in the policy of a namespace")
+            .takes::<ChangePolicy>()
+            .answers::<Changed>("This host has applied the change. The warnings name deployed apps that break a rule."),
+        delete("/v1/policies", "Returns a namespace to the default policy")
+            .takes::<DeletePolicy>()
+            .answers::<Changed>("This host has applied the change."),
+        get("/v1/applied", "Waits up to 5 s until all running hosts serve a change")
+            .query::<AppliedQuery>()
+            .answers::<Applied>("The hosts that do not serve the change yet."),
         get("/v1/quotas", "Lists the quotas of namespaces, and what this host has refused because of them")
             .query::<ByName>()
             .answers::<Quotas>("The quotas."),

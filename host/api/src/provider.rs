@@ -23,6 +23,9 @@ pub struct Provider {
     pub backend: String,
     /// Name of the host with the data, if the backend stores it on one host of a lattice; else null.
     pub host: Option<String>,
+    /// The labels that the host with its data must have.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_labels: BTreeMap<String, String>,
     /// Other apps that may link to the provider: `namespace/app`, or `namespace/*`.
     pub allow_from: Vec<String>,
     /// The process that hosts start for an external provider: its arguments, its environment as written in the

@@ -45,6 +45,23 @@ pub struct RolloutHost {
     pub slow: u64,
     /// Calls that have not ended.
     pub running: u64,
+    /// The calls that the current revision has completed on this host since the rollout began.
+    #[serde(default)]
+    pub baseline: BaselineCalls,
+    /// Identifies these counters. A host that restarts counts from zero, under another id.
+    #[serde(default)]
+    pub counters: u32,
+}
+
+/// The completed calls of the current revision, with which a new revision is compared.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BaselineCalls {
+    /// Number of completed calls.
+    pub calls: u64,
+    /// Number of completed calls that failed.
+    pub errors: u64,
+    /// Number of completed calls that took longer than `maxP99`.
+    pub slow: u64,
 }
 
 impl RolloutHost {

@@ -20,6 +20,9 @@ pub struct Token {
     pub by: String,
     /// When the token was created, as in RFC 3339.
     pub at: String,
+    /// When the token expires, as in RFC 3339; null if it does not.
+    #[serde(default)]
+    pub expires: Option<String>,
 }
 
 /// All named tokens.
@@ -48,6 +51,9 @@ pub struct PutToken {
     /// Digest of its secret.
     #[schemars(with = "crate::text::Digest")]
     pub digest: String,
+    /// The number of seconds after which the token expires. By default, it does not expire.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_in_s: Option<u64>,
     /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }

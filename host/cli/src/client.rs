@@ -3,3 +3,4 @@
 pub(crate) mod admin;
 pub(crate) mod lattice;
 pub(crate) mod lattice_args;
+mod tcp;

@@ -27,7 +27,7 @@ use self::commands::deploy::{artifacts, delete, link, plan, push, revision, roll
 use self::commands::develop::{call, completions, import, inspect, project, validate};
 use self::commands::observe::{console, doctor, events, get, logs, profile, spy, top, trace};
 use self::commands::operate::{
-    actor, controller, cordon, drain, messages, provider, quota, schedule, stores, token,
+    actor, controller, cordon, drain, lattice, messages, policy, provider, quota, schedule, stores, token,
 };
 use self::commands::serve::{host, run, settings_file, up};
 use self::failure::{Exit, Failure};
@@ -142,6 +142,15 @@ enum Command {
     ///
     /// A namespace is a group of apps. Its quota limits the resources that these apps can use on each host.
     Quota(quota::QuotaArgs),
+    /// Change what the deployers of a namespace may use.
+    ///
+    /// A policy limits the routes, secrets, backends, destinations and resources that a manifest may name. It does not
+    /// limit admins.
+    #[command(subcommand)]
+    Policy(policy::Command),
+    /// Write the certificates, credentials and NATS configuration of a secured lattice.
+    #[command(subcommand)]
+    Lattice(lattice::Command),
     /// Delete an app, or remove an offline host from the host list.
     Delete(delete::Delete),
     /// Upload a component to a running host or to an OCI registry.
@@ -252,6 +261,8 @@ fn main() -> ExitCode {
         Command::Link(link) => link::run(&link, output),
         Command::Secret(secret) => secret::run(secret, output),
         Command::Provider(provider) => provider::run(&provider, output),
+        Command::Policy(command) => policy::run(command, output),
+        Command::Lattice(command) => lattice::run(command, output),
         Command::Quota(quota) => quota::run(&quota, output),
         Command::Delete(delete) => delete::run(&delete, output),
         Command::Push(push) => push::run(&push, output),

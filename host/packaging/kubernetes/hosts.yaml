@@ -36,18 +36,19 @@ items:
               whenUnsatisfiable: ScheduleAnyway
               labelSelector: { matchLabels: { app: weft } }
               matchLabelKeys: [controller]
-            - { <<: *spread, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor }
+            # A strict spread would leave pods pending as soon as one node is full.
+            - { <<: *spread, topologyKey: kubernetes.io/hostname }
           containers:
             - name: host
               image: weft
+              # The secret is the folder that `weft lattice add DIR pool hosts` writes.
+              workingDir: /etc/weft
+              args: [host, --config, host.yaml]
               env:
                 - { name: WEFT_HOST_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
                 - { name: WEFT_CONTROLLER, valueFrom: { fieldRef: { fieldPath: "metadata.labels['controller']" } } }
                 - { name: WEFT_BOOTSTRAP_EXPECT, value: "3" }
                 - { name: WEFT_LABELS, value: region=eu }
-                - { name: WEFT_NATS, value: "nats://nats:4222" }
-                - { name: WEFT_NATS_TOKEN, valueFrom: { secretKeyRef: { name: weft, key: nats-token } } }
-                - { name: WEFT_ROOT_KEY_FILE, value: /etc/weft/root.key }
                 - { name: WEFT_SHUTDOWN_DELAY, value: 15s }
               ports:
                 - { name: http, containerPort: 8080 }
@@ -56,14 +57,15 @@ items:
               livenessProbe: { httpGet: { path: /live, port: monitor }, timeoutSeconds: 5, failureThreshold: 6 }
               readinessProbe: { httpGet: { path: /ready, port: monitor }, periodSeconds: 3, timeoutSeconds: 2 }
               # The host starts to reject calls before it reaches the memory limit.
-              resources: { requests: { cpu: "1" }, limits: { memory: 2Gi } }
+              # It reports its load as a share of the processor limit, so autoscalers need that limit.
+              resources: { limits: { cpu: "2", memory: 2Gi } }
               securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
               volumeMounts:
                 - { name: data, mountPath: /var/lib/weft }
                 - { name: secret, mountPath: /etc/weft }
                 - { name: tmp, mountPath: /tmp }
           volumes:
-            - { name: secret, secret: { secretName: weft, defaultMode: 0440 } }
+            - { name: secret, secret: { secretName: weft-hosts, defaultMode: 0440 } }
             - { name: tmp, emptyDir: {} }
 
   # `replicas` is omitted, so that applying this file again does not reset the number of hosts.

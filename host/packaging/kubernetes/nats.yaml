@@ -1,5 +1,5 @@
-# Three NATS servers for the lattice, which stores no data in NATS. Providers that use JetStream need servers with
-# volumes.
+# Three NATS servers for the lattice, which stores no data in NATS. Providers that use JetStream need other servers.
+# Each secret is one of the server folders that `weft lattice init` writes.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: { name: nats }
@@ -13,42 +13,36 @@ spec:
     metadata: { labels: { app: nats } }
     spec:
       automountServiceAccountToken: false
-      securityContext: { runAsNonRoot: true, runAsUser: 10001, seccompProfile: { type: RuntimeDefault } }
+      # This must be longer than lame_duck_duration in nats.conf.
+      terminationGracePeriodSeconds: 60
+      securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001, seccompProfile: { type: RuntimeDefault } }
+      topologySpreadConstraints:
+        - &spread
+          topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: { matchLabels: { app: nats } }
+        - { <<: *spread, topologyKey: kubernetes.io/hostname }
       containers:
         - name: nats
-          image: nats:2.11
-          args: [--config, /etc/nats/nats.conf]
-          # NATS parses each variable as a configuration value, and does not expand variables inside a string.
-          env:
-            - { name: SECRET, valueFrom: { secretKeyRef: { name: weft, key: nats-token } } }
-            - { name: TOKEN, value: '"$(SECRET)"' }
-            - name: ROUTES
-              value: >-
-                ["nats://route:$(SECRET)@nats-0.nats:6222",
-                "nats://route:$(SECRET)@nats-1.nats:6222",
-                "nats://route:$(SECRET)@nats-2.nats:6222"]
+          image: nats:2.11-alpine
+          command: [sh, -c, 'cd "/etc/nats/$HOSTNAME" && exec nats-server -c nats.conf --http_port 8222 --pid /tmp/nats.pid']
+          # In lame duck mode, the server lets hosts move to other servers before it stops.
+          lifecycle: { preStop: { exec: { command: [nats-server, --signal, ldm=/tmp/nats.pid] } } }
           livenessProbe: { httpGet: { path: /healthz, port: 8222 }, timeoutSeconds: 5 }
           readinessProbe: { httpGet: { path: /healthz, port: 8222 }, periodSeconds: 3 }
           resources: { requests: { cpu: 250m }, limits: { memory: 1Gi } }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
-          volumeMounts: [{ name: config, mountPath: /etc/nats }]
-      volumes: [{ name: config, configMap: { name: nats } }]
----
-apiVersion: v1
-kind: ConfigMap
-metadata: { name: nats }
-data:
-  nats.conf: |
-    http_port: 8222
-    authorization { token: $TOKEN }
-    cluster {
-      name: weft
-      port: 6222
-      # Pod addresses are not advertised to clients, because they change.
-      no_advertise: true
-      authorization { user: route, password: $TOKEN }
-      routes: $ROUTES
-    }
+          volumeMounts:
+            - { name: nats-0, mountPath: /etc/nats/nats-0 }
+            - { name: nats-1, mountPath: /etc/nats/nats-1 }
+            - { name: nats-2, mountPath: /etc/nats/nats-2 }
+            - { name: tmp, mountPath: /tmp }
+      volumes:
+        - { name: nats-0, secret: { secretName: nats-0, defaultMode: 0440 } }
+        - { name: nats-1, secret: { secretName: nats-1, defaultMode: 0440 } }
+        - { name: nats-2, secret: { secretName: nats-2, defaultMode: 0440 } }
+        - { name: tmp, emptyDir: {} }
 ---
 apiVersion: v1
 kind: Service

@@ -1,5 +1,9 @@
 # /etc/weft/host.yaml: the flags of `weft host`.
-nats: [nats://10.0.0.1:4222, nats://10.0.0.2:4222, nats://10.0.0.3:4222]
+nats: [tls://10.0.0.1:4222, tls://10.0.0.2:4222, tls://10.0.0.3:4222]
+# `weft lattice init` writes these files and the root key into the host's folder.
+nats-ca: /etc/weft/ca.pem
+nats-creds: /etc/weft/nats.creds
+nats-inbox: _INBOX_weft
 name: eu-1
 label: { region: eu, zone: a }
 # Set the next two keys on three hosts, in different zones.

@@ -400,9 +400,9 @@ fn choose_revision(
         .split(name)
         .filter(|_| name.app_prefix() != caller.actor.name.app_prefix());
     let Some((split, callee)) = split.and_then(|split| Some((split, split.choose(name)?))) else {
-        return Ok((linked, None));
+        return Ok((linked, split.map(|split| split.stats.begin(false))));
     };
-    let counted = split.stats.begin();
+    let counted = split.stats.begin(true);
     let target = match callee {
         Callee::Remote(target) => return Ok((Linked::Remote(target), Some(counted))),
         Callee::Local(target) => target,

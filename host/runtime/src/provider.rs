@@ -9,6 +9,7 @@ pub mod files;
 pub(crate) mod gate;
 pub mod health;
 pub mod key_value;
+pub mod reach;
 pub mod sql;
 pub mod usage;
 
@@ -312,6 +313,9 @@ impl Provider {
             backend: record.backend.clone(),
             source,
         };
+        reach::Reach::of(record)
+            .check_files()
+            .map_err(|reason| failed(reason.into()))?;
         let backend = open(record, folder).map_err(failed)?;
         Ok(Self::from_backend(record, backend))
     }

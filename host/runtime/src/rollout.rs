@@ -76,15 +76,31 @@ impl Split {
     }
 }
 
-/// Counts the calls that this host gives to a new revision.
+/// Counts the calls that this host gives to a new revision, and for comparison those of the current revision.
 #[derive(Debug, Default)]
 pub struct CanaryStats {
     slow_after: Option<Duration>,
     is_ready: AtomicBool,
+    new: Counters,
+    current: Counters,
+}
+
+#[derive(Debug, Default)]
+struct Counters {
     running: AtomicU64,
     calls: AtomicU64,
     errors: AtomicU64,
     slow: AtomicU64,
+}
+
+impl Counters {
+    fn counts(&self) -> Counts {
+        Counts {
+            errors: self.errors.load(Relaxed),
+            slow: self.slow.load(Relaxed),
+            calls: self.calls.load(Relaxed),
+        }
+    }
 }
 
 impl CanaryStats {
@@ -101,11 +117,13 @@ impl CanaryStats {
         self.is_ready.store(true, Relaxed);
     }
 
-    /// Begins to count a call.
-    pub fn begin(&self) -> CanaryCall<'_> {
-        self.running.fetch_add(1, Relaxed);
+    /// Begins to count a call of the new revision, or of the current revision.
+    pub fn begin(&self, is_new: bool) -> CanaryCall<'_> {
+        let counters = if is_new { &self.new } else { &self.current };
+        counters.running.fetch_add(1, Relaxed);
         CanaryCall {
-            stats: self,
+            counters,
+            slow_after: self.slow_after,
             started: Instant::now(),
             failed: None,
         }
@@ -113,27 +131,29 @@ impl CanaryStats {
 
     /// Counts a failure for a call that was counted as successful when the head of its response was sent.
     pub fn body_failed(&self) {
-        self.errors.fetch_add(1, Relaxed);
+        self.new.errors.fetch_add(1, Relaxed);
     }
 
-    /// The calls that have ended.
+    /// The calls of the new revision that have ended.
     pub fn counts(&self) -> Counts {
-        Counts {
-            errors: self.errors.load(Relaxed),
-            slow: self.slow.load(Relaxed),
-            calls: self.calls.load(Relaxed),
-        }
+        self.new.counts()
+    }
+
+    /// The calls of the current revision that have ended since the rollout began.
+    pub fn baseline(&self) -> Counts {
+        self.current.counts()
     }
 
     /// The number of calls that have not ended.
     pub fn running(&self) -> u64 {
-        self.running.load(Relaxed)
+        self.new.running.load(Relaxed)
     }
 }
 
-/// A call of a new revision. If its caller leaves early, it is counted only after [`ABANDONED_AFTER`].
+/// A call during a rollout. If its caller leaves early, it is counted only after [`ABANDONED_AFTER`].
 pub struct CanaryCall<'a> {
-    stats: &'a CanaryStats,
+    counters: &'a Counters,
+    slow_after: Option<Duration>,
     started: Instant,
     failed: Option<bool>,
 }
@@ -147,11 +167,11 @@ impl CanaryCall<'_> {
 
 impl Drop for CanaryCall<'_> {
     fn drop(&mut self) {
-        let stats = self.stats;
+        let stats = self.counters;
         let failed = self
             .failed
             .or((self.started.elapsed() > ABANDONED_AFTER).then_some(true));
-        let is_slow = stats
+        let is_slow = self
             .slow_after
             .is_some_and(|bound| self.started.elapsed() > bound);
         stats

@@ -15,8 +15,10 @@ mod backups;
 mod body;
 mod changes;
 mod conditions;
+mod confinement;
 mod controller;
 mod controllers;
+pub mod currency;
 mod diagnostics;
 mod events;
 pub mod forward;
@@ -31,6 +33,7 @@ pub mod names;
 mod other_hosts;
 mod payloads;
 mod placements;
+mod policies;
 pub mod problem;
 mod profile;
 mod quotas;
@@ -64,6 +67,7 @@ use axum::routing::{MethodFilter, MethodRouter, get, on};
 use axum::{Router, middleware};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
 use weft_observability::init::{Scraper, TextFormat};
 use weft_observability::trace::Tracer;
 use weft_runtime::admission::PoolSlots;
@@ -158,7 +162,7 @@ pub(crate) fn serve_monitor(
 /// [`AdminError`] if the socket or the token can't be made.
 pub(crate) fn serve_admin(
     data: &DataDir,
-    tcp: Option<TcpListener>,
+    tcp: Option<(TcpListener, Option<TlsAcceptor>)>,
     status: Arc<HostStatus>,
     services: Arc<Services>,
     logs: LogBuffer,
@@ -173,11 +177,13 @@ pub(crate) fn serve_admin(
         status,
         services,
         uploads,
+        confinement: confinement::Confinement::default(),
         logs,
         shutdown: shutdown.clone(),
         pushes: Arc::new(Semaphore::new(changes::PUSHES_MAX)),
     };
     let router = router().with_state(admin.clone());
+    let router = router.layer(middleware::from_fn_with_state(admin.clone(), currency::qualify));
     let router = router.layer(middleware::from_fn_with_state(
         admin,
         lattice::forward_to_controller,
@@ -197,18 +203,26 @@ pub(crate) fn serve_admin(
     std::fs::set_permissions(&socket, std::fs::Permissions::from_mode(0o600)).map_err(failed("protect"))?;
     server::serve(Listener::Unix(unix), router.clone(), shutdown);
 
-    if let Some(tcp) = tcp {
+    if let Some((tcp, tls)) = tcp {
         let path = data.path().join("admin.token");
         let token = data.admin_token().map_err(|source| AdminError {
             act: "create the admin token file",
             path,
             source,
         })?;
-        let guard = Arc::new(Guard { token, control });
+        let guard = Arc::new(Guard {
+            token,
+            control,
+            is_encrypted: tls.is_some(),
+        });
         let over_tcp = router
             .clone()
             .layer(middleware::from_fn_with_state(guard, authorize));
-        server::serve(Listener::Tcp(tcp), over_tcp, shutdown);
+        let listener = match tls {
+            Some(tls) => Listener::Tls(tcp, tls),
+            None => Listener::Tcp(tcp),
+        };
+        server::serve(listener, over_tcp, shutdown);
     }
     Ok(lattice::served(router))
 }
@@ -222,6 +236,7 @@ struct Admin {
     shutdown: Shutdown,
     pushes: Arc<Semaphore>,
     uploads: Uploads,
+    confinement: confinement::Confinement,
 }
 
 impl Admin {
@@ -277,6 +292,7 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(Method::HEAD, "/v1/artifacts/{digest}", changes::has_artifact),
         route(Method::PUT, "/v1/artifacts/{digest}", changes::put_artifact),
         route(Method::POST, "/v1/deploy", changes::deploy),
+        route(Method::GET, "/v1/applied", currency::applied),
         route(Method::GET, "/v1/revisions", revisions::list),
         route(Method::GET, "/v1/manifest", revisions::manifest),
         route(Method::POST, "/v1/rollback", revisions::roll_back),
@@ -289,6 +305,9 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(Method::PUT, "/v1/secrets", secrets::put),
         route(Method::DELETE, "/v1/secrets", secrets::delete),
         route(Method::POST, "/v1/secrets/reseal", secrets::reseal),
+        route(Method::GET, "/v1/policies", policies::list),
+        route(Method::POST, "/v1/policies", policies::change),
+        route(Method::DELETE, "/v1/policies", policies::delete),
         route(Method::GET, "/v1/quotas", quotas::list),
         route(Method::PUT, "/v1/quotas", quotas::put),
         route(Method::DELETE, "/v1/quotas", quotas::delete),

@@ -6,6 +6,7 @@ use weft_api::RegionCapacity;
 use weft_compose::placement::Placement;
 
 use crate::desired::Desired;
+use crate::mesh::Member;
 use crate::status::HostStatus;
 
 /// The properties of a host that affect capacity.
@@ -29,20 +30,31 @@ pub(crate) fn of_regions(
         };
         return Some(wanted([own], [], target));
     };
-    let hosts = mesh.serving_hosts()?.into_values().map(|member| Host {
+    let host = |member: Member| Host {
         region: member.host.place.region,
         // An older host does not report its utilization. Assume the target, so that it counts as needed.
         utilization: member.details.utilization.unwrap_or(target),
         is_controller: member.host.controller,
-    });
-    Some(wanted(
-        hosts,
+    };
+    let placements = || {
         desired
             .actors
             .values()
-            .filter_map(|actor| actor.placement.as_ref()),
+            .filter_map(|actor| actor.placement.as_ref())
+    };
+    let mut regions = wanted(
+        mesh.serving_hosts()?.into_values().map(host),
+        placements(),
         target,
-    ))
+    );
+    let before = mesh.hosts_before_losses(desired).into_iter().map(host);
+    for (name, before) in wanted(before, [], target) {
+        let region = regions.entry(name).or_default();
+        region.wanted = region.wanted.max(before.wanted);
+        region.minimum = region.minimum.max(before.minimum);
+        region.utilization_percent = region.utilization_percent.max(before.utilization_percent);
+    }
+    Some(regions)
 }
 
 fn wanted<'a>(

@@ -63,6 +63,8 @@ pub struct Config {
     pub monitor: SocketAddr,
     /// The TCP address of the admin API, besides the socket in the data folder.
     pub admin: Option<SocketAddr>,
+    /// The certificate of that address. Without it, the API is served without TLS.
+    pub admin_tls: Option<CertificateFiles>,
     /// Networks whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
     /// Whether outgoing requests of guests also use the HTTP proxies that are configured for this process.

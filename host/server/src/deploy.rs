@@ -12,6 +12,7 @@ mod history;
 mod links;
 mod outcome;
 pub(crate) mod placements;
+mod policies;
 mod quotas;
 pub mod repeat;
 pub(crate) mod rollouts;
@@ -135,6 +136,20 @@ impl Deployer {
         self.progress.borrow().clone()
     }
 
+    /// Waits until this host serves the records that it has, and can reach the hosts that they name.
+    pub(crate) async fn wait_until_serving(&self) {
+        let read = self.control.range("", None, 1).await;
+        let (mut progress, index) = (
+            self.progress.clone(),
+            read.map(|(_, index)| index.of_store()).unwrap_or_default(),
+        );
+        let reconciled = progress.wait_for(|progress| progress.rounds > 0 && progress.reconciled >= index);
+        let desired = reconciled.await.map(|progress| progress.desired.clone());
+        if let (Some(mesh), Ok(desired)) = (&self.mesh, desired) {
+            mesh.wait_for_hosts_of(&desired).await;
+        }
+    }
+
     /// The control store, or this host's copy of it.
     pub(crate) fn control(&self) -> &dyn ControlStore {
         &*self.control
@@ -252,7 +267,7 @@ impl Deployer {
                 Some(digest) => with_digest(change, &app, digest)?,
                 None => change,
             };
-            if needs_rollout && rollout::changes_actors(&change) {
+            if needs_rollout && rollout::is_testable(current, &change) {
                 if options.copied.is_empty() {
                     rollouts::refuse_during_migration(&desired, &app)?;
                 }
@@ -274,6 +289,10 @@ impl Deployer {
                 );
             }
             self.add_plans(manifest, &desired, &mut change)?;
+            // A retained manifest has no host selectors, so a rollback keeps the labels.
+            if options.digest.is_none() && change.rollout.is_none() {
+                placements::add_home_labels(manifest, &desired, &mut change);
+            }
             Ok(change)
         };
         if !options.migrations.is_empty() {

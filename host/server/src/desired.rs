@@ -8,21 +8,22 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use serde::de::DeserializeOwned;
-use weft_compose::LinkTarget;
 use weft_compose::backup::{BackupPolicy, BackupRecord};
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::encoding::{RecordError, decode};
 use weft_compose::key::{self, Key};
 use weft_compose::migration::MigrationRecord;
 use weft_compose::placement::{CordonRecord, GoneRecord, PlanRecord};
+use weft_compose::policy::PolicyRecord;
 use weft_compose::record::{
-    ActorRecord, AppRecord, HomeRecord, LinkRecord, PlacementRecord, ProviderRecord, QuotaRecord,
-    SecretRecord,
+    ActorRecord, AppRecord, HomeLabelsRecord, HomeRecord, LinkRecord, PlacementRecord, ProviderRecord,
+    QuotaRecord, SecretRecord,
 };
 use weft_compose::rollout::RolloutRecord;
 use weft_compose::token::TokenRecord;
 use weft_compose::{
-    ActorName, AppName, HostName, ProviderName, RevisionRecord, ScheduleRecord, SecretName, Trigger,
+    ActorName, AppName, HostName, LinkTarget, ProviderName, RevisionRecord, ScheduleRecord, SecretName,
+    Trigger,
 };
 use weft_lattice::control::{ControlStore, Entry, Index, RANGE_LEN_MAX, ReadError, WatchError};
 
@@ -68,6 +69,10 @@ pub struct Desired {
     pub migrations: BTreeMap<ProviderName, Arc<MigrationRecord>>,
     /// The hosts that have, or had, the data of providers.
     pub homes: BTreeMap<ProviderName, Arc<HomeRecord>>,
+    /// The labels that those hosts must have.
+    pub home_labels: BTreeMap<ProviderName, Arc<HomeLabelsRecord>>,
+    /// The policies that admins have set for namespaces.
+    pub policies: BTreeMap<String, Arc<PolicyRecord>>,
     /// The results of scheduled backups.
     pub backups: BTreeMap<ProviderName, Arc<BackupRecord>>,
     /// Quotas of namespaces on each host.
@@ -173,6 +178,8 @@ impl Desired {
             }
             Key::Migration(name) => put(&mut self.migrations, name, key, value),
             Key::Home(name) => put(&mut self.homes, name, key, value),
+            Key::HomeLabels(name) => put(&mut self.home_labels, name, key, value),
+            Key::Policy(namespace) => put(&mut self.policies, namespace, key, value),
             Key::Backup(name) => put(&mut self.backups, name, key, value),
             Key::Quota(namespace) => put(&mut self.quotas, namespace, key, value),
             Key::Revision(app, revision, part) => {
@@ -280,6 +287,8 @@ impl Desired {
             secrets: of(&self.secrets, |name, _| name.namespace() == namespace),
             migrations: of(&self.migrations, |name, _| name.namespace() == namespace),
             homes: of(&self.homes, |name, _| name.namespace() == namespace),
+            home_labels: of(&self.home_labels, |name, _| name.namespace() == namespace),
+            policies: of(&self.policies, |name, _| name == namespace),
             backups: of(&self.backups, |name, _| name.namespace() == namespace),
             quotas: of(&self.quotas, |name, _| name == namespace),
             revisions: of(&self.revisions, |(app, ..), _| app.namespace() == namespace),

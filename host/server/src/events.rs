@@ -19,7 +19,8 @@ use crate::mesh::seconds_now;
 
 /// The author of automatic actions.
 pub(crate) const BY_LATTICE: &str = "weft";
-/// Number of retained events. They take a megabyte or two on each controller, and every listing reads all of them.
+/// The number of events that are retained of each [group](group_of). They take a megabyte or two on each controller, and
+/// every listing reads all of them.
 const EVENTS_MAX: usize = 5_000;
 /// The longest message, in characters.
 const MESSAGE_LEN_MAX: usize = 1_000;
@@ -151,12 +152,27 @@ pub(crate) enum TrimError {
     Commit(#[from] CommitError),
 }
 
-/// Deletes the oldest events beyond [`EVENTS_MAX`].
+/// The events that can push each other out: those of one namespace that record access to data, or its other events.
+fn group_of(entry: &Entry) -> (Option<String>, bool) {
+    decode::<EventRecord>(&entry.key, &entry.value).map_or((None, false), |event| {
+        let namespace = event.app.map(|app| app.namespace().to_owned());
+        (namespace, ["stores", "payloads"].contains(&event.kind.as_str()))
+    })
+}
+
+/// Deletes the oldest events of each group beyond [`EVENTS_MAX`].
 pub(crate) async fn trim(control: &dyn ControlStore) -> Result<(), TrimError> {
     let (mut entries, _) = read(control, EVENTS).await?;
     // Sort by commit index, because the timestamps in the keys may come from a wrong clock.
     entries.sort_by_key(|entry| entry.modified);
-    Ok(delete(control, &entries[..entries.len().saturating_sub(EVENTS_MAX)]).await?)
+    entries.reverse();
+    let mut newer = BTreeMap::<_, usize>::new();
+    entries.retain(|entry| {
+        let count = newer.entry(group_of(entry)).or_default();
+        *count += 1;
+        *count > EVENTS_MAX
+    });
+    Ok(delete(control, &entries).await?)
 }
 
 #[cfg(test)]

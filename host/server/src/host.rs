@@ -118,7 +118,7 @@ impl Host {
         admin::serve_monitor(operators.monitor, telemetry.scraper(), status.clone(), &shutdown);
         let api = admin::serve_admin(
             &data,
-            operators.admin,
+            operators.admin.map(|listener| (listener, operators.admin_tls)),
             status.clone(),
             services.clone(),
             logs,
@@ -171,10 +171,11 @@ impl Host {
         self.shutdown
             .spawn_essential("the task that performs the leader's duties", duties);
         let mut status = control.status();
-        let is_serving = self.status.is_serving.clone();
+        let (is_serving, deployer) = (self.status.is_serving.clone(), self.services.deployer.clone());
         let mut joined = Box::pin(async move {
             // A new controller has no records before it has joined the others.
             if status.wait_for(weft_control::Status::is_member).await.is_ok() {
+                deployer.wait_until_serving().await;
                 is_serving.store(true, Ordering::Relaxed);
             }
         });
@@ -358,6 +359,7 @@ fn start_status(
         https: clients.https.as_ref().map(|https| address_of(&https.listener)),
         monitor: address_of(&operators.monitor),
         admin_tcp: operators.admin.as_ref().map(address_of),
+        is_admin_encrypted: operators.admin_tls.is_some(),
         admin_socket: setup.data.admin_socket(),
         utilization,
         capacity_target: setup.config.capacity_target,

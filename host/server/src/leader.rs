@@ -5,6 +5,7 @@
 //! can therefore take over at any moment.
 
 mod backups;
+mod evidence;
 mod hosts;
 mod outages;
 mod placements;

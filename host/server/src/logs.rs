@@ -125,7 +125,10 @@ struct Fields(Map<String, Value>);
 
 impl Fields {
     fn put(&mut self, field: &Field, value: impl Into<Value>) {
-        self.0.insert(field.name().to_owned(), value.into());
+        // The field `returned` is what an actor returned. That is a payload, so it goes only to the host's own log.
+        if field.name() != "returned" {
+            self.0.insert(field.name().to_owned(), value.into());
+        }
     }
 }
 

@@ -23,6 +23,7 @@ mod details;
 pub(crate) mod homes;
 mod identity;
 mod join;
+mod losses;
 mod monitoring;
 mod permissions;
 mod providers;
@@ -38,11 +39,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
+use weft_compose::capability::is_single_host;
 use weft_compose::{ActorName, HostName, ProviderName};
 use weft_lattice::envelope::Standing;
 use weft_lattice::membership::JOIN_WAIT;
 use weft_lattice::rpc::{Client, Locality, Targets};
 use weft_lattice::transport::PAYLOAD_LEN_MAX;
+use weft_lattice::transport::nats::Exposure;
 use weft_remote::LatticeMessaging;
 use weft_runtime::group::{HOST_NAMESPACE, HostGroup, HostGroups, RemoteHost};
 
@@ -58,12 +61,13 @@ use self::control_store::{Records, RecordsState};
 use self::controllers::Controllers;
 pub(crate) use self::controllers::silence;
 pub use self::details::Details;
-pub(crate) use self::details::{KNOWS_BACKUPS, KNOWS_WASI_0_3, LEVEL};
+pub(crate) use self::details::{KNOWS_BACKUPS, KNOWS_POLICIES, KNOWS_WASI_0_3, LEVEL};
 use self::homes::Homes;
 pub use self::identity::DuplicateHost;
 use self::identity::{Identity, IdentityState};
 pub use self::join::{JoinContext, JoinError};
 use self::join::{Joined, Participant};
+use self::losses::Losses;
 use self::monitoring::LatticeMonitor;
 use self::providers::Providers;
 pub use self::providers::ServedProvider;
@@ -71,6 +75,7 @@ use self::providers::SharedProviders;
 pub(crate) use self::providers::{ProviderLocation, store_name};
 pub use self::records::{FollowedReplica, follow};
 pub use self::settings::LatticeSettings;
+use crate::desired::Desired;
 
 /// How long after joining a host trusts its member list. By then, every other host has reported, and this host's
 /// previous run has been declared gone.
@@ -136,6 +141,7 @@ struct Roster {
     controller: Mutex<Option<Arc<HostGroup>>>,
     /// Whether no other host was in the lattice when this one joined.
     was_first: AtomicBool,
+    losses: Mutex<Losses>,
 }
 
 /// The requests that this host receives from clients that are not hosts.
@@ -274,6 +280,49 @@ impl Mesh {
             .into_iter()
             .filter_map(|member| Some((member.host.name.parse().ok()?, member)));
         Some(named.collect::<BTreeMap<_, _>>()).filter(|hosts| !hosts.is_empty())
+    }
+
+    /// The hosts of each region that has unreachable hosts, as they were just before. Drained hosts are expected to stop.
+    pub(crate) fn hosts_before_losses(&self, desired: &Desired) -> Vec<Member> {
+        let is_drained = |name: &str| {
+            name.parse()
+                .is_ok_and(|name: HostName| desired.cordons.contains_key(&name))
+        };
+        self.roster.losses.lock().hosts_before(is_drained)
+    }
+
+    /// Who can connect to this host's NATS server without a login. `None` while this host is not connected.
+    pub(crate) fn exposure(&self) -> Option<Exposure> {
+        let joined = self.joined.load_full().filter(|joined| joined.is_connected())?;
+        Some(joined.exposure(&self.settings))
+    }
+
+    /// Waits until this host can call each host that runs a placed actor or stores data, or until those hosts would have
+    /// reported if they were running.
+    pub(crate) async fn wait_for_hosts_of(&self, desired: &Desired) {
+        let placed = desired.placements.values().flat_map(|hosts| hosts.iter());
+        let homes = desired
+            .providers
+            .values()
+            .filter(|provider| is_single_host(&provider.backend));
+        let homes: Vec<_> = homes.map(|provider| provider.host.as_ref()).collect();
+        let is_reachable = |host: &HostName| *host == self.name || self.host(host).reach().is_some();
+        let is_complete = || {
+            let has_home = |host: &Option<&HostName>| {
+                self.homes()
+                    .home_of(*host)
+                    .is_some_and(|home| is_reachable(&home))
+            };
+            placed.clone().all(is_reachable) && homes.iter().all(has_home)
+        };
+        while self.is_new() && !self.was_first() && !is_complete() {
+            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Says why this host's records may be out of date, if it knows of a reason.
+    pub(crate) fn staleness(&self) -> Option<String> {
+        self.fault().or_else(|| self.controllers().full_disk())
     }
 
     /// Checks that all hosts support rollouts and the other features of that level.

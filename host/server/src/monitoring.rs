@@ -1,6 +1,7 @@
 //! Periodic measurements that are too slow for a scrape or need a history: call statistics, store sizes, clock skew,
 //! NATS servers and recent events. [`readings`] reports them as metrics.
 
+mod disk_limits;
 mod readings;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -196,6 +197,7 @@ impl Monitoring {
             {
                 measured.clock_skew = mesh.monitor().clock_skew().await;
             }
+            disk_limits::enforce(&self.deployer.progress(), &self.providers).await;
             measured.marks.update(self.deployer.control()).await;
             self.measured.lock().clone_from(&measured);
         }
@@ -252,6 +254,7 @@ impl Monitoring {
             certificates: certificates
                 .map(|(name, ends)| (name, unix_seconds(ends)))
                 .collect(),
+            scheduled_runs: self.deployer.invoker.schedules.running(),
             nats: self.nats_facts(),
         }
     }

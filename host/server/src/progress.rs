@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use weft_api::RolloutHost;
-use weft_compose::rollout::Strategy;
+use weft_api::{BaselineCalls, RolloutHost};
+use weft_compose::rollout::{Counts, Strategy};
 use weft_compose::{ActorName, AppName, HostName, ProviderName};
 use weft_lattice::control::Index;
 use weft_observability::metrics::ProviderReport;
@@ -64,6 +64,8 @@ pub struct Progress {
     pub(crate) applied: Index,
     /// Parts of the desired state that could not be applied.
     pub(crate) conditions: Vec<Condition>,
+    /// The rules of policies that deployed apps break. The apps keep running.
+    pub(crate) breaches: Arc<Vec<Condition>>,
     /// The desired state.
     pub(crate) desired: Arc<Desired>,
     /// Health and write control of each provider that is open here.
@@ -145,6 +147,8 @@ pub(crate) struct PendingHosts {
 pub(crate) struct CanaryStatus {
     /// Its calls.
     pub(crate) stats: Arc<CanaryStats>,
+    /// Distinguishes these counts from those of an earlier process.
+    id: u32,
     probes: Mutex<Probes>,
 }
 
@@ -152,6 +156,8 @@ pub(crate) struct CanaryStatus {
 pub(crate) struct Probes {
     pub(crate) waiting: Option<String>,
     pub(crate) failed: Option<String>,
+    /// Set while a server that the revision's providers name has not responded.
+    pub(crate) untried: Option<String>,
     /// A secret or a provider that the revision lacks. While this is set, failed probes do not count against the
     /// revision.
     pub(crate) missing: Option<String>,
@@ -161,6 +167,7 @@ impl CanaryStatus {
     pub(crate) fn new(strategy: &Strategy) -> Arc<Self> {
         Arc::new(Self {
             stats: CanaryStats::new(strategy.max_p99()),
+            id: rand::random(),
             probes: Mutex::default(),
         })
     }
@@ -180,9 +187,12 @@ impl CanaryStatus {
     /// The report of this host, whose name is `host`.
     pub(crate) fn report(&self, host: &str) -> RolloutHost {
         let (probes, counts) = (self.lock(), self.stats.counts());
+        let Counts { calls, errors, slow } = self.stats.baseline();
         RolloutHost {
             host: host.to_owned(),
-            waiting: probes.waiting.clone(),
+            waiting: probes.waiting.clone().or_else(|| probes.untried.clone()),
+            baseline: BaselineCalls { calls, errors, slow },
+            counters: self.id,
             failed: probes.failed.clone(),
             calls: counts.calls,
             errors: counts.errors,

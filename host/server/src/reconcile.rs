@@ -20,6 +20,7 @@ mod placing;
 mod probes;
 mod rollouts;
 mod scope;
+mod servers;
 mod snapshot;
 mod triggers;
 
@@ -38,7 +39,7 @@ use weft_capabilities::{Backoff, error_chain};
 use weft_compose::capability::{LATTICE, OUTSIDE, is_single_host};
 use weft_compose::migration::BackendConfig;
 use weft_compose::record::{ActorRecord, ProviderRecord};
-use weft_compose::{ActorName, AppName, ProviderName};
+use weft_compose::{ActorName, AppName, ProviderName, SecretName};
 use weft_http::HttpClient;
 use weft_lattice::control::{ControlStore, Index, ReadError, Watch};
 use weft_observability::trace::step::{fail, follow, traced_as};
@@ -123,6 +124,8 @@ pub(crate) struct Reconciler {
     commands: Option<Arc<ProviderProcesses>>,
     mesh: Option<Arc<Mesh>>,
     secrets: OpenSecrets,
+    /// When the reconciler started, in seconds since 1970.
+    started: u64,
 }
 
 /// The dependencies of a reconciler.
@@ -198,6 +201,7 @@ impl Reconciler {
             commands,
             mesh,
             secrets: OpenSecrets::new(vault),
+            started: seconds_now(),
         };
         (reconciler, follow)
     }
@@ -321,6 +325,7 @@ impl Reconciler {
         let state = self.snapshot(&desired, &mut found);
         let before = self.state.swap(Arc::new(state));
         self.probe_canaries();
+        self.check_new_servers(&desired);
         self.run_triggers(&desired, &before, &mut found).await;
         let gone = self
             .providers
@@ -333,6 +338,12 @@ impl Reconciler {
         let succeeded = found.is_empty();
         let index = desired.index;
         let conditions = self.conditions(found);
+        let reveal = |name: &SecretName| self.secrets.sealed(name);
+        let breaches = Arc::new(crate::policy::conditions(
+            &desired,
+            &reveal,
+            &self.progress.borrow().breaches,
+        ));
         let (rounds, applied_before) = {
             let progress = self.progress.borrow();
             (progress.rounds + 1, progress.applied)
@@ -349,6 +360,7 @@ impl Reconciler {
                 applied_before
             },
             conditions,
+            breaches,
             desired,
             guards: Arc::new(self.providers.iter().map(guard).collect()),
             targets: Arc::new(self.targets.iter().map(guard).collect()),
@@ -358,6 +370,8 @@ impl Reconciler {
             live: Some(Arc::new(conditions::LiveConditions {
                 commands: self.commands.clone(),
                 mesh: self.mesh.as_ref().map(Arc::downgrade),
+                schedules: self.invoker.schedules.clone(),
+                started: self.started,
             })),
         });
         succeeded

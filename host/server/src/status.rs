@@ -28,6 +28,8 @@ pub struct HostStatus {
     pub monitor: SocketAddr,
     /// The admin API's TCP address, if it has one besides the socket.
     pub(crate) admin_tcp: Option<SocketAddr>,
+    /// Whether that address takes TLS.
+    pub(crate) is_admin_encrypted: bool,
     /// The admin API's socket.
     pub(crate) admin_socket: PathBuf,
     /// How busy this host is.
@@ -89,7 +91,12 @@ impl HostStatus {
             https: self.https.map(|address| format!("https://{address}")),
             monitor: Some(format!("http://{}", self.monitor)),
             admin: Some(format!("unix:{}", self.admin_socket.display())),
-            admin_tcp: self.admin_tcp.map(|address| format!("http://{address}")),
+            admin_tcp: self.admin_tcp.map(|address| {
+                format!(
+                    "http{}://{address}",
+                    if self.is_admin_encrypted { "s" } else { "" }
+                )
+            }),
             engine: serde_json::to_value(self.engine().report()).ok(),
             live_instances: engine.report().slots.map(|_| engine.usage().live),
             connections: Some(self.ingress.connections()),

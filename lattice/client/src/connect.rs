@@ -4,30 +4,30 @@ use std::future::ready;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::time::Duration;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use async_nats::client::traits::Publisher as _;
 use async_nats::connection::State;
 use async_nats::message::OutboundMessage;
 use async_nats::rustls::ClientConfig;
-use async_nats::{AuthError, ConnectOptions, Event, PublishErrorKind, ServerAddr};
+use async_nats::{AuthError, ConnectOptions, Event, PublishErrorKind, ServerAddr, ServerInfo};
 use tokio::sync::{SetOnce, watch};
-use tokio::time::timeout;
 use weft_tls::{Identity, TlsError, Trust, Verify};
 
-use crate::handshake;
 use crate::login::{Auth, read_credentials};
+use crate::reconnect;
 
-/// The timeout of the extra login that learns `max_payload`. The server has just accepted the first login.
-const HANDSHAKE_WAIT: Duration = Duration::from_secs(3);
+/// The message of async-nats about a server that closed the connection before it sent its greeting.
+const NO_GREETING: &str = "expected INFO, got nothing";
 
 /// How the connection is encrypted.
 #[derive(Debug, Clone, Default)]
 pub struct Tls {
     /// Whether TLS is required. A URL that begins with `tls://` requires it too.
     pub required: bool,
-    /// Whether the TLS handshake precedes the server's first message. Some proxies require that.
+    /// Whether the TLS handshake precedes the server's first message. If the server requires that and this is not
+    /// set, the first connection takes two seconds longer.
     pub first: bool,
     /// The authorities for the server's certificate, in PEM; if empty, the system's.
     pub authorities: Vec<PathBuf>,
@@ -101,7 +101,10 @@ impl Connector {
             })?;
         }
         // Servers are announced without a scheme and by address, while their certificates often have only names.
-        settings.tls.required |= settings.servers.iter().all(ServerAddr::tls_required);
+        settings.tls.required |= settings
+            .servers
+            .iter()
+            .all(|server| matches!(server.scheme(), "tls" | "wss"));
         let hosts = settings.servers.iter().map(|server| server.host().to_owned());
         let names = hosts.filter(|host| host.parse::<IpAddr>().is_err()).collect();
         let files = settings.tls.certificate.clone();
@@ -112,6 +115,23 @@ impl Connector {
             settings,
             on_event,
         })
+    }
+
+    /// Makes the first connection. If the server sends no greeting, it may expect the TLS handshake first, so that is tried
+    /// too, and then used for all later connections.
+    pub(crate) async fn connect_first(&mut self) -> Result<Connection, ConnectError> {
+        match self.connect(Vec::new()).await {
+            Err(error) if !self.settings.tls.first && error.to_string().contains(NO_GREETING) => {
+                self.settings.tls.first = true;
+                self.connect(Vec::new())
+                    .await
+                    .map_err(|second| match second.to_string() {
+                        text if text.contains("certificate") => second,
+                        _ => error,
+                    })
+            }
+            connected => connected,
+        }
     }
 
     /// Connects to a configured server or to one of `others`. Publishing waits until the connection is opened.
@@ -125,7 +145,6 @@ impl Connector {
         let status = Arc::new(Status::default());
         let (seen, on_event) = (status.clone(), self.on_event.clone());
         let options = (self.settings.options)(self.options(), servers.len()).event_callback(move |event| {
-            seen.was_lost.fetch_or(event == Event::Disconnected, Relaxed);
             if matches!(event, Event::LameDuckMode | Event::Connected) {
                 seen.is_lame_duck.send_replace(event == Event::LameDuckMode);
             }
@@ -134,14 +153,11 @@ impl Connector {
             }
             ready(())
         });
-        let connection = Connection {
+        Ok(Connection {
             client: options.connect(&servers[..]).await?,
-            account_payload_max: usize::MAX.into(),
             status,
             opened: SetOnce::new(),
-        };
-        self.learn_payload_max(&connection).await;
-        Ok(connection)
+        })
     }
 
     fn options(&self) -> ConnectOptions {
@@ -149,10 +165,15 @@ impl Connector {
         let mut options = ConnectOptions::with_auth_callback(move |nonce| {
             ready(auth.answer(&nonce).map_err(AuthError::new))
         });
-        options = options.require_tls(tls.required);
-        if tls.first {
-            options = options.tls_first();
-        }
+        options = match tls {
+            Tls { first: true, .. } => options.tls_first(),
+            Tls { required: true, .. } => options.require_tls(true),
+            _ => options.tls_optional(),
+        };
+        let is_tls_first = tls.first;
+        options = options
+            .verify_discovered_servers_by_ip()
+            .reconnect_to_server_callback(move |pool, last| reconnect::choose(pool, last, is_tls_first));
         if self.takes_tls {
             return options.tls_client_config(self.tls.clone());
         }
@@ -163,46 +184,12 @@ impl Connector {
             .into_iter()
             .fold(options, ConnectOptions::add_root_certificates)
     }
-
-    /// Learns the limit of the user's account, if the server has accounts.
-    pub(crate) async fn learn_payload_max(&self, connection: &Connection) {
-        let client = &connection.client;
-        if matches!(self.settings.auth, Auth::None) && !client.server_info().auth_required {
-            return;
-        }
-        // async-nats does not report which of these servers it is connected to.
-        let pool = timeout(HANDSHAKE_WAIT, client.server_pool()).await;
-        let mut failure = None;
-        for server in pool
-            .into_iter()
-            .flatten()
-            .flatten()
-            .filter(|server| server.did_connect)
-        {
-            let asked = handshake::payload_max(&server.addr, &self.settings, &self.tls);
-            match timeout(HANDSHAKE_WAIT, asked)
-                .await
-                .unwrap_or_else(|late| Err(late.into()))
-            {
-                Ok(found) => {
-                    return connection
-                        .account_payload_max
-                        .store(found.unwrap_or(usize::MAX), Relaxed);
-                }
-                Err(error) => failure = Some(error),
-            }
-        }
-        if let Some(error) = failure {
-            tracing::warn!(%error, "failed to learn the max_payload of the NATS account");
-        }
-    }
 }
 
 /// A connection to one server at a time. async-nats reconnects it if its options allow that.
 pub struct Connection {
     pub(crate) client: async_nats::Client,
     pub(crate) status: Arc<Status>,
-    account_payload_max: AtomicUsize,
     /// Set once the messages sent on the previous connection have reached their server.
     opened: SetOnce<()>,
 }
@@ -211,7 +198,6 @@ pub struct Connection {
 pub(crate) struct Status {
     /// Whether the server is in lame duck mode. Reset on each reconnection.
     pub(crate) is_lame_duck: watch::Sender<bool>,
-    pub(crate) was_lost: AtomicBool,
     pub(crate) is_replaced: AtomicBool,
     /// Needed because async-nats reports a drained connection as connected.
     pub(crate) is_closed: AtomicBool,
@@ -233,14 +219,12 @@ impl Connection {
     }
 
     pub(crate) fn payload_max(&self) -> usize {
-        self.client
-            .max_payload()
-            .min(self.account_payload_max.load(Relaxed))
+        self.client.max_payload()
     }
 
-    /// The version of its server.
-    pub fn server_version(&self) -> String {
-        self.client.server_info().version
+    /// What its server reports about itself.
+    pub fn server_info(&self) -> ServerInfo {
+        self.client.server_info()
     }
 
     /// Sends a message, as soon as there is room for it.
@@ -249,7 +233,7 @@ impl Connection {
     /// [`Unsent`].
     pub async fn publish(&self, message: OutboundMessage) -> Result<(), Unsent> {
         // A server closes the connection of a client that sends more.
-        if len_of(&message) > self.account_payload_max.load(Relaxed) {
+        if len_of(&message) > self.payload_max() {
             return Err(Unsent::TooLarge);
         }
         self.opened.wait().await;

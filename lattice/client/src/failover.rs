@@ -35,7 +35,13 @@ pub(crate) async fn run(connector: Connector, shared: Arc<Shared>) {
     loop {
         while lingering.try_join_next().is_some() {}
         let old = shared.current.load_full();
-        until_lame_duck(&connector, &old).await;
+        // This can't fail, because the connection owns the sender.
+        let _ = old
+            .status
+            .is_lame_duck
+            .subscribe()
+            .wait_for(|is_lame_duck| *is_lame_duck)
+            .await;
         let known = timeout(BARRIER_WAIT, old.servers()).await.unwrap_or_default();
         // A server in lame duck mode accepts no connections, so it can stay in the list.
         match connector.connect(known).await {
@@ -48,18 +54,6 @@ pub(crate) async fn run(connector: Connector, shared: Arc<Shared>) {
                 sleep(RETRY_PAUSE).await;
             }
         }
-    }
-}
-
-/// Waits until the server enters lame duck mode. Meanwhile, rereads the account's limit after each reconnection.
-async fn until_lame_duck(connector: &Connector, connection: &Connection) {
-    let mut is_lame_duck = connection.status.is_lame_duck.subscribe();
-    while !*is_lame_duck.borrow_and_update() {
-        if connection.is_connected() && connection.status.was_lost.swap(false, Relaxed) {
-            connector.learn_payload_max(connection).await;
-        }
-        // This can't fail, because the connection owns the sender.
-        let _ = is_lame_duck.changed().await;
     }
 }
 

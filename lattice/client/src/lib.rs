@@ -1,13 +1,14 @@
 //! A connection to NATS, for the lattice and for backends.
 //!
-//! Owns what async-nats lacks: credentials that are read for each connection (`login.rs`), the account's own limit on
-//! messages (`handshake.rs`), certificates of servers that are known by address only (`connect.rs`), and the move away from a
-//! server in lame duck mode (`failover.rs`, `subscriber.rs`). It must not know what is sent.
+//! This crate adds what async-nats lacks: credentials that are read for each connection or taken from a URL (`login.rs`),
+//! certificates of servers that are known only by address (`connect.rs`), the choice of a server that responds
+//! (`reconnect.rs`), and the move away from a server in lame duck mode (`failover.rs`, `subscriber.rs`). It must not know
+//! what is sent.
 
 mod connect;
 mod failover;
-mod handshake;
 mod login;
+mod reconnect;
 mod subscriber;
 
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub use self::connect::{ConnectError, Connection, Settings, Tls, Unsent};
 use self::connect::{Connector, OnEvent};
-pub use self::login::Auth;
+pub use self::login::{Auth, split_url};
 pub use self::subscriber::Subscriber;
 use self::subscriber::Subscriptions;
 
@@ -45,8 +46,8 @@ impl Client {
         settings: Settings,
         on_event: impl Fn(&Event) + Send + Sync + 'static,
     ) -> Result<Self, ConnectError> {
-        let connector = Connector::new(settings, Arc::new(on_event) as OnEvent)?;
-        let connection = connector.connect(Vec::new()).await?;
+        let mut connector = Connector::new(settings, Arc::new(on_event) as OnEvent)?;
+        let connection = connector.connect_first().await?;
         connection.open();
         let shared = Arc::new(Shared {
             current: ArcSwap::from_pointee(connection),

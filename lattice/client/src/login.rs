@@ -3,10 +3,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use async_nats::ServerAddr;
 use nkeys::KeyPair;
+use percent_encoding::percent_decode_str;
 
 /// The credentials of a connection.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub enum Auth {
     /// No credentials.
     #[default]
@@ -48,6 +50,25 @@ impl Auth {
         }
         Ok(answer)
     }
+}
+
+/// Splits the URL of a server into its address and its credentials, which are `USER:PASSWORD@`, `TOKEN@` or none. The
+/// address has no credentials, so it can be logged. A bare `HOST:PORT` is accepted, as NATS's own tools accept it.
+pub fn split_url(text: &str) -> Option<(ServerAddr, Auth)> {
+    let mut url = text.trim().parse::<ServerAddr>().ok()?.into_inner();
+    url.host_str().filter(|host| !host.is_empty())?;
+    let decoded = |text| Some(percent_decode_str(text).decode_utf8().ok()?.into_owned());
+    let login = match (url.username(), url.password()) {
+        ("", None) => Auth::None,
+        (token, None) => Auth::Token(decoded(token)?),
+        (user, Some(password)) => Auth::Password {
+            user: decoded(user)?,
+            password: decoded(password)?,
+        },
+    };
+    url.set_password(None).ok()?;
+    url.set_username("").ok()?;
+    Some((ServerAddr::from_url(url).ok()?, login))
 }
 
 fn key_of(seed: &str) -> io::Result<KeyPair> {

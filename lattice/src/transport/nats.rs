@@ -14,6 +14,7 @@ mod send;
 mod serve;
 mod settings;
 
+use std::net::IpAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -32,10 +33,10 @@ use weft_nats_client::{Client, Subscriber};
 use self::batches::{Outbox, deliver_replies};
 pub use self::messages::{NatsMessage, NatsSubscription};
 use self::send::Sender;
-pub use self::settings::{Auth, NatsError, NatsSettings, Role, Tls, accepts_connections, check_server};
+pub use self::settings::{Auth, NatsError, NatsSettings, Role, Tls, accepts_connections, login_in};
 use super::replies::{Replies, ReplyResult, Waiting};
 use super::{Handler, Served, Serving, Subscription, Transport, TransportError, check_len, subscription};
-use crate::subject::{QUEUE, Subject};
+use crate::subject::Subject;
 
 /// How long a message may wait for room in the client's queue, which empties as fast as the server reads.
 const SEND_WAIT: Duration = Duration::from_secs(1);
@@ -76,6 +77,17 @@ struct Counters {
     batched: AtomicU64,
     /// In nanoseconds; 0 before the first measurement.
     round_trip: AtomicU64,
+}
+
+/// Who can connect to a NATS server without a login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Exposure {
+    /// The server requires a login.
+    Nobody,
+    /// The processes of the server's machine.
+    Loopback,
+    /// Everybody who can reach the server.
+    Network,
 }
 
 /// Counters of one connection since the start, for metrics.
@@ -146,7 +158,19 @@ impl NatsTransport {
 
     /// The version of the server that it is connected to.
     pub fn server_version(&self) -> String {
-        self.0.sender.client.current().server_version()
+        self.0.sender.client.current().server_info().version
+    }
+
+    /// Who can connect to that server without a login.
+    pub fn exposure(&self) -> Exposure {
+        let server = self.0.sender.client.current().server_info();
+        let is_local =
+            server.host == "localhost" || server.host.parse().is_ok_and(|host: IpAddr| host.is_loopback());
+        match (server.auth_required, is_local) {
+            (true, _) => Exposure::Nobody,
+            (false, true) => Exposure::Loopback,
+            (false, false) => Exposure::Network,
+        }
     }
 
     /// Measures the round-trip time to the server.
@@ -429,7 +453,11 @@ impl Transport for NatsTransport {
         let transport = self.clone();
         async move {
             transport.check(&subject, &Bytes::new())?;
-            let requests = transport.0.sender.client.subscribe(subject.as_str(), Some(QUEUE));
+            let requests = transport
+                .0
+                .sender
+                .client
+                .subscribe(subject.as_str(), subject.queue_group());
             let requests = requests.await.map_err(|_| TransportError::Disconnected)?;
             transport.barrier().await?;
             let (task, serving) = serve::begin(&transport, requests, serving, handler);

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
-use std::net::TcpStream;
+use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -15,6 +15,9 @@ use crate::{Process, cache, free_port, log_of, wait_for};
 pub struct Nats {
     process: Option<Process>,
     folder: TempDir,
+    /// The folder that contains `nats.conf`.
+    config: PathBuf,
+    ip: Ipv4Addr,
     port: u16,
 }
 
@@ -63,6 +66,29 @@ impl Nats {
         servers
     }
 
+    /// Starts a server in a folder whose `nats.conf` makes it listen at `address`.
+    ///
+    /// # Panics
+    /// Same as [`Nats::start`].
+    pub fn start_from(config: PathBuf, address: SocketAddrV4) -> Self {
+        let mut server = Self {
+            process: None,
+            folder: tempfile::tempdir().unwrap(),
+            config,
+            ip: *address.ip(),
+            port: address.port(),
+        };
+        server.restart();
+        server
+    }
+
+    /// Makes the server read its configuration again.
+    pub fn reload(&self) {
+        if let Some(process) = &self.process {
+            process.signal(Signal::HUP);
+        }
+    }
+
     /// The first line that a client gets.
     fn info(&self) -> io::Result<String> {
         let mut line = String::new();
@@ -88,6 +114,8 @@ impl Nats {
         fs::write(folder.path().join("nats.conf"), text).unwrap();
         let mut server = Self {
             process: None,
+            config: folder.path().to_owned(),
+            ip: Ipv4Addr::LOCALHOST,
             folder,
             port,
         };
@@ -119,15 +147,15 @@ impl Nats {
         self.kill();
         let mut command = Command::new(Self::program());
         command
-            .arg("-c")
-            .arg(self.folder.path().join("nats.conf"))
+            .args(["-c", "nats.conf"])
+            .current_dir(&self.config)
             .stdout(Stdio::null())
             .stderr(File::create(self.folder.path().join("log")).unwrap());
         let process = self.process.insert(Process::start(&mut command));
-        let (port, folder) = (self.port, self.folder.path());
+        let (address, folder) = ((self.ip, self.port), self.folder.path());
         wait_for("nats-server", || {
             assert!(!process.is_over(), "nats-server ended: {}", log_of(folder));
-            TcpStream::connect(("127.0.0.1", port)).is_ok()
+            TcpStream::connect(address).is_ok()
         });
     }
 
@@ -159,7 +187,7 @@ impl Nats {
 
     /// The server's URL.
     pub fn url(&self) -> String {
-        format!("nats://127.0.0.1:{}", self.port)
+        format!("nats://{}:{}", self.ip, self.port)
     }
 
     /// The server's log.

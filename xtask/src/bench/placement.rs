@@ -85,7 +85,7 @@ pub(super) fn pushes(subjects: &Subjects, hosts: usize, rounds: usize) -> anyhow
 }
 
 /// A component with a custom section of `fill` that makes it [`COMPONENT_LEN`] long.
-fn padded(component: &[u8], fill: u8) -> Vec<u8> {
+pub(super) fn padded(component: &[u8], fill: u8) -> Vec<u8> {
     let len = COMPONENT_LEN.saturating_sub(component.len() + 4).max(1);
     // The id of custom sections, the length in LEB128, and an empty name.
     let head = [0, len as u8 | 0x80, (len >> 7) as u8 | 0x80, (len >> 14) as u8, 0];

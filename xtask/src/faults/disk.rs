@@ -1,37 +1,53 @@
-//! A small disk that can be filled up. It is a tmpfs that only one host's process sees, and it disappears with that
-//! process.
+//! A small disk that can be filled up. It is a tmpfs in a separate mount namespace, so it disappears when xtask ends.
 
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
-use std::process::Command;
-use std::time::Duration;
+use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, ensure};
-
-use crate::sh;
 
 /// The disk is large enough for a host with the records from all failures.
 const DISK_LEN: usize = 128 << 20;
 const FILLER: &str = "filler";
-const MOUNT_LIMIT: Duration = Duration::from_secs(10);
 
-/// A command that mounts a disk on `folder` and executes `program` with the arguments that follow.
-pub(super) fn command(program: &Path, folder: &Path) -> Command {
-    let mount = format!(r#"mount -t tmpfs -o size={DISK_LEN} tmpfs "$0" && exec "$@""#);
-    let mut command = Command::new("unshare");
-    command.args(["--mount", "sh", "-c", &mount]);
-    command.arg(folder).arg(program);
-    command
+/// A mounted disk. A process keeps its namespace until the input of that process is closed.
+pub(super) struct Disk(Child);
+
+impl Disk {
+    pub(super) fn mount(folder: &Path) -> anyhow::Result<Self> {
+        const NEEDS: &str = "a small disk needs `unshare` and `mount` as root";
+        fs::create_dir_all(folder)?;
+        let mount = format!(r#"mount -t tmpfs -o size={DISK_LEN} tmpfs "$0" && echo && exec cat"#);
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", &mount]).arg(folder);
+        let mut disk = Self(
+            command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()
+                .context(NEEDS)?,
+        );
+        let mut output = BufReader::new(disk.0.stdout.take().context(NEEDS)?);
+        ensure!(output.read_line(&mut String::new())? > 0, NEEDS);
+        Ok(disk)
+    }
+
+    /// A command that executes `program` where the disk is mounted.
+    pub(super) fn command(&self, program: &Path) -> Command {
+        let mut command = Command::new("nsenter");
+        command
+            .args(["--mount", "--target", &self.0.id().to_string()])
+            .arg(program);
+        command
+    }
 }
 
-/// Returns the reason if no disk can be mounted on `folder`.
-pub(super) fn lacks(folder: &Path) -> Option<String> {
-    let mounted = sh::read(MOUNT_LIMIT, &mut command(Path::new("true"), folder));
-    let error = mounted.err()?.to_string().replace('\n', " ");
-    Some(format!(
-        "a small disk needs `unshare` and `mount` as root: {error}"
-    ))
+impl Drop for Disk {
+    fn drop(&mut self) {
+        // Waiting closes the input first.
+        let _ = self.0.wait();
+    }
 }
 
 /// Fills the disk of this folder.

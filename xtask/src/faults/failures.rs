@@ -48,7 +48,6 @@ pub(super) const FAILURES: &[Failure] = &[
         keeps_majority: false,
         ..Failure::new("all controllers stopped", all_stopped)
     },
-    // This failure comes last, because this controller's data disappears with its process.
     Failure {
         name: "disk of the leader full",
         keeps_majority: true,
@@ -152,13 +151,11 @@ fn all_stopped(trial: &mut Trial<'_>, durations: &Durations) -> anyhow::Result<(
 
 /// Replaces a controller with a new controller on a small disk, and makes the new controller the leader.
 fn prepare_small_disk(testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-    let folder = testbed.data(SMALL);
-    std::fs::create_dir_all(&folder)?;
-    if let Some(lacking) = disk::lacks(&folder) {
-        return Ok(Some(lacking));
+    if let Err(lacking) = testbed.mount_small_disk(SMALL) {
+        return Ok(Some(format!("{lacking:#}")));
     }
     let old = testbed.spare()?;
-    testbed.launch_on_small_disk(SMALL)?;
+    testbed.launch(SMALL)?;
     testbed.replace(&old, SMALL)?;
     testbed.stop(&[&old])?;
     testbed.wait_until_whole()?;

@@ -30,8 +30,12 @@ pub(super) struct Requests {
 
 impl Load {
     pub(super) fn start(program: &Path, host: SocketAddr) -> anyhow::Result<Self> {
+        Self::of_path(program, host, PATH)
+    }
+
+    pub(super) fn of_path(program: &Path, host: SocketAddr, path: &str) -> anyhow::Result<Self> {
         let mut command = Command::new(program);
-        command.args(["steady", &host.to_string(), PATH, RATE_PER_S, CONNECTIONS]);
+        command.args(["steady", &host.to_string(), path, RATE_PER_S, CONNECTIONS]);
         let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let child = started.with_context(|| format!("failed to start {}", program.display()))?;
         Ok(Self(child))

@@ -10,10 +10,10 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use super::line::Line;
-use super::{changes, disk, load};
+use super::disk::Disk;
+use super::{changes, load};
 use crate::cache;
-use crate::hosts::{Host, Launch, Nats};
+use crate::hosts::{Host, Launch, Line, Nats};
 
 /// The host that is not a controller. It is never made to fail.
 const OBSERVER: &str = "h4";
@@ -33,21 +33,33 @@ pub(super) struct Testbed {
     pub(super) nats: Vec<Nats>,
     /// The proxies of each host, including stopped hosts.
     lines: BTreeMap<String, Vec<Line>>,
+    /// The hosts whose data folder is a small disk.
+    disks: BTreeMap<String, Disk>,
     pub(super) programs: Programs,
     scratch: PathBuf,
 }
 
 impl Testbed {
     /// Starts everything with data in `scratch`, and deploys an app with the component `hello`, which every host serves.
-    pub(super) fn start(programs: Programs, scratch: PathBuf, hello: &Path) -> anyhow::Result<Self> {
+    /// The hosts in `on_small_disks` get disks that can be filled up.
+    pub(super) fn start(
+        programs: Programs,
+        scratch: PathBuf,
+        hello: &Path,
+        on_small_disks: &[&str],
+    ) -> anyhow::Result<Self> {
         let nats = Nats::cluster(&programs.nats, &scratch, SERVERS)?;
         let mut testbed = Self {
             hosts: BTreeMap::new(),
             nats,
             lines: BTreeMap::new(),
+            disks: BTreeMap::new(),
             programs,
             scratch,
         };
+        on_small_disks
+            .iter()
+            .try_for_each(|name| testbed.mount_small_disk(name))?;
         for name in ["h1", "h2", "h3", OBSERVER] {
             testbed.launch(name)?;
         }
@@ -74,17 +86,19 @@ routes:
 
     /// Starts a host with the data that it left, if any.
     pub(super) fn launch(&mut self, name: &str) -> anyhow::Result<()> {
-        let command = Command::new(&self.programs.weft);
-        let host = self.launch_by(command, name)?;
+        let host = match self.disks.get(name) {
+            Some(disk) => self
+                .launch_by(disk.command(&self.programs.weft), name)?
+                .with_own_mounts(),
+            None => self.launch_by(Command::new(&self.programs.weft), name)?,
+        };
         self.hosts.insert(name.to_owned(), host);
         Ok(())
     }
 
-    /// Starts a controller whose data folder is a small disk.
-    pub(super) fn launch_on_small_disk(&mut self, name: &str) -> anyhow::Result<()> {
-        let command = disk::command(&self.programs.weft, &self.data(name));
-        let host = self.launch_by(command, name)?;
-        self.hosts.insert(name.to_owned(), host.with_own_mounts());
+    /// Makes the data folder of a new host a small disk.
+    pub(super) fn mount_small_disk(&mut self, name: &str) -> anyhow::Result<()> {
+        self.disks.insert(name.to_owned(), Disk::mount(&self.data(name))?);
         Ok(())
     }
 

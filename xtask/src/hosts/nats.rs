@@ -1,15 +1,14 @@
 //! NATS servers: one, or a cluster.
 
-use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Instant;
-use std::{fs, thread};
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
 
 use anyhow::{Context as _, bail};
 
-use super::{POLL, Process, START_LIMIT, free_address};
+use super::{Line, POLL, Process, START_LIMIT, free_address};
 
 /// A NATS server. Killed on drop.
 pub(crate) struct Nats {
@@ -46,13 +45,42 @@ impl Nats {
     /// Starts a server for each region, joined by gateways.
     pub(crate) fn regions(program: &Path, folder: &Path, names: &[&str]) -> anyhow::Result<Vec<Self>> {
         let addresses: Vec<_> = names.iter().map(|_| free_address()).collect::<io::Result<_>>()?;
-        let regions = || names.iter().zip(&addresses);
+        Self::gateways(program, folder, names, &addresses, &addresses)
+    }
+
+    /// Like [`Nats::regions`], but each gateway is reached only through a proxy, which delays each direction by `delay`.
+    pub(crate) fn distant_regions(
+        program: &Path,
+        folder: &Path,
+        names: &[&str],
+        delay: Duration,
+    ) -> anyhow::Result<(Vec<Self>, Vec<Line>)> {
+        let addresses: Vec<_> = names.iter().map(|_| free_address()).collect::<io::Result<_>>()?;
+        let lines: Vec<_> = addresses
+            .iter()
+            .map(|address| Line::with_delay(*address, delay))
+            .collect::<io::Result<_>>()?;
+        let advertised: Vec<_> = lines.iter().map(Line::address).collect();
+        Ok((
+            Self::gateways(program, folder, names, &addresses, &advertised)?,
+            lines,
+        ))
+    }
+
+    fn gateways(
+        program: &Path,
+        folder: &Path,
+        names: &[&str],
+        addresses: &[SocketAddr],
+        advertised: &[SocketAddr],
+    ) -> anyhow::Result<Vec<Self>> {
+        let regions = || names.iter().zip(advertised);
         let all: Vec<_> = regions()
             .map(|(name, address)| format!("{{ name: {name}, url: \"nats://{address}\" }}"))
             .collect();
-        let servers = regions().map(|(name, address)| {
+        let servers = regions().zip(addresses).map(|((name, advertised), address)| {
             let gateway = format!(
-                "gateway {{ name: {name}, listen: \"{address}\", gateways: [{}] }}",
+                "gateway {{ name: {name}, listen: \"{address}\", advertise: \"{advertised}\", gateways: [{}] }}",
                 all.join(", ")
             );
             Self::start_with(program, folder, name, &gateway)
@@ -110,6 +138,14 @@ impl Nats {
     /// Kills the server.
     pub(crate) fn kill(&mut self) {
         self.process = None;
+    }
+
+    /// Sends a signal, such as `-STOP`.
+    pub(crate) fn signal(&self, signal: &str) -> anyhow::Result<()> {
+        self.process
+            .as_ref()
+            .context("the server does not run")?
+            .signal(signal)
     }
 
     pub(crate) fn address(&self) -> SocketAddr {

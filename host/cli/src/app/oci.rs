@@ -11,6 +11,7 @@
 pub(crate) mod credentials;
 pub(crate) mod reference;
 mod registry;
+pub(crate) mod signatures;
 mod trust;
 
 use std::path::PathBuf;
@@ -116,6 +117,9 @@ struct Manifest {
     /// The listed manifests, if this is an index.
     #[serde(default, skip_serializing)]
     manifests: Vec<Listed>,
+    /// The manifest as the registry returned it.
+    #[serde(skip)]
+    text: String,
 }
 
 #[derive(Deserialize)]
@@ -132,8 +136,13 @@ impl Manifest {
         if let Some(wanted) = digest {
             check(wanted, &text)?;
         }
-        serde_json::from_slice(&text)
-            .map_err(|error| Problem::Unexpected(format!("the OCI manifest can't be parsed ({error})")))
+        let parsed = serde_json::from_slice(&text);
+        let parsed = parsed
+            .map_err(|error| Problem::Unexpected(format!("the OCI manifest can't be parsed ({error})")))?;
+        Ok(Self {
+            text: String::from_utf8_lossy(&text).into_owned(),
+            ..parsed
+        })
     }
 
     /// Returns the digest of the Wasm manifest in an index. If there are several, chooses the manifest for `wasip2`.
@@ -280,6 +289,7 @@ async fn try_push(
         config: Some(Descriptor::of(CONFIG, &config)),
         layers: vec![Descriptor::of(LAYER, &component.bytes)],
         manifests: Vec::new(),
+        text: String::new(),
     };
     let manifest = serde_json::to_vec(&manifest)
         .map_err(|error| Problem::Unexpected(format!("the OCI manifest can't be serialized ({error})")))?;

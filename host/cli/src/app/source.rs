@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use weft_api::Signature;
 use weft_runtime::component::{ComponentBytes, ComponentError};
+use weft_runtime::digest::Digest;
 
 use super::oci::credentials::canonical;
 use super::oci::reference::SCHEME;
@@ -113,6 +115,16 @@ pub(crate) fn pull(text: &str, registries: &Registries) -> Result<ComponentBytes
     let reference = parsed(text)?;
     let pulled = on_runtime(oci::pull(&reference, registries))?;
     pulled.map_err(|error| Failure::new(Exit::Input, &error))
+}
+
+/// Fetches the signatures that are stored beside `oci://...`, from which `component` was pulled.
+pub(crate) fn signatures(
+    text: &str,
+    component: Digest,
+    registries: &Registries,
+) -> Result<Vec<Signature>, Failure> {
+    let fetched = on_runtime(oci::signatures::fetch(&parsed(text)?, component, registries))?;
+    fetched.map_err(|error| Failure::new(Exit::Input, &error))
 }
 
 /// Pushes a component to `oci://...`. Returns the reference with the digest, which always names this component.

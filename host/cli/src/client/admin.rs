@@ -16,14 +16,16 @@ use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::runtime::Runtime;
 use tokio::sync::OnceCell;
 use weft_api::{Problem, Pushed};
+use weft_host::admin::currency::STALE;
 use weft_host::admin::problem::DETAIL;
 use weft_host::data::{admin_socket, socket_address};
 use weft_host::mesh::LatticeSettings;
@@ -32,6 +34,7 @@ use weft_runtime::component::COMPONENT_LEN_MAX;
 
 use super::lattice::LatticeConnection;
 use super::lattice_args::LatticeArgs;
+use super::tcp::TcpAddress;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_stderr};
 
@@ -65,9 +68,13 @@ struct HostFlags {
     /// Data folder of a host on this machine. The command connects to the Unix socket in this folder.
     #[arg(long, value_name = "DIR", default_value = ".weft", env = "WEFT_DATA")]
     data: PathBuf,
-    /// Connect over TCP to a host that was started with --admin at this address. Set the access token in WEFT_TOKEN.
+    /// Connect over TCP to a host that was started with --admin at this address. Set the access token in WEFT_TOKEN. If the
+    /// host has --admin-tls, write https://HOST:PORT.
     #[arg(long, value_name = "HOST:PORT", env = "WEFT_SERVER")]
     server: Option<String>,
+    /// PEM file with the CA certificates that verify --server. Setting it makes TLS mandatory.
+    #[arg(long, value_name = "FILE", env = "WEFT_SERVER_CA", hide_short_help = true)]
+    server_ca: Option<PathBuf>,
     #[command(flatten)]
     lattice: LatticeArgs,
     /// With --nats: restrict the command to this namespace. The NATS user then needs permission to publish only to
@@ -123,6 +130,7 @@ impl HostArgs {
                 data: data.cloned().unwrap_or_default(),
                 lattice,
                 server: None,
+                server_ca: None,
                 namespace: None,
             })
         })
@@ -150,7 +158,7 @@ impl HostArgs {
                 return Err(Failure::text(Exit::Usage, text));
             }
             if let Some(server) = &flags.server {
-                return AdminClient::of(tcp_endpoint(server)?);
+                return AdminClient::of(tcp_endpoint(server, flags.server_ca.as_deref())?);
             }
             return AdminClient::new(&flags.data);
         }
@@ -169,12 +177,8 @@ impl HostArgs {
     }
 }
 
-fn tcp_endpoint(server: &str) -> Result<Endpoint, Failure> {
-    let address = server.trim().trim_start_matches("http://").trim_end_matches('/');
-    if address.contains('/') {
-        let text = "--server takes HOST:PORT; the admin API has no TLS, so reach it over a private network or a tunnel";
-        return Err(Failure::text(Exit::Usage, text));
-    }
+fn tcp_endpoint(server: &str, authorities: Option<&Path>) -> Result<Endpoint, Failure> {
+    let address = TcpAddress::parse(server, authorities)?;
     let token = std::env::var(TOKEN).ok().filter(|token| !token.trim().is_empty());
     let header = token.and_then(|token| HeaderValue::try_from(format!("Bearer {}", token.trim())).ok());
     let missing = || {
@@ -183,7 +187,7 @@ fn tcp_endpoint(server: &str) -> Result<Endpoint, Failure> {
             format!("--server needs a token in {TOKEN}: create a token with `weft token create`"),
         )
     };
-    Ok(Endpoint::Tcp(address.to_owned(), header.ok_or_else(missing)?))
+    Ok(Endpoint::Tcp(address, header.ok_or_else(missing)?))
 }
 
 /// A command that takes this long prints the id of its trace.
@@ -194,7 +198,7 @@ pub(crate) enum Endpoint {
     /// To a host, over the socket in its data folder.
     Socket(PathBuf),
     /// Over TCP to a host at this address, with this `Authorization` header.
-    Tcp(String, HeaderValue),
+    Tcp(TcpAddress, HeaderValue),
     /// Over NATS. Without a namespace, requests go to a controller. With a namespace, they go to any host and need
     /// permissions only for that namespace.
     Lattice(Box<LatticeSettings>, Option<String>),
@@ -224,6 +228,8 @@ impl<T: DeserializeOwned> Answer<T> {
 }
 
 pub(crate) struct AdminClient {
+    /// The reason why a host said that one of its answers may be out of date.
+    staleness: Mutex<Option<String>>,
     pub(crate) endpoint: Endpoint,
     pub(crate) runtime: Runtime,
     /// The trace that the client's changes belong to, and whether a host has answered one of them.
@@ -245,6 +251,7 @@ impl AdminClient {
             endpoint,
             runtime,
             trace: None,
+            staleness: Mutex::default(),
         })
     }
 
@@ -274,9 +281,25 @@ impl AdminClient {
         result
     }
 
+    /// Prints a warning if a host has said that its answer may be out of date.
+    pub(crate) fn warn_if_stale(&self) {
+        if let Some(reason) = self.staleness.lock().take() {
+            print_stderr(&format!(
+                "weft: warning: this answer may be out of date, because it comes from {reason}"
+            ));
+        }
+    }
+
     /// Sends a `GET` and reads the response.
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.json(Method::GET, path, Bytes::new())
+    }
+
+    /// Like [`Self::get`], but warns if the host knows that its answer may be out of date.
+    pub(crate) fn get_state<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        let answer = self.get(path);
+        self.warn_if_stale();
+        answer
     }
 
     /// Like [`Self::get`], but retries while hosts restart or the leader changes. For commands that poll for progress.
@@ -456,7 +479,10 @@ impl AdminClient {
             Some((span, _)) => request.header("traceparent", span.context().to_string()),
             None => request,
         };
-        let read = async |response| {
+        let read = async |response: Response<Body>| {
+            if let Some(reason) = response.headers().get(STALE) {
+                *self.staleness.lock() = Some(String::from_utf8_lossy(reason.as_bytes()).into_owned());
+            }
             trace.inspect(|(_, is_answered)| is_answered.store(true, Ordering::Relaxed));
             read(response).await
         };
@@ -483,7 +509,13 @@ impl Endpoint {
             Self::Socket(socket) => over_socket(socket, request, read).await,
             Self::Tcp(address, authorization) => {
                 request.headers_mut().insert(AUTHORIZATION, authorization.clone());
-                over_tcp(address, request, read).await
+                over_stream(
+                    address.connect(READ_TIMEOUT).await?,
+                    address.as_str(),
+                    request,
+                    read,
+                )
+                .await
             }
             Self::Lattice(settings, namespace) => {
                 let own = OnceCell::new();
@@ -519,23 +551,6 @@ async fn over_socket<T>(
         )
     })?;
     over_stream(stream, &socket.display().to_string(), request, read).await
-}
-
-async fn over_tcp<T>(
-    address: &str,
-    request: Request<Full<Bytes>>,
-    read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let connected = tokio::time::timeout(READ_TIMEOUT, TcpStream::connect(address)).await;
-    let stream = connected
-        .unwrap_or_else(|late| Err(late.into()))
-        .map_err(|error| {
-            Failure::text(
-                Exit::Unreachable,
-                format!("no host answers on {address} ({error}); was the host started with --admin?"),
-            )
-        })?;
-    over_stream(stream, address, request, read).await
 }
 
 async fn over_stream<T>(

@@ -9,21 +9,22 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, to_bytes};
 use bytes::Bytes;
+use futures::future::join_all;
 use futures::stream::{self, FuturesUnordered, StreamExt as _};
-use http::{HeaderValue, Method, Request, Response};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use tokio::time::{Instant, sleep, timeout};
 use wasmtime_wasi_http::Error;
-use weft_host::admin::forward::is_deduplicated;
+use weft_host::admin::forward::{is_deduplicated, is_for_another_host};
 use weft_host::deploy::repeat::{REQUEST_ID, RequestId};
 use weft_host::lattice_http::send;
 use weft_host::mesh::continuation::{CONTINUATION, CONTINUATION_FUNCTION, PARTS};
 use weft_host::mesh::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HOST_TARGET};
 use weft_host::mesh::{LatticeSettings, api_call};
 use weft_lattice::envelope::{Failure as CallFailure, FailureKind, Header, HttpRequest, HttpResponse};
-use weft_lattice::rpc::{Candidate, Client, Locality, MonotonicClock, Targets};
+use weft_lattice::rpc::{Answer, Call, Candidate, Client, Locality, MonotonicClock, Targets};
 use weft_lattice::stream::Streams;
 use weft_lattice::subject::{Address, Subject};
 use weft_lattice::transport::Transport;
@@ -37,6 +38,16 @@ const FIND_TIMEOUT: Duration = Duration::from_secs(8);
 /// The interval at which the request for an address is repeated, because NATS may deliver it to a host that is
 /// suspended or has lost power.
 const FIND_INTERVAL: Duration = Duration::from_millis(100);
+/// The number of refusals after which no host is assumed to be available. NATS chooses a host at random for each request,
+/// so even one available controller among five is practically always found before that.
+const REFUSALS_MAX: usize = 64;
+/// How long a request of a namespace waits before the client checks whether NATS loses such requests.
+const LOSS_CHECK_AFTER: Duration = Duration::from_millis(500);
+/// The number of questions in that check, and how long each may take.
+const LOSS_CHECK_QUESTIONS: usize = 16;
+const LOSS_CHECK_WAIT: Duration = Duration::from_secs(1);
+/// The size limit for a problem that is read to decide on a retry.
+const PROBLEM_LEN_MAX: usize = 64 << 10;
 /// How long a read waits for a controller before it goes to any host, whose records may be older.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
 
@@ -107,13 +118,32 @@ impl LatticeConnection {
     pub(crate) async fn send(
         &self,
         settings: &LatticeSettings,
-        request: Request<Full<Bytes>>,
+        mut request: Request<Full<Bytes>>,
     ) -> Result<Response<Body>, Failure> {
-        match &self.rights {
-            Rights::Host(streams) => send_to_controller(self, streams, settings, request).await,
-            Rights::Namespace(namespace) => {
-                send_with_namespace_rights(self, settings, namespace, request).await
+        if !request.method().is_safe() {
+            request
+                .headers_mut()
+                .insert(REQUEST_ID, RequestId::random().header());
+        }
+        let until = Instant::now() + REPEAT_MAX;
+        loop {
+            let request = request.clone();
+            let response = match &self.rights {
+                Rights::Host(streams) => send_to_controller(self, streams, settings, request).await?,
+                Rights::Namespace(namespace) => {
+                    send_with_namespace_rights(self, settings, namespace, request).await?
+                }
+            };
+            if response.status() != StatusCode::SERVICE_UNAVAILABLE || Instant::now() >= until {
+                return Ok(response);
             }
+            let (head, body) = response.into_parts();
+            let body = to_bytes(body, PROBLEM_LEN_MAX).await;
+            let body = body.map_err(|error| Failure::new(Exit::Unreachable, &error))?;
+            if !is_for_another_host(&body) {
+                return Ok(Response::from_parts(head, body.into()));
+            }
+            sleep(REPEAT_INTERVAL).await;
         }
     }
 
@@ -126,22 +156,22 @@ fn wrong_namespace(error: impl std::fmt::Display) -> Failure {
     Failure::text(Exit::Usage, format!("--namespace: {error}"))
 }
 
+/// Whether the request has the same effect if it arrives twice. A PUT, such as the upload of a component, is idempotent.
+fn is_repeatable<B>(request: &Request<B>) -> bool {
+    let method = request.method();
+    method.is_safe() || *method == Method::PUT || is_deduplicated(method, request.uri().path())
+}
+
 /// Sends a request to a controller. If that controller stops responding, retries with another controller where that is
 /// safe.
 async fn send_to_controller(
     connection: &LatticeConnection,
     streams: &Streams,
     settings: &LatticeSettings,
-    mut request: Request<Full<Bytes>>,
+    request: Request<Full<Bytes>>,
 ) -> Result<Response<Body>, Failure> {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-    if !reads {
-        let id = RequestId::random().header();
-        request.headers_mut().insert(REQUEST_ID, id);
-    }
-    // A PUT, such as the upload of a component, is idempotent.
-    let is_repeatable =
-        reads || *request.method() == Method::PUT || is_deduplicated(request.method(), request.uri().path());
+    let is_repeatable = is_repeatable(&request);
     let mut silent_since: Option<(Instant, String)> = None;
     loop {
         let targets = controller(connection, settings, reads).await;
@@ -178,7 +208,7 @@ async fn send_to_controller(
     }
 }
 
-/// The address of the first host that answers on `subject`.
+/// The address of the first host that offers to serve on `subject`. A host that refuses does not end the search.
 async fn find(
     client: &Client,
     target: &str,
@@ -186,13 +216,18 @@ async fn find(
     within: Duration,
 ) -> Result<Bytes, CallFailure> {
     let (at, deadline) = (client.subject_targets(subject), Instant::now() + within);
-    let mut asked = FuturesUnordered::new();
+    let (mut asked, mut refusals) = (FuturesUnordered::new(), 0);
     loop {
         let mut question = api_call(target, &caller());
         (question.interface, question.deadline) = (ADDRESS.to_owned(), deadline);
         asked.push(client.call(&at, question));
-        if let Ok(Some(answer)) = timeout(FIND_INTERVAL, asked.next()).await {
-            return answer.map(|answer| answer.body);
+        match timeout(FIND_INTERVAL, asked.next()).await {
+            Ok(Some(Ok(answer))) => return Ok(answer.body),
+            Ok(Some(Err(failure))) if refusals == REFUSALS_MAX || Instant::now() >= deadline => {
+                return Err(failure);
+            }
+            Ok(Some(Err(_))) => refusals += 1,
+            Ok(None) | Err(_) => {}
         }
     }
 }
@@ -272,11 +307,11 @@ async fn send_with_namespace_rights(
     };
     request.headers_mut().insert(PARTS, HeaderValue::from_static("1"));
     let target = format!("{namespace}/weft/api");
-    let mut asked = api_call(&target, &caller());
-    asked.body = encoded(request).await?;
+    let is_repeatable = is_repeatable(&request);
+    let body = encoded(request).await?;
     let asking = client.subject_targets(subject.clone());
     let answered = tokio::select! {
-        answered = client.call(&asking, asked) => answered,
+        answered = call_any_host(client, &asking, &target, body, is_repeatable) => answered,
         () = refused(transport, transport.stats().server_errors) => {
             let text = format!(
                 "the NATS server does not let this user publish to `{subject}`: the user needs that permission{}",
@@ -315,6 +350,56 @@ async fn send_with_namespace_rights(
         .status(status)
         .body(Body::from_stream(parts))
         .map_err(|error| failed(&error))
+}
+
+/// Sends a request to a subject that all hosts share. While a NATS server hangs, the other servers still send it a share of
+/// such requests. A request that is safe to repeat is therefore sent again for as long as requests get lost.
+async fn call_any_host(
+    client: &Client,
+    hosts: &Targets,
+    target: &str,
+    body: Bytes,
+    is_repeatable: bool,
+) -> Result<Answer, CallFailure> {
+    let attempt = || {
+        let body = body.clone();
+        client.call(
+            hosts,
+            Call {
+                body,
+                ..api_call(target, &caller())
+            },
+        )
+    };
+    let is_answered = async |_| {
+        let mut question = api_call(target, &caller());
+        (question.interface, question.deadline) = (ADDRESS.to_owned(), Instant::now() + LOSS_CHECK_WAIT);
+        client.call(hosts, question).await.is_ok()
+    };
+    let loses_requests = async || {
+        sleep(LOSS_CHECK_AFTER).await;
+        let answered = join_all((0..LOSS_CHECK_QUESTIONS).map(is_answered)).await;
+        answered.contains(&true) && answered.contains(&false)
+    };
+    let (mut attempts, until) = (
+        FuturesUnordered::from_iter([attempt()]),
+        Instant::now() + REPEAT_MAX,
+    );
+    loop {
+        tokio::select! {
+            Some(answered) = attempts.next() => match answered {
+                // A host that is starting or stopping has refused the request.
+                Err(failure) if !failure.may_have_started && failure.detail.contains("this host") && Instant::now() < until => {
+                    sleep(REPEAT_INTERVAL).await;
+                    attempts.push(attempt());
+                }
+                answered => return answered,
+            },
+            is_lossy = loses_requests(), if is_repeatable && Instant::now() < until => {
+                attempts.extend(is_lossy.then(attempt));
+            }
+        }
+    }
 }
 
 /// A response that arrives in parts.

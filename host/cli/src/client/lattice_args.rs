@@ -7,7 +7,9 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
 use weft_host::mesh::LatticeSettings;
 use weft_lattice::subject::Subjects;
-use weft_lattice::transport::nats::{Auth, Tls, check_server};
+use weft_lattice::transport::nats::{Auth, Tls, login_in};
+
+use crate::output::print_stderr;
 
 /// Environment variable with a NATS token. It has no flag, since other users can read command lines.
 const TOKEN: &str = "WEFT_NATS_TOKEN";
@@ -24,8 +26,15 @@ pub(crate) struct LatticeArgs(LatticeFlags);
 #[derive(Debug, Clone, clap::Args)]
 struct LatticeFlags {
     /// URL of a NATS server that connects the lattice (the cluster of hosts), such as nats://10.0.0.1:4222; may be
-    /// repeated. For token authentication, set WEFT_NATS_TOKEN.
-    #[arg(long, value_name = "URL", env = "WEFT_NATS", value_delimiter = ',')]
+    /// repeated. The other schemes are tls, ws and wss. The URL may contain USER:PASSWORD@ or TOKEN@, but other users can
+    /// read command lines, so put such a URL into the variable. WEFT_NATS_TOKEN also sets a token.
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "WEFT_NATS",
+        hide_env_values = true,
+        value_delimiter = ','
+    )]
     nats: Vec<String>,
     /// Name of the lattice. Lattices with different names can share NATS servers.
     #[arg(long, value_name = "NAME", default_value = "default", env = "WEFT_LATTICE")]
@@ -42,6 +51,10 @@ struct LatticeFlags {
     /// Client certificate and private key for connecting to NATS, as two PEM files.
     #[arg(long, value_name = "CERT:KEY", env = "WEFT_NATS_CERT")]
     nats_cert: Option<String>,
+    /// Begin with the TLS handshake, as a NATS server with `handshake_first` expects. Without this flag, Weft detects such
+    /// a server after two seconds.
+    #[arg(long, env = "WEFT_NATS_TLS_FIRST", hide_short_help = true)]
+    nats_tls_first: bool,
 }
 
 impl FromArgMatches for LatticeArgs {
@@ -95,16 +108,12 @@ impl LatticeArgs {
         if flags.nats.is_empty() {
             faults.push("no NATS server is set: pass --nats nats://HOST:4222".to_owned());
         }
-        for (at, url) in flags.nats.iter().enumerate() {
-            // The message omits the URL, because it may contain a password.
-            if let Err(reason) = check_server(url) {
-                faults.push(format!("--nats, URL {}: {reason}", at + 1));
-            }
-        }
+        let in_urls = flags.login_in_urls(faults);
+        flags.check_schemes(faults);
         let subjects = Subjects::new(&flags.lattice)
             .map_err(|error| faults.push(format!("--lattice: {error}")))
             .ok();
-        let auth = flags.auth(faults);
+        let auth = flags.auth(in_urls, faults);
         let certificate = flags.nats_cert.as_ref().and_then(|text| {
             let pair = text.split_once(':');
             if pair.is_none() {
@@ -121,11 +130,12 @@ impl LatticeArgs {
             subjects: subjects?,
             auth: auth?,
             tls: Tls {
-                required: flags.nats_ca.is_some(),
-                first: false,
+                required: flags.nats_ca.is_some() || flags.nats_cert.is_some(),
+                first: flags.nats_tls_first,
                 authorities: flags.nats_ca.clone().into_iter().collect(),
                 certificate,
             },
+            inbox: None,
             labels,
             controller,
             bootstrap_expect: 1,
@@ -134,7 +144,59 @@ impl LatticeArgs {
 }
 
 impl LatticeFlags {
-    fn auth(&self, faults: &mut Vec<String>) -> Option<Auth> {
+    /// Checks the URLs, and returns the credentials that they contain.
+    fn login_in_urls(&self, faults: &mut Vec<String>) -> Auth {
+        let mut found = Auth::None;
+        for (at, url) in self.nats.iter().enumerate() {
+            match login_in(url) {
+                Ok(Auth::None) => {}
+                Ok(login) if found == Auth::None || found == login => found = login,
+                Ok(_) => faults.push(format!(
+                    "--nats, URL {}: the credentials differ from those of an earlier URL, but one login is used for all servers",
+                    at + 1
+                )),
+                Err(reason) => faults.push(format!("--nats, URL {}: {reason}", at + 1)),
+            }
+        }
+        found
+    }
+
+    /// Rejects settings that would be ignored for the scheme of a URL.
+    fn check_schemes(&self, faults: &mut Vec<String>) {
+        let count = |scheme: &str| {
+            let has_it = |url: &&String| url.trim().to_ascii_lowercase().starts_with(scheme);
+            self.nats.iter().filter(has_it).count()
+        };
+        if (1..self.nats.len()).contains(&(count("ws://") + count("wss://"))) {
+            faults
+                .push("--nats mixes WebSocket URLs with other URLs: use one kind for all servers".to_owned());
+        }
+        if count("ws://") > 0 && (self.nats_ca.is_some() || self.nats_cert.is_some() || self.nats_tls_first) {
+            faults.push(
+                "--nats has a ws:// URL, which is not encrypted, but TLS is configured: use wss://"
+                    .to_owned(),
+            );
+        }
+    }
+
+    /// Chooses the credentials. A file takes precedence over the variable, and the variable over the URLs.
+    fn auth(&self, in_urls: Auth, faults: &mut Vec<String>) -> Option<Auth> {
+        let token = std::env::var(TOKEN).ok().filter(|token| !token.is_empty());
+        let sources = [
+            ("--nats-creds", self.nats_creds.is_some()),
+            ("--nats-nkey", self.nats_nkey.is_some()),
+            (TOKEN, token.is_some()),
+            ("the login in the URL", in_urls != Auth::None),
+        ];
+        let mut given = sources
+            .iter()
+            .filter(|(_, is_given)| *is_given)
+            .map(|(name, _)| *name);
+        if let (Some(used), Some(ignored)) = (given.next(), given.find(|name| !name.starts_with("--"))) {
+            print_stderr(&format!(
+                "weft: warning: {ignored} is ignored, because {used} is set"
+            ));
+        }
         if self.nats_creds.is_some() && self.nats_nkey.is_some() {
             faults.push("--nats-creds and --nats-nkey exclude each other: set one of them".to_owned());
             return None;
@@ -151,9 +213,6 @@ impl LatticeFlags {
                 }
             };
         }
-        match std::env::var(TOKEN) {
-            Ok(token) if !token.is_empty() => Some(Auth::Token(token)),
-            _ => Some(Auth::None),
-        }
+        Some(token.map_or(in_urls, Auth::Token))
     }
 }

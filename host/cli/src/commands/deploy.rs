@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod artifacts;
 pub(crate) mod delete;
+mod hosts;
 pub(crate) mod link;
 pub(crate) mod plan;
 pub(crate) mod push;

@@ -17,10 +17,12 @@ mod local_lattice;
 mod malformed_messages;
 mod messages;
 mod moving;
+mod nats;
 mod objects;
 mod operations;
 mod payloads;
 mod placement;
+mod policies;
 mod processes;
 mod profile;
 mod prometheus;
@@ -30,7 +32,9 @@ mod rollouts;
 mod schedules;
 mod schema;
 mod secrets;
+mod secured;
 mod signals;
+mod signatures;
 mod start_and_stop;
 mod stores;
 mod tokens;
@@ -550,18 +554,6 @@ fn all_faults_of_the_lattice_flags_are_reported_at_once() {
     for part in ["--nats", "a.b", "`x`", "`=y`"] {
         assert!(error.contains(part), "{part}: {error}");
     }
-    let data = tempfile::tempdir().unwrap();
-    let output = weft(&[
-        "host",
-        "--nats",
-        "nats://user:password@127.0.0.1:1",
-        "--data",
-        data.path().to_str().unwrap(),
-    ]);
-    assert_eq!(output.status.code(), Some(4));
-    let error = String::from_utf8(output.stderr).unwrap();
-    assert!(error.contains("127.0.0.1:1"), "{error}");
-    assert!(!error.contains("password"), "{error}");
 }
 
 #[test]

@@ -21,6 +21,8 @@ const ROOT_SHARE_PERCENT: u64 = 70;
 /// This percentage of a share, minus all explicit reservations, is divided equally among the apps that request no
 /// reservation. Any app can use the remaining slots.
 const DIVIDED_PERCENT: u64 = 50;
+/// The most that all reserves together can take, as long as any app has no reserve.
+const RESERVABLE_PERCENT: u64 = 80;
 
 /// The slots of a host's instance pool. Cheap to clone.
 #[derive(Clone)]
@@ -202,12 +204,18 @@ fn divide(len: u32, of: u32, asked: &BTreeMap<AppName, Option<u32>>) -> BTreeMap
     let (len, of) = (u64::from(len), u64::from(of));
     let wanted: u64 = asked.values().flatten().map(|slots| u64::from(*slots)).sum();
     let silent = asked.values().filter(|slots| slots.is_none()).count() as u64;
+    // Reserves must not leave the other apps without slots.
+    let reservable = if silent == 0 {
+        len
+    } else {
+        len * RESERVABLE_PERCENT / 100
+    };
     let divided = (len * DIVIDED_PERCENT / 100).saturating_sub(wanted * len / of);
     let fair = divided.checked_div(silent).unwrap_or(0);
     let granted = asked.iter().map(|(name, slots)| {
         let slots = match slots {
             // If all requests together exceed the share, each is reduced in proportion.
-            Some(slots) => u64::from(*slots) * len / of.max(wanted),
+            Some(slots) => (u64::from(*slots) * len / of).min(u64::from(*slots) * reservable / wanted.max(1)),
             None => fair,
         };
         (name.clone(), u32::try_from(slots).unwrap_or(u32::MAX))

@@ -100,8 +100,9 @@ impl<'a> Running<'a> {
         let (of_span, outcome) = match error {
             None => (Outcome::Ok, OperationOutcome::Ok),
             Some((error, Some(Noted::Expected))) => {
-                self.span
-                    .describe(|| [("weft.result", error.to_string().as_str().into())]);
+                // The text after the colon comes from the database, and can quote the actor's data.
+                let kind = || error.to_string().split(':').next().unwrap_or_default().into();
+                self.span.describe(|| [("weft.result", kind())]);
                 (Outcome::Ok, OperationOutcome::Error)
             }
             Some((_, Some(Noted::Failure(cause)))) => self.fail(&cause),

@@ -21,13 +21,25 @@ use super::ComponentBytes;
 use super::abi::rename_candidates;
 use super::rewrite::{reserved_export, rewrite};
 use super::shared::SharedCode;
+use crate::cgroup::Cgroups;
 use crate::engine::{Abi, Profile, compile_engine};
 use crate::platform;
 
-/// The wall-time limit for one compilation. A 115 MB component takes about 25 s on a laptop.
-pub(super) const WALL_TIME_MAX: Duration = Duration::from_secs(300);
-/// Processor time in seconds, over all threads of the child.
+/// The time after which a child is given up, although it has not used its processor time. The machine is then overloaded, or
+/// the child is stuck.
+pub(super) const WALL_TIME_MAX: Duration = Duration::from_mins(30);
+/// Processor time in seconds, over all threads of the child. A 115 MB component takes about 25 s on a laptop.
 const CPU_SECONDS_MAX: u64 = 600;
+/// How often the host checks that a child gets processor time.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// A child that gets less than this share of one processor is started again at normal priority.
+const PROGRESS_MIN: f64 = 0.2;
+/// How often the host checks the free memory of its cgroups while a child runs.
+const MEMORY_INTERVAL: Duration = Duration::from_millis(50);
+/// A child is ended when less than a twelfth of a cgroup's memory, and less than this, is free.
+const MEMORY_MARGIN_MAX: u64 = 512 << 20;
+/// The variable that tells a child to keep its priority.
+const NORMAL_PRIORITY: &str = "WEFT_COMPILE_AT_NORMAL_PRIORITY";
 /// Address space of the child in bytes. A 10 MB component takes some 600 MB.
 const ADDRESS_SPACE_MAX: u64 = 8 << 30;
 /// Bytes of the child's stderr that are read.
@@ -62,9 +74,8 @@ pub enum CompileError {
     #[error("the compile process failed: {0}")]
     Failed(String),
     /// The child was ended by one of its limits, or by the system.
-    #[error("the compile process was terminated ({status}): the component probably exceeds a compile limit ({} s in \
-        total, {CPU_SECONDS_MAX} s of processor time, {} GiB of \
-        memory)", WALL_TIME_MAX.as_secs(), ADDRESS_SPACE_MAX >> 30)]
+    #[error("the compile process was terminated ({status}): the component probably exceeds a compile limit ({CPU_SECONDS_MAX} s \
+        of processor time, {} GiB of memory)", ADDRESS_SPACE_MAX >> 30)]
     Ended {
         /// How it ended.
         status: String,
@@ -121,13 +132,27 @@ impl Compiler {
             "compiling a component"
         );
         let started = Instant::now();
-        let result =
-            match tokio::time::timeout(WALL_TIME_MAX, self.run(profile, &component.bytes, output)).await {
-                Ok(result) => result,
-                Err(_) => Err(CompileError::Ended {
-                    status: format!("after {} s", WALL_TIME_MAX.as_secs()),
-                }),
-            };
+        let compiled = async {
+            let mut is_urgent = false;
+            loop {
+                match self
+                    .run(profile, &component.bytes, output, is_urgent)
+                    .await
+                    .transpose()
+                {
+                    Some(result) => return result,
+                    None => is_urgent = true,
+                }
+                tracing::warn!(component = %component.digest, "the machine is too busy: compiling again at normal priority");
+            }
+        };
+        let result = match tokio::time::timeout(WALL_TIME_MAX, compiled).await {
+            Ok(result) => result,
+            Err(_) => Err(CompileError::Failed(format!(
+                "it got too little processor time to finish within {} minutes, so the machine is probably overloaded",
+                WALL_TIME_MAX.as_secs() / 60
+            ))),
+        };
         let elapsed = started.elapsed();
         let outcome = match &result {
             Ok(()) => CompileOutcome::Ok,
@@ -146,7 +171,14 @@ impl Compiler {
         result
     }
 
-    async fn run(&self, profile: Profile, component: &[u8], output: &Path) -> Result<(), CompileError> {
+    /// Runs one child. Returns `None` if the child was ended because it got too little processor time at low priority.
+    async fn run(
+        &self,
+        profile: Profile,
+        component: &[u8],
+        output: &Path,
+        is_urgent: bool,
+    ) -> Result<Option<()>, CompileError> {
         let failed = |source| CompileError::Process {
             executable: self.executable.clone(),
             source,
@@ -156,6 +188,7 @@ impl Compiler {
             .args(["--profile", profile.as_str(), "--output-file"])
             .arg(output)
             .args(self.is_incremental.then_some("--incremental"))
+            .envs(is_urgent.then_some((NORMAL_PRIORITY, "1")))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
@@ -176,10 +209,25 @@ impl Compiler {
             }
             String::from_utf8_lossy(&words).trim().to_owned()
         };
-        let ((), words, status) = tokio::join!(send, listen, child.wait());
+        let starved = until_starved(child.id().filter(|_| !is_urgent));
+        let ((), words, status) = tokio::select! {
+            ended = async { tokio::join!(send, listen, child.wait()) } => ended,
+            limit = until_memory_is_short() => {
+                child.kill().await.map_err(failed)?;
+                return Err(CompileError::Failed(format!(
+                    "it was stopped because the host's container had almost reached its memory limit of {} MiB: raise that limit",
+                    limit >> 20
+                )));
+            }
+            () = starved => {
+                // The next child writes the same file, so this one must have ended.
+                child.kill().await.map_err(failed)?;
+                return Ok(None);
+            }
+        };
         let status = status.map_err(failed)?;
         match status.code() {
-            Some(0) => Ok(()),
+            Some(0) => Ok(Some(())),
             Some(code) if code == i32::from(CHILD_REFUSES) => Err(CompileError::Refused(words)),
             Some(CHILD_FAILS) => Err(CompileError::Failed(words)),
             _ if words.is_empty() => Err(CompileError::Ended {
@@ -188,6 +236,36 @@ impl Compiler {
             _ => Err(CompileError::Ended {
                 status: format!("{status}: {words}"),
             }),
+        }
+    }
+}
+
+/// Waits until the process has had less than [`PROGRESS_MIN`] of a processor since its start. Little work is lost if it is
+/// ended then. Never returns if there is no process, or if the system does not report its processor time.
+async fn until_starved(pid: Option<u32>) {
+    let started = Instant::now();
+    loop {
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        let Some(used) = pid.and_then(platform::cpu_time_of) else {
+            return std::future::pending().await;
+        };
+        if used.div_duration_f64(started.elapsed()) < PROGRESS_MIN {
+            return;
+        }
+    }
+}
+
+/// Waits until a cgroup of the host has almost reached its memory limit, and returns the limit. The child must end before the
+/// kernel acts, because Kubernetes lets the kernel kill all processes of a container together.
+async fn until_memory_is_short() -> u64 {
+    let cgroups = Cgroups::of_this_process();
+    loop {
+        tokio::time::sleep(MEMORY_INTERVAL).await;
+        let mut bounds = cgroups.memory_bounds().into_iter();
+        if let Some(bound) = bounds
+            .find(|bound| bound.limit.saturating_sub(bound.used) < (bound.limit / 12).min(MEMORY_MARGIN_MAX))
+        {
+            return bound.limit;
         }
     }
 }
@@ -260,7 +338,9 @@ fn bound_this_process() {
     // If a cgroup runs out of memory, the kernel must end this process and not the host.
     platform::yield_to_others_when_out_of_memory();
     // Serving has priority. Failing to lower this process's priority is no reason not to compile.
-    let _ = rustix::process::nice(10);
+    if std::env::var_os(NORMAL_PRIORITY).is_none() {
+        let _ = rustix::process::nice(10);
+    }
 }
 
 #[cfg(test)]
@@ -291,7 +371,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn hanging_compile_process_is_killed_at_its_time_limit() {
         let error = compiled_by("exec sleep 1000000").await.unwrap_err();
-        assert!(error.to_string().contains("terminated (after 300 s)"), "{error}");
+        assert!(
+            error.to_string().contains("machine is probably overloaded"),
+            "{error}"
+        );
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn compile_process_without_processor_time_is_started_again_at_normal_priority() {
+        compiled_by(&format!("[ -n \"${NORMAL_PRIORITY}\" ] || exec sleep 1000"))
+            .await
+            .unwrap();
     }
 
     #[tokio::test]

@@ -159,3 +159,18 @@ pub(crate) fn scan_private_pages<'a>(
     addresses.start = arguments.walk_end as usize;
     Ok(&found[..count])
 }
+
+/// The processor time that all threads of the process `pid` have used.
+pub fn cpu_time_of(pid: u32) -> Option<std::time::Duration> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // The name of the program may contain spaces. The times are the 12th and 13th field after it, in hundredths of a second.
+    let mut fields = stat
+        .rsplit_once(") ")?
+        .1
+        .split(' ')
+        .skip(11)
+        .map(str::parse::<u64>);
+    Some(std::time::Duration::from_millis(
+        10 * (fields.next()?.ok()? + fields.next()?.ok()?),
+    ))
+}

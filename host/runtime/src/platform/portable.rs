@@ -76,3 +76,8 @@ pub(crate) fn scan_private_pages<'a>(
 ) -> io::Result<&'a [Region]> {
     Err(io::ErrorKind::Unsupported.into())
 }
+
+/// Returns `None`, because only Linux reports the processor time of another process in a simple way.
+pub fn cpu_time_of(_pid: u32) -> Option<std::time::Duration> {
+    None
+}

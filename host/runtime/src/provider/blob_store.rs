@@ -160,6 +160,7 @@ impl BlobStore for Guarded {
     fn write<'a>(&'a self, to: Option<&'a Object>) -> Answer<'a, Box<dyn BlobWriter>> {
         async move {
             self.store_for_read()?;
+            self.gate.health.check_room().map_err(BlobError::Unavailable)?;
             // Wait while writes are paused, because a write that begins before the switch would go to the old store.
             drop(self.gate.begin_write().await.map_err(paused_too_long)?);
             let store = self.gate.store();
@@ -182,6 +183,9 @@ impl BlobStore for Guarded {
 
     fn copy_object<'a>(&'a self, from: &'a Object, to: &'a Object) -> Answer<'a, ()> {
         let written = || vec![Written::Object(to.clone())];
+        if let Err(reason) = self.gate.health.check_room() {
+            return std::future::ready(Err(BlobError::Unavailable(reason))).boxed();
+        }
         writes!(self, written(), |store| store.copy_object(from, to))
     }
 
@@ -228,7 +232,11 @@ struct Writer {
 
 impl BlobWriter for Writer {
     fn write(&mut self, chunk: Bytes) -> BoxFuture<'_, Result<(), BlobError>> {
-        async move { self.gate.record_result(self.inner.write(chunk).await) }.boxed()
+        async move {
+            self.gate.health.check_room().map_err(BlobError::Unavailable)?;
+            self.gate.record_result(self.inner.write(chunk).await)
+        }
+        .boxed()
     }
 
     fn commit<'a>(self: Box<Self>, to: &'a Object) -> BoxFuture<'a, Result<(), BlobError>> {

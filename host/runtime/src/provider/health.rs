@@ -245,6 +245,8 @@ pub struct Health {
     state: Mutex<HealthState>,
     /// Whether the circuit is open: calls fail at once.
     open: AtomicBool,
+    /// Since when the namespace exceeds its disk limit on this host, in seconds since 1970, or 0.
+    full_since: AtomicU64,
     /// Whether a call succeeded since the last periodic check was due.
     answered: AtomicBool,
     /// Notified when a call fails.
@@ -296,6 +298,7 @@ impl Health {
             peer: ArcSwap::from_pointee(peer),
             state: Mutex::new(HealthState::Unknown),
             open: AtomicBool::new(false),
+            full_since: AtomicU64::new(0),
             answered: AtomicBool::new(false),
             call_failed: Notify::new(),
             latency: Latency::default(),
@@ -305,6 +308,26 @@ impl Health {
             failure_logged: Mutex::new(None),
             starts_until: OnceLock::new(),
         })
+    }
+
+    /// Sets since when the namespace exceeds its disk limit. During that time, writes that add data are rejected.
+    pub fn set_full_since(&self, since: Option<u64>) {
+        self.full_since.store(since.unwrap_or_default(), Relaxed);
+    }
+
+    /// Since when the namespace exceeds its disk limit on this host, in seconds since 1970.
+    pub fn full_since(&self) -> Option<u64> {
+        Some(self.full_since.load(Relaxed)).filter(|since| *since > 0)
+    }
+
+    /// Returns the reason if a write that adds data must be rejected.
+    pub(super) fn check_room(&self) -> Result<(), String> {
+        match self.full_since() {
+            Some(_) => Err(
+                "the stores of this namespace have reached their disk limit; nothing was written".to_owned(),
+            ),
+            None => Ok(()),
+        }
     }
 
     /// The provider's name, backend and location.

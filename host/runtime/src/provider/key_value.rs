@@ -61,6 +61,7 @@ impl KeyValue for Guarded {
 
     fn set<'a>(&'a self, bucket: &'a Bucket, key: &'a str, value: Bytes) -> Answer<'a, ()> {
         async move {
+            self.0.health.check_room().map_err(KeyValueError::Unavailable)?;
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
             self.0.health.measure(store.set(bucket, key, value)).await
         }
@@ -101,6 +102,7 @@ impl KeyValue for Guarded {
 
     fn increment<'a>(&'a self, bucket: &'a Bucket, key: &'a str, delta: i64) -> Answer<'a, i64> {
         async move {
+            self.0.health.check_room().map_err(KeyValueError::Unavailable)?;
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
             self.0.health.measure(store.increment(bucket, key, delta)).await
         }
@@ -115,6 +117,7 @@ impl KeyValue for Guarded {
         new: Bytes,
     ) -> Answer<'a, Swap> {
         async move {
+            self.0.health.check_room().map_err(KeyValueError::Unavailable)?;
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
             self.0
                 .health
@@ -134,6 +137,7 @@ impl KeyValue for Guarded {
 
     fn set_many<'a>(&'a self, bucket: &'a Bucket, entries: Vec<(String, Bytes)>) -> Answer<'a, ()> {
         async move {
+            self.0.health.check_room().map_err(KeyValueError::Unavailable)?;
             let keys = entries.iter().map(|(key, _)| key.as_str());
             let (_running, store) = self.0.store_for_write(bucket, keys).await?;
             self.0.health.measure(store.set_many(bucket, entries)).await

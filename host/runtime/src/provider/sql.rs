@@ -22,6 +22,22 @@ pub type Gate = gate::Gate<dyn Sql, ()>;
 pub(super) struct Guarded(pub(super) Arc<Gate>);
 
 impl Guarded {
+    /// Rejects a statement that may add data while the namespace exceeds its disk limit.
+    fn check_room(gate: &Gate, statement: &str) -> Result<(), SqlError> {
+        let Err(message) = gate.health.check_room() else {
+            return Ok(());
+        };
+        let verb = statement.split_whitespace().next().unwrap_or_default();
+        let frees = ["DELETE", "DROP", "VACUUM"]
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(verb));
+        if frees || gate.store().only_reads(statement) {
+            Ok(())
+        } else {
+            Err(SqlError::Unavailable { message })
+        }
+    }
+
     fn check_circuit(&self) -> Result<(), SqlError> {
         if self.0.health.refuses() {
             Err(SqlError::Unavailable {
@@ -57,6 +73,7 @@ impl Sql for Guarded {
                     .await;
             }
             drop(database);
+            Self::check_room(&self.0, statement)?;
             let _running = self.0.begin_write().await.map_err(paused_too_long)?;
             // Get the database after the wait, because a migration may have replaced it.
             let database = self.0.store();
@@ -76,6 +93,7 @@ impl Sql for Guarded {
     ) -> BoxFuture<'a, Result<Executed, SqlError>> {
         async move {
             self.check_circuit()?;
+            Self::check_room(&self.0, statement)?;
             let _running = self.0.begin_write().await.map_err(paused_too_long)?;
             let database = self.0.store();
             self.0
@@ -132,6 +150,7 @@ impl SqlTransaction for Transaction {
         params: Vec<SqlValue>,
     ) -> BoxFuture<'a, Result<Rows, SqlError>> {
         async move {
+            Guarded::check_room(&self.gate, statement)?;
             self.gate
                 .health
                 .measure(self.inner.query(statement, params))
@@ -146,6 +165,7 @@ impl SqlTransaction for Transaction {
         params: Vec<SqlValue>,
     ) -> BoxFuture<'a, Result<Executed, SqlError>> {
         async move {
+            Guarded::check_room(&self.gate, statement)?;
             self.gate
                 .health
                 .measure(self.inner.execute(statement, params))

@@ -14,7 +14,7 @@ use axum::response::Response;
 use tokio::net::unix::UCred;
 use weft_compose::encoding::decode;
 use weft_compose::key;
-use weft_compose::token::{self, Role, TokenRecord};
+use weft_compose::token::{self, Expiry, Role, TokenRecord};
 use weft_lattice::control::ControlStore;
 use weft_runtime::digest::Digest;
 
@@ -96,6 +96,8 @@ pub(super) struct Guard {
     pub(super) token: String,
     /// The source of named tokens. The reconciler's view is not used, because it is stale while components compile.
     pub(super) control: Arc<dyn ControlStore>,
+    /// Whether requests arrive over TLS. A web page then can't reach the API under its own name.
+    pub(super) is_encrypted: bool,
 }
 
 pub(super) async fn authorize(
@@ -120,7 +122,7 @@ impl Guard {
             .and_then(|host| host.to_str().ok())
             .unwrap_or_default();
         let bare = host.parse::<SocketAddr>().is_ok() || host.parse::<std::net::IpAddr>().is_ok();
-        if !bare && host.split(':').next() != Some("localhost") {
+        if !self.is_encrypted && !bare && host.split(':').next() != Some("localhost") {
             return Err(Problem::new(
                 StatusCode::FORBIDDEN,
                 "host",
@@ -137,25 +139,36 @@ impl Guard {
         let given = headers
             .get(AUTHORIZATION)
             .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-        self.identify(given).await.ok_or_else(|| {
+        let (sender, token) = self.identify(given).await.ok_or_else(|| {
             let detail = "the token is missing, wrong or revoked: expected `Authorization: Bearer` with a token from \
                           `weft token create` or from admin.token in the data folder";
             Problem::new(StatusCode::UNAUTHORIZED, "token", detail)
-        })
+        })?;
+        let Some(token) = token else {
+            return Ok((sender, Role::Admin, Rights::ALL));
+        };
+        if let Some(Expiry { at, .. }) = token.expiry.as_ref().filter(|expiry| expiry.has_passed()) {
+            let detail = format!(
+                "the token expired at {at}: an admin can create another one with `weft token create`"
+            );
+            return Err(Problem::new(StatusCode::UNAUTHORIZED, "token", detail));
+        }
+        let rights = Rights::of(&token);
+        Ok((sender, token.role, rights))
     }
 
-    async fn identify(&self, given: Option<&str>) -> Option<(Sender, Role, Rights)> {
+    /// Finds the sender, and its named token. The token in the data folder has no record.
+    async fn identify(&self, given: Option<&str>) -> Option<(Sender, Option<TokenRecord>)> {
         let given = given?;
         if equal_in_constant_time(given.as_bytes(), self.token.as_bytes()) {
-            return Some((Sender("token".into()), Role::Admin, Rights::ALL));
+            return Some((Sender("token".into()), None));
         }
         let name = token::name_of(given)?;
         let entry = self.control.get(&key::token(name)).await.ok()??;
         let token: TokenRecord = decode(&entry.key, &entry.value).ok()?;
         // This need not take constant time, because comparing digests reveals nothing about the secret.
-        let is_valid = token.digest == Digest::of(given.as_bytes()).to_string();
-        let rights = Rights::of(&token);
-        is_valid.then(|| (Sender(format!("token:{name}").into()), token.role, rights))
+        let is_valid = token.digest() == Digest::of(given.as_bytes()).to_string();
+        is_valid.then(|| (Sender(format!("token:{name}").into()), Some(token)))
     }
 }
 
@@ -177,6 +190,7 @@ mod tests {
         Guard {
             control: Arc::new(weft_lattice::control::Replica::default()),
             token: "secret".to_owned(),
+            is_encrypted: false,
         }
         .check(&headers)
         .now_or_never()

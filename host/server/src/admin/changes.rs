@@ -10,7 +10,8 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
-use weft_api::{self as api, Changed, DeleteLink, Deploy, LinkTo, PutLink};
+use weft_api as api;
+use weft_api::{Changed, DeleteLink, Deploy, LinkTo, PutLink};
 use weft_compose::manifest::parse;
 use weft_compose::platform::{Need, need};
 use weft_compose::{ActorName, AppName, InterfacePattern, LinkTarget, ProviderName, check_provider};
@@ -18,6 +19,7 @@ use weft_runtime::component::{COMPONENT_LEN_MAX, ComponentBytes};
 use weft_runtime::digest::Digest;
 
 use super::access::Sender;
+use super::confinement::Artifacts;
 use super::problem::{Checked, JsonBody, Problem};
 use super::scope::Scope;
 use super::uploads::Piece;
@@ -39,9 +41,14 @@ const BUCKET_LEN_MAX: usize = 255;
 /// Whether this host stores a component.
 pub(super) async fn has_artifact(
     State(admin): State<Admin>,
+    scope: Scope,
     Checked(Path(digest)): Checked<Path<String>>,
 ) -> Result<StatusCode, Problem> {
-    let here = admin.services.deployer.components().has(parse_digest(&digest)?);
+    let (deployer, digest) = (&admin.services.deployer, parse_digest(&digest)?);
+    let here = deployer.components().has(digest)
+        && !admin
+            .confinement
+            .is_foreign(&scope, &deployer.progress().desired, digest);
     Ok(if here {
         StatusCode::OK
     } else {
@@ -52,6 +59,7 @@ pub(super) async fn has_artifact(
 /// Receives a component, compiles it, and stores it if this host can run it.
 pub(super) async fn put_artifact(
     State(admin): State<Admin>,
+    scope: Scope,
     sender: Sender,
     Checked(Path(digest)): Checked<Path<String>>,
     headers: HeaderMap,
@@ -68,7 +76,10 @@ pub(super) async fn put_artifact(
                 more: true,
             }));
         }
-        Ok(Some(pushed)) => Ok(pushed),
+        Ok(Some(pushed)) => {
+            admin.confinement.note_upload(&scope, parse_digest(&digest)?);
+            Ok(pushed)
+        }
         Err(problem) => Err(problem),
     };
     match &pushed {
@@ -201,6 +212,7 @@ async fn deploy_manifest(
         paused,
         migrations,
         skipped_migrations,
+        signatures,
         ..
     } = request;
     file.truncate(file.floor_char_boundary(FILE_LEN_MAX));
@@ -217,7 +229,6 @@ async fn deploy_manifest(
         )
     })?;
     let manifest = parsed.map_err(|faults| Problem::faults(&faults, &text))?;
-    scope.allows_app(&manifest)?;
     let (app, desired) = (&manifest.app.value, admin.services.deployer.progress().desired);
     let is_namesake = |other: &&AppName| other.app() == app.app() && scope.has(other.namespace());
     let namesake = desired
@@ -229,6 +240,13 @@ async fn deploy_manifest(
         .into_iter()
         .map(|(actor, digest)| Ok((actor, parse_digest(&digest)?)));
     let digests = digests.collect::<Result<_, Problem>>()?;
+    let artifacts = Artifacts {
+        digests: &digests,
+        signatures: Some(&signatures),
+    };
+    let mut permit = admin
+        .confine_manifest(scope, (&manifest, &text), artifacts)
+        .await?;
     let deployed = admin
         .services
         .deployer
@@ -249,6 +267,7 @@ async fn deploy_manifest(
         )
         .await;
     let mut deployed = deployed.map_err(|error| Problem::of_change(&error, &text))?;
+    deployed.warnings.append(&mut permit.warnings);
     deployed.warnings.extend(namesake.map(|other| {
         format!("{app} is a new app and does not replace {other}, which stays deployed with its triggers and its data")
     }));
@@ -306,7 +325,7 @@ pub(super) async fn put_link(
             &request.interface.interface,
             request.to,
         )?;
-        scope.allows_target(&target)?;
+        let _permit = admin.confine_link(&scope, &actor, &target).await?;
         let linked = deployer.put_link(&actor, &request.interface, target, &by).await;
         linked.map_err(|error| Problem::of_change(&error, ""))
     };

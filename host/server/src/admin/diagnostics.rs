@@ -88,6 +88,14 @@ pub(super) async fn read(
 
 fn check(facts: &HostFacts, reference: &str) -> Vec<Found> {
     let mut found = facts.nats.as_ref().map(check_nats).unwrap_or_default();
+    if facts.nats.as_ref().is_some_and(|nats| nats.is_open) {
+        found.push((
+            "login",
+            "NATS accepts clients without a login, so anyone who reaches it is an admin of the lattice"
+                .to_owned(),
+            "require a login; `weft lattice init` writes the configuration and the credentials",
+        ));
+    }
     if facts.clock_skew_ms.unsigned_abs() > SKEW_MAX_MS {
         let problem = format!(
             "the clock differs by {:+.1} s from that of {reference}",

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use tokio::time::{Instant, sleep};
 use weft_api::Changed;
-use weft_lattice::envelope::Failure;
+use weft_lattice::envelope::{Failure, FailureKind};
 use weft_runtime::group::HostGroup;
 
 use super::access::Sender;
@@ -49,9 +49,18 @@ pub fn is_deduplicated(method: &Method, path: &str) -> bool {
         "/v1/cordons",
         "/v1/hosts",
         "/v1/tokens",
+        "/v1/policies",
     ]
     .contains(&path);
     is_plain || *method == Method::DELETE && path.starts_with("/v1/apps/")
+}
+
+/// Whether a response with this body says that its host is starting or stopping, and has not begun the request.
+#[must_use]
+pub fn is_for_another_host(problem: &[u8]) -> bool {
+    serde_json::from_slice::<weft_api::Problem>(problem).is_ok_and(|problem| {
+        ["draining", "starting"].contains(&problem.code.as_str()) && problem.may_have_started != Some(true)
+    })
 }
 
 /// Handles a change on this host, which is the leader or a single host. A duplicate gets the result of the original.
@@ -116,6 +125,16 @@ pub(super) async fn to_leader(
         if let Some(reach) = reach(leader.take()).await {
             let request = request_of(&head, &body).map(|body| body.map_err(|never| match never {}));
             match send(&reach, api_call(HOST_TARGET, &caller), false, request).await {
+                Ok((response, _)) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
+                    let (head, problem) = response.map(Body::new).into_parts();
+                    let problem = body::read(problem, body::JSON_LEN_MAX).await.unwrap_or_default();
+                    if !is_for_another_host(&problem) {
+                        return Response::from_parts(head, problem.into());
+                    }
+                    let since = silent.as_ref().map_or_else(Instant::now, |(since, _)| *since);
+                    let failure = Failure::not_started(FailureKind::Unavailable, "the leader is stopping");
+                    silent = Some((since, failure));
+                }
                 Ok((response, _)) => return response.map(Body::new),
                 Err(failure) if failure.may_have_started && !is_deduplicated => {
                     return unanswered(CONTROLLER, &failure).into_response();

@@ -14,6 +14,7 @@ use weft_capabilities::messaging::DeadLetter;
 use weft_capabilities::{Listen, Messaging, error_chain};
 use weft_compose::{ActorName, ProviderName, SubscriptionRecord, Trigger};
 use weft_runtime::bindings::messaging::parent_of;
+use weft_runtime::error::ErrorKind;
 use weft_runtime::link::scope_of;
 use weft_runtime::spy::json_of_bytes;
 
@@ -125,6 +126,24 @@ pub(super) async fn list(
         listed.messages.sort_by_key(|message| message.id);
         listed.is_truncated |= listed.messages.len() > limit;
         listed.messages.truncate(limit);
+    }
+    if !rights.sees_payloads {
+        // A reason is either the kind of a failure, or the text that the handler returned, which is a payload.
+        let kinds = [
+            ErrorKind::Deadline,
+            ErrorKind::Trap,
+            ErrorKind::CpuExhausted,
+            ErrorKind::MemoryExhausted,
+            ErrorKind::Unavailable,
+        ];
+        let is_returned = |reason: &str| !kinds.iter().any(|kind| kind.as_str() == reason);
+        for message in listed
+            .messages
+            .iter_mut()
+            .filter(|message| is_returned(&message.reason))
+        {
+            "hidden, because this token may not see payloads".clone_into(&mut message.reason);
+        }
     }
     Ok(Json(listed))
 }

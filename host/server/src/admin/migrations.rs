@@ -1,5 +1,7 @@
 //! Starts and cancels migrations of providers' data.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -12,6 +14,7 @@ use weft_lattice::control::CommitError;
 use super::Admin;
 use super::access::Sender;
 use super::changes::parse_digest;
+use super::confinement::Artifacts;
 use super::problem::{JsonBody, Problem};
 use super::scope::Scope;
 use crate::deploy::DeployOptions;
@@ -28,7 +31,13 @@ pub(super) async fn begin(
     let by = sender.with_note(request.by.as_deref());
     let manifest = parse(&request.file, &request.manifest)
         .map_err(|faults| Problem::faults(&faults, &request.manifest))?;
-    scope.allows_app(&manifest)?;
+    let artifacts = Artifacts {
+        digests: &BTreeMap::new(),
+        signatures: None,
+    };
+    let _permit = admin
+        .confine_manifest(&scope, (&manifest, &request.manifest), artifacts)
+        .await?;
     let deploy = request.deploy.map(|deploy| {
         let digests = deploy
             .digests

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::{Query, State};
-use weft_api::{self as api, ByName, ManifestQuery, RollBack};
+use weft_api as api;
+use weft_api::{ByName, ManifestQuery, RollBack};
 use weft_compose::{AppName, Manifest};
 
 use super::Admin;
 use super::access::Sender;
 use super::changes::finish;
+use super::confinement::Artifacts;
 use super::problem::{Checked, JsonBody, Problem};
 use super::scope::Scope;
 use crate::deploy::{DeployError, DeployOptions};
@@ -90,7 +92,13 @@ pub(super) async fn roll_back(
         let deployer = &admin.services.deployer;
         let retained = deployer.retained(&app, request.to).await;
         let retained = retained.map_err(|error| Problem::of_change(&error, ""))?;
-        scope.allows_app(&retained.manifest)?;
+        let artifacts = Artifacts {
+            digests: &BTreeMap::new(),
+            signatures: None,
+        };
+        let _permit = admin
+            .confine_manifest(&scope, (&retained.manifest, ""), artifacts)
+            .await?;
         keep_shared_providers(&deployer.progress().desired, &retained.manifest)?;
         by = format!("{by}{}{}", crate::events::ROLLBACK, retained.revision);
         let options = DeployOptions {
@@ -102,7 +110,18 @@ pub(super) async fn roll_back(
         let deployed = deployer
             .deploy_stored(&retained.manifest, &BTreeMap::new(), &by, options)
             .await;
-        deployed.map_err(|error| Problem::of_change(&error, ""))
+        let mut deployed = deployed.map_err(|error| Problem::of_change(&error, ""))?;
+        let version = retained
+            .manifest
+            .version
+            .map(|version| format!(" (version {version})"));
+        let line = format!(
+            "{app} returns to the content of revision {}{}",
+            retained.revision,
+            version.unwrap_or_default()
+        );
+        deployed.summary.splice(..0, deployed.changed.then_some(line));
+        Ok(deployed)
     };
     let deployed = deployed.await;
     finish(&scope, &by, "rollback", deployed)

@@ -29,10 +29,9 @@ pub(super) async fn list(
     };
     let mut schedules = Vec::new();
     for record in records {
-        let next = record
-            .timetable()
-            .ok()
-            .and_then(|times| times.after(Timestamp::now()));
+        let last = admin.services.leader.last_tick(&record.name).await?;
+        let after = last.unwrap_or_default().max(Timestamp::now());
+        let next = record.timetable().ok().and_then(|times| times.after(after));
         schedules.push(Schedule {
             name: record.name.to_string(),
             actor: record.actor.to_string(),
@@ -61,6 +60,7 @@ pub(super) async fn run(
         admin.services.leader.clone(),
         sender.with_note(request.by.as_deref()),
     );
+    leader.resume_schedule(&schedule.name, &by).await?;
     let now = Timestamp::now();
     // Like a scheduled run, this run completes and is recorded even if the client disconnects.
     let run = async move { leader.run_schedule(&schedule, now, &by, |_| true).await };
@@ -74,6 +74,7 @@ pub(super) async fn run(
             "draining",
             "this host stopped while the schedule was running",
         )
+        .with(|document| document.may_have_started = Some(true))
     };
     Ok(Json(match tokio::time::timeout(RESULT_WAIT, run).await {
         Ok(ended) => shown(ended.ok().flatten().ok_or_else(stopped)?),

@@ -24,7 +24,7 @@ use crate::progress::{Condition, Progress};
 const APP: &str = "weft-app";
 
 /// The namespace and app that a request is restricted to, if any.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Scope {
     namespace: Option<Arc<str>>,
     /// `NAMESPACE/APP`.
@@ -105,7 +105,8 @@ pub(super) fn is_open(method: &Method, path: &str) -> bool {
             "GET",
             "/v1/apps" | "/v1/actors" | "/v1/providers" | "/v1/links" | "/v1/subscriptions" | "/v1/watches"
             | "/v1/secrets" | "/v1/conditions" | "/v1/logs" | "/v1/openapi.json" | "/v1/revisions"
-            | "/v1/manifest" | "/v1/rollouts" | "/v1/events" | "/v1/schedules",
+            | "/v1/manifest" | "/v1/rollouts" | "/v1/events" | "/v1/schedules" | "/v1/applied"
+            | "/v1/policies",
         ) => true,
         (
             "POST",
@@ -117,7 +118,7 @@ pub(super) fn is_open(method: &Method, path: &str) -> bool {
         | ("POST", "/v1/messages/retry") => true,
         ("PUT" | "DELETE", "/v1/links" | "/v1/placements" | "/v1/secrets") => true,
         ("DELETE", path) => path == "/v1/moves" || path.starts_with("/v1/apps/"),
-        // Components belong to no namespace: a client that knows the digest has the bytes already.
+        // These handlers hide the artifacts of other apps.
         ("HEAD" | "PUT", path) => path.starts_with("/v1/artifacts/"),
         _ => false,
     }

@@ -117,6 +117,7 @@ pub(super) async fn put(
             .await
             .map_err(failed)?
             .map_err(|error| Problem::from(&error))?;
+        let _permit = admin.confine_secret(&scope, &record).await?;
         let put = admin.services.deployer.put_secret(&record).await;
         put.map_err(|error| Problem::of_change(&error, ""))
     };

@@ -12,8 +12,10 @@ use axum::{Extension, Router};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_rustls::{Accept, TlsAcceptor};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +28,8 @@ use crate::shutdown::Shutdown;
 const CONNECTIONS_MAX: usize = 64;
 /// How long a client may take to send a request's whole head, and how long an idle connection stays open.
 const HEAD_MAX: Duration = Duration::from_secs(30);
+/// How long a TLS handshake may take.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// Longest head of a request, in bytes.
 const HEAD_LEN_MAX: usize = 64 << 10;
 /// How long a client may leave a response unread.
@@ -40,6 +44,7 @@ const REFUSAL: &[u8] =
 
 pub(super) enum Listener {
     Tcp(TcpListener),
+    Tls(TcpListener, TlsAcceptor),
     Unix(UnixListener),
 }
 
@@ -49,7 +54,7 @@ impl Listener {
     /// Accepts the next client, and identifies it if the kernel can.
     async fn accept(&self) -> io::Result<(Stream, Option<Sender>)> {
         match self {
-            Self::Tcp(listener) => {
+            Self::Tcp(listener) | Self::Tls(listener, _) => {
                 let (stream, _) = listener.accept().await?;
                 // If this fails because the client has gone, the next read fails too.
                 let _ = stream.set_nodelay(true);
@@ -88,7 +93,12 @@ pub(super) fn serve(listener: Listener, router: Router, shutdown: &Shutdown) {
                 Ok((stream, sender)) => match permits.clone().try_acquire_owned() {
                     Ok(permit) => {
                         let router = router.clone().layer(Extension(sender));
-                        servers.spawn(connection(stream, router, end.clone(), permit));
+                        match &listener {
+                            Listener::Tls(_, tls) => {
+                                servers.spawn(encrypted(tls.accept(stream), router, end.clone(), permit))
+                            }
+                            _ => servers.spawn(connection(stream, router, end.clone(), permit)),
+                        };
                     }
                     Err(_) => refuse(&stream),
                 },
@@ -106,7 +116,28 @@ pub(super) fn serve(listener: Listener, router: Router, shutdown: &Shutdown) {
     ));
 }
 
-async fn connection(stream: Stream, router: Router, end: CancellationToken, _permit: OwnedSemaphorePermit) {
+async fn encrypted(
+    handshake: Accept<Stream>,
+    router: Router,
+    end: CancellationToken,
+    permit: OwnedSemaphorePermit,
+) {
+    match end
+        .run_until_cancelled(tokio::time::timeout(HANDSHAKE_MAX, handshake))
+        .await
+    {
+        Some(Ok(Ok(stream))) => connection(stream, router, end, permit).await,
+        Some(Ok(Err(error))) => tracing::debug!(%error, "a TLS handshake with the admin API failed"),
+        Some(Err(_)) | None => {}
+    }
+}
+
+async fn connection(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    router: Router,
+    end: CancellationToken,
+    _permit: OwnedSemaphorePermit,
+) {
     let io = TokioIo::new(TimedIo::new(stream, HEAD_MAX, WRITE_STALL_MAX));
     let mut connection = pin!(
         http1::Builder::new()

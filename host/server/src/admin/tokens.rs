@@ -5,7 +5,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use weft_api::{ByName, Changed, DeleteToken, PutToken, Token, Tokens};
 use weft_compose::encoding::VERSION;
-use weft_compose::token::{Role, TokenRecord};
+use weft_compose::token::{Expiry, Role, TokenRecord};
 
 use super::Admin;
 use super::access::Sender;
@@ -31,6 +31,7 @@ pub(super) async fn list(
         stores: record.stores || record.role == Role::Admin,
         by: record.by.clone(),
         at: record.at.clone(),
+        expires: record.expiry.as_ref().map(|expiry| expiry.at.clone()),
     });
     Json(Tokens {
         index: desired.index.of_store().0,
@@ -46,7 +47,21 @@ pub(super) async fn put(
 ) -> Answer<Changed> {
     admin.refuse_when_draining()?;
     let by = sender.with_note(request.by.as_deref());
+    let mut digest = parse_digest(&request.digest)?.to_string();
+    let expiry = request.expires_in_s.map(|seconds| {
+        let at = jiff::Timestamp::now()
+            .as_second()
+            .saturating_add_unsigned(seconds);
+        let at = jiff::Timestamp::from_second(at).ok().filter(|_| seconds > 0);
+        let wrong = "a token must expire after at least one second, and before the year 10000";
+        let at = at.ok_or_else(|| Problem::new(StatusCode::BAD_REQUEST, "request", wrong))?;
+        Ok::<_, Problem>(Expiry {
+            at: at.to_string(),
+            digest: std::mem::take(&mut digest),
+        })
+    });
     let token = TokenRecord {
+        expiry: expiry.transpose()?,
         v: VERSION,
         role: request
             .role
@@ -54,7 +69,7 @@ pub(super) async fn put(
             .map_err(|error: String| Problem::new(StatusCode::BAD_REQUEST, "role", error))?,
         payloads: request.payloads,
         stores: request.stores,
-        digest: parse_digest(&request.digest)?.to_string(),
+        digest,
         by: by.clone(),
         at: jiff::Timestamp::now().to_string(),
     };

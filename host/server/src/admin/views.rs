@@ -12,7 +12,7 @@ use weft_api::ByName;
 use weft_compose::capability::is_single_host;
 use weft_compose::record::LinkRecord;
 use weft_compose::secret::shown as shown_option;
-use weft_compose::{LinkTarget, MigrationRecord, RouteRecord, Trigger};
+use weft_compose::{CommandRecord, LinkTarget, MigrationRecord, RouteRecord, Trigger};
 use weft_lattice::envelope::Standing;
 use weft_runtime::link::{Linked, linked};
 use weft_runtime::provider::health::HealthState;
@@ -182,6 +182,11 @@ pub(super) async fn actors(
             name: name.to_string(),
             revision: record.revision,
             placed_on: desired.placements.get(name).map(|hosts| texts(hosts.iter())),
+            host_labels: record
+                .placement
+                .as_ref()
+                .map(|placement| placement.host_labels.clone())
+                .unwrap_or_default(),
             planned: desired.plans.contains_key(name) && !desired.manual_placements.contains_key(name),
             applied_revision: running.map(|actor| actor.revision),
             component: record.component.clone(),
@@ -255,8 +260,13 @@ pub(super) async fn providers(
                 .filter(|_| is_single_host(&record.backend))
                 .and_then(|mesh| mesh.homes().home_of(record.host.as_ref()))
                 .map(|host| host.to_string()),
+            host_labels: desired
+                .home_labels
+                .get(name)
+                .map(|home| home.labels.clone())
+                .unwrap_or_default(),
             allow_from: texts(record.allow_from.iter()),
-            command: record.command.clone(),
+            command: record.command.clone().map(CommandRecord::without_secrets),
             process: commands
                 .and_then(|commands| commands.process(name))
                 .map(|(pid, ends)| api::Process { pid, ends }),

@@ -125,6 +125,25 @@ pub fn manifest<'a>(
         }
     }
     check_callees(manifest, components, faults);
+    check_commands(manifest, faults);
+}
+
+/// Rejects variables by which an allowed program could be made to run other code as the host's user.
+fn check_commands(manifest: &Manifest, faults: &mut Collector) {
+    for (name, provider) in &manifest.providers {
+        if let Some(variable) = provider
+            .command
+            .as_ref()
+            .and_then(|command| command.code_loading_variable())
+        {
+            faults.push(provider.name.span, || {
+                FaultKind::Found(format!(
+                    "provider `{name}` cannot set {variable}, because that variable makes a program load other code: \
+                     remove it, and if the program needs it, set it in a script in the folder of --allow-commands"
+                ))
+            });
+        }
+    }
 }
 
 /// Checks that actors with triggers export the functions that the triggers call.

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use weft_compose::capability::is_single_host;
 use weft_compose::deploy::{self, Change, CurrentApp};
 use weft_compose::diff::{Line, Sign};
-use weft_compose::encoding::{VERSION, encode};
+use weft_compose::encoding::{VERSION, decode, encode};
 use weft_compose::placement::planner::{self, Choice, Host, HostState, Wanted};
 use weft_compose::placement::{CordonRecord, Placement, PlanRecord};
+use weft_compose::record::HomeLabelsRecord;
 use weft_compose::{ActorName, FaultKind, HostName, Manifest, key};
-use weft_lattice::control::ReadError;
+use weft_lattice::control::{CommitError, ReadError};
 use weft_lattice::envelope::Standing;
 
 use super::{DeployError, Deployed, Deployer};
@@ -90,6 +92,39 @@ pub(crate) fn plan_record(choice: Choice) -> (String, Vec<u8>, Line) {
         at: seconds_now(),
     };
     (key::plan(&actor), encode(&record), line)
+}
+
+/// Adds the `hostLabels` of the providers in `manifest` to `change`, where they differ from the recorded labels.
+pub(super) fn add_home_labels(manifest: &Manifest, desired: &Desired, change: &mut Change) {
+    for provider in manifest
+        .providers
+        .values()
+        .filter(|provider| is_single_host(&provider.backend.value))
+    {
+        let (name, labels) = (&provider.name.value, provider.home.labels.clone());
+        if desired
+            .home_labels
+            .get(name)
+            .map_or(labels.is_empty(), |record| record.labels == labels)
+        {
+            continue;
+        }
+        if change.summary.0.is_empty() {
+            change.summary.push(
+                Sign::Changed,
+                format!("provider {}", name.name()),
+                vec!["hostLabels".to_owned()],
+            );
+        }
+        if labels.is_empty() {
+            change.deletes.push(key::home_labels(name));
+        } else {
+            change.puts.push((
+                key::home_labels(name),
+                encode(&HomeLabelsRecord { v: VERSION, labels }),
+            ));
+        }
+    }
 }
 
 impl Deployer {
@@ -226,16 +261,33 @@ impl Deployer {
         drain: bool,
         by: &str,
     ) -> Result<Deployed, DeployError> {
+        match self.try_cordon(host, drain, by).await {
+            // Another drain came first, which may rule out this one.
+            Err(DeployError::Commit(CommitError::Conflict { .. })) => self.try_cordon(host, drain, by).await,
+            result => result,
+        }
+    }
+
+    async fn try_cordon(&self, host: &HostName, drain: bool, by: &str) -> Result<Deployed, DeployError> {
         let desired = self.knowing(host).await?;
         let mut change = Change::default();
+        let run = self.run_of(host).filter(|_| drain);
+        if drain {
+            self.keep_majority(host, &mut change).await?;
+        }
         if desired
             .cordons
             .get(host)
-            .is_none_or(|cordon| drain && !cordon.drain)
+            .is_none_or(|cordon| drain && (!cordon.drain || cordon.run != run))
         {
-            change
-                .puts
-                .push((key::cordon(host), encode(&CordonRecord { v: VERSION, drain })));
+            change.puts.push((
+                key::cordon(host),
+                encode(&CordonRecord {
+                    v: VERSION,
+                    drain,
+                    run,
+                }),
+            ));
             let what = if drain {
                 "cordoned, to be drained"
             } else {
@@ -246,6 +298,71 @@ impl Deployer {
                 .push(Sign::Changed, format!("host {host}"), vec![what.to_owned()]);
         }
         self.write_once(&change, desired.index, by).await
+    }
+
+    /// The address of the running process of `host`.
+    fn run_of(&self, host: &HostName) -> Option<String> {
+        let members = self.mesh.as_ref()?.members();
+        let mut runs = members.iter().filter(|member| member.host.name == host.as_str());
+        Some(
+            runs.find(|member| member.standing == Standing::Alive)?
+                .host
+                .address
+                .to_string(),
+        )
+    }
+
+    /// Refuses the drain of a voter if the others would have no majority, because they are unavailable or drained too. Adds
+    /// the cordons that it has read to `change`, so that only one of two concurrent drains commits.
+    async fn keep_majority(&self, host: &HostName, change: &mut Change) -> Result<(), DeployError> {
+        let Some((mesh, status)) = self
+            .mesh
+            .as_ref()
+            .and_then(|mesh| Some((mesh, mesh.controllers().status()?)))
+        else {
+            return Ok(());
+        };
+        let voters: Vec<_> = status.voters().collect();
+        // With fewer than three voters, no voter can stop. A drain then only moves actors.
+        if voters.len() < 3 || !voters.iter().any(|voter| voter.name == host.as_str()) {
+            return Ok(());
+        }
+        let members = mesh.members();
+        let mut missing = Vec::new();
+        for voter in voters.iter().filter(|voter| voter.name != host.as_str()) {
+            let Ok(name) = voter.name.parse::<HostName>() else {
+                continue;
+            };
+            let entry = self.control.get(&key::cordon(&name)).await?;
+            change
+                .expects
+                .push((key::cordon(&name), entry.as_ref().map(|entry| entry.modified.0)));
+            let cordon = entry
+                .map(|entry| decode::<CordonRecord>(&entry.key, &entry.value))
+                .transpose()?;
+            let run = self.run_of(&name);
+            if run.is_none() || voter.is_active == Some(false) {
+                missing.push(format!("{name} is not running: start it"));
+            } else if members
+                .iter()
+                .any(|member| member.host.name == voter.name && member.details.is_impaired)
+            {
+                missing.push(format!(
+                    "{name} cannot write its control store: see `weft get conditions`"
+                ));
+            } else if cordon.is_some_and(|cordon| cordon.drain && cordon.run == run) {
+                missing.push(format!(
+                    "{name} is drained and may stop at any moment: restart it, or run `weft uncordon {name}`"
+                ));
+            }
+        }
+        if voters.len() - 1 - missing.len() > voters.len() / 2 {
+            return Ok(());
+        }
+        Err(DeployError::refused(format!(
+            "without {host} the controllers would have no majority, which would block all changes: {}",
+            missing.join("; ")
+        )))
     }
 
     /// Lets the planner choose a host again.

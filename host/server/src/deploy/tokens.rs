@@ -8,6 +8,7 @@ use weft_compose::name::is_label;
 use weft_compose::token::TokenRecord;
 
 use super::{DeployError, Deployed, Deployer};
+use crate::mesh::KNOWS_POLICIES;
 
 /// Maximum number of tokens, because every host keeps all tokens in memory.
 const TOKENS_MAX: usize = 10_000;
@@ -30,6 +31,10 @@ impl Deployer {
         if let Some(mesh) = &self.mesh {
             mesh.check_level("tokens with roles")
                 .map_err(DeployError::refused)?;
+            if token.expiry.is_some() {
+                mesh.check_level_from(KNOWS_POLICIES, "tokens that expire")
+                    .map_err(DeployError::refused)?;
+            }
         }
         let desired = self.desired().await?;
         if desired.tokens.contains_key(name) {
@@ -48,7 +53,8 @@ impl Deployer {
         let rights = [token.role.to_string()]
             .into_iter()
             .chain(token.payloads.then(|| "payloads".to_owned()))
-            .chain(token.stores.then(|| "stores".to_owned()));
+            .chain(token.stores.then(|| "stores".to_owned()))
+            .chain(token.expiry.as_ref().map(|expiry| format!("until {}", expiry.at)));
         change
             .summary
             .push(Sign::Added, format!("token {name}"), rights.collect());

@@ -70,6 +70,7 @@ impl Guests {
                 limits: config.ingress.clone(),
                 tracer: setup.telemetry.tracer(),
                 slots,
+                schedules: Arc::default(),
             },
         })
     }

@@ -1,11 +1,12 @@
 //! The stage of a start that joins the lattice, and catches up with the changes that this host missed.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
+use weft_capabilities::Backoff;
 use weft_control::Store;
 use weft_lattice::control::{ControlStore as _, Index, Replica};
 
@@ -19,6 +20,10 @@ use crate::status::HostStatus;
 
 /// How long a starting host waits for changes that it missed while it was stopped, if the controller does not answer.
 pub(super) const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+
+/// The first and the longest pause of a new host that waits for NATS.
+const NATS_RETRY_MIN: Duration = Duration::from_millis(250);
+const NATS_RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// The parts that a starting host needs to join its lattice.
 pub(super) struct Joining<'a> {
@@ -73,7 +78,8 @@ impl Joining<'_> {
         }
     }
 
-    /// If joining fails, a host that already has records serves them and joins later. For a new host it is an error.
+    /// If joining fails, a host that already has records serves them and joins later. A new host has nothing to serve, so
+    /// it waits for NATS, unless its settings are wrong.
     async fn join(&self, context: &JoinContext) -> Result<(), HostError> {
         let is_new = match self.records {
             Records::Copy(copy) => copy.position().store.is_empty(),
@@ -82,7 +88,19 @@ impl Joining<'_> {
                 .await
                 .is_ok_and(|(entries, _)| !entries.is_empty()),
         };
-        match self.mesh.join(context).await {
+        let (mut joined, mut backoff) = (
+            self.mesh.join(context).await,
+            Backoff::new(NATS_RETRY_MIN, NATS_RETRY_MAX),
+        );
+        while is_new
+            && let Err(JoinError::Nats(error)) = &joined
+            && error.is_temporary()
+        {
+            tracing::warn!(error = weft_capabilities::error_chain(error), "waiting for NATS");
+            tokio::time::sleep(backoff.next_pause()).await;
+            joined = self.mesh.join(context).await;
+        }
+        match joined {
             Err(error) if is_new || matches!(error, JoinError::Duplicate(_)) => Err(error.into()),
             Err(error) => {
                 tracing::error!(
@@ -108,13 +126,16 @@ impl Joining<'_> {
         let follow = mesh::follow(self.mesh.clone(), following, shutdown.end.clone());
         shutdown.spawn_essential("the task that replicates the control store", follow);
         let is_serving = self.status.is_serving.clone();
-        let caught_up = serve_once_caught_up(catching_up, self.progress.clone(), is_serving, has_copy);
+        let caught_up = until_caught_up(catching_up, self.progress.clone(), has_copy);
         let (report, serves) = oneshot::channel();
-        let mesh = self.mesh.clone();
+        let (mesh, progress) = (self.mesh.clone(), self.progress.clone());
         shutdown.spawn_until_end(async move {
             // Other hosts serve the actors that do not run here yet.
             mesh.wait_for_hosts().await;
             caught_up.await;
+            let desired = progress.borrow().desired.clone();
+            mesh.wait_for_hosts_of(&desired).await;
+            is_serving.store(true, Ordering::Relaxed);
             // Sending fails if the wait below has timed out, which is harmless.
             let _ = report.send(());
         });
@@ -137,15 +158,16 @@ impl Joining<'_> {
                 .is_ok()
         };
         let _ = timeout(CATCH_UP_MAX, caught_up).await;
+        let desired = self.progress.borrow().desired.clone();
+        self.mesh.wait_for_hosts_of(&desired).await;
     }
 }
 
-/// Marks this host as serving once it has applied the changes that it missed while it was stopped. A host that already
+/// Waits until this host has applied the changes that it missed while it was stopped. A host that already
 /// has a copy serves from that if the controller does not answer.
-async fn serve_once_caught_up(
+async fn until_caught_up(
     mut caught_up: watch::Receiver<Option<Index>>,
     mut progress: watch::Receiver<Progress>,
-    is_serving: Arc<AtomicBool>,
     has_copy: bool,
 ) {
     let known = async {
@@ -164,7 +186,5 @@ async fn serve_once_caught_up(
     // Not `applied`: a migration's step that fails here must not keep the host from serving everything else.
     let reconciled =
         progress.wait_for(|progress| progress.rounds > 0 && progress.reconciled >= index.unwrap_or_default());
-    if reconciled.await.is_ok() {
-        is_serving.store(true, Ordering::Relaxed);
-    }
+    let _ = reconciled.await;
 }

@@ -27,6 +27,7 @@ pub(super) struct TlsListener {
 pub(super) struct OperatorListeners {
     pub(super) monitor: TcpListener,
     pub(super) admin: Option<TcpListener>,
+    pub(super) admin_tls: Option<TlsAcceptor>,
 }
 
 impl ClientListeners {
@@ -65,7 +66,24 @@ impl OperatorListeners {
             Some(address) => Some(listen("the admin API", address, "--admin").await?),
             None => None,
         };
-        Ok(Self { monitor, admin })
+        let mut admin_tls = None;
+        if let Some(files) = setup.config.admin_tls.clone().filter(|_| admin.is_some()) {
+            let certificates = Certificates::load(vec![files], None)?;
+            admin_tls = Some(
+                certificates
+                    .acceptor_for(&[b"http/1.1"])
+                    .map_err(HostError::TlsSetup)?,
+            );
+            setup
+                .shutdown
+                .servers
+                .spawn(certificates.watch(setup.shutdown.end.clone()));
+        }
+        Ok(Self {
+            monitor,
+            admin,
+            admin_tls,
+        })
     }
 }
 

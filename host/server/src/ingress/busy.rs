@@ -4,6 +4,7 @@
 //! guests each actor runs. docs/adr/0001-busy-guests.md gives the reasons. This module must not depend on requests;
 //! [`super::invoke`] chooses the guests that run here.
 
+mod starvation;
 mod turns;
 
 use std::hash::{BuildHasher as _, RandomState};
@@ -26,6 +27,8 @@ const NICENESS: i32 = 10;
 pub struct BusyThreads {
     /// The runtime that has these threads.
     pub runtime: Handle,
+    /// The runtime of normal priority on which a starving guest continues.
+    normal: Handle,
     turns: Arc<Turns>,
 }
 
@@ -61,6 +64,7 @@ impl BusyThreads {
         let runtime = told.recv().map_err(io::Error::other)??;
         Ok(Self {
             runtime,
+            normal: Handle::current(),
             turns: Turns::new(count),
         })
     }
@@ -71,11 +75,8 @@ impl BusyThreads {
         O: Send + 'static,
     {
         static HASH: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-        Box::pin(InTurn::new(
-            guest,
-            self.turns.clone(),
-            HASH.hash_one(actor.name.as_str()),
-        ))
+        let guest = InTurn::new(guest, self.turns.clone(), HASH.hash_one(actor.name.as_str()));
+        Box::pin(starvation::with_rescue(Box::pin(guest), self.normal.clone()))
     }
 }
 

@@ -14,6 +14,7 @@ use http_body_util::BodyExt as _;
 use wasmtime::component::{Val, wasm_wave};
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use weft_compose::call::ActorCall;
+use weft_compose::text::one_line;
 use weft_compose::{ActorName, manifest};
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc;
@@ -38,6 +39,7 @@ use super::IngressLimits;
 use super::body::RequestBody;
 use super::invoke::{GuestTasks, answer};
 use crate::lattice_http::whole;
+use crate::schedule_state::ScheduleState;
 
 /// The interface through which the leader runs a schedule on another host. The body is the call in manifest syntax.
 pub(crate) const SCHEDULE: &str = "weft:host/schedule@1.0.0";
@@ -62,6 +64,7 @@ pub struct Invoker {
     pub(crate) limits: IngressLimits,
     pub(crate) tracer: Tracer,
     pub(crate) slots: PoolSlots,
+    pub(crate) schedules: Arc<ScheduleState>,
 }
 
 /// Describes the export that `component` lacks for `call`, if any. The string completes a sentence that begins with "it
@@ -85,11 +88,10 @@ pub(crate) fn missing_export(call: &ActorCall, component: &Description) -> Optio
 impl Invoker {
     /// Runs a schedule on this host, or on a host that runs its actor. Returns a short description of the result.
     pub(crate) async fn run_schedule(&self, actor: &ActorName, what: &ActorCall) -> Result<String, Failure> {
-        let state = self.state.load_full();
-        let canary = state
-            .split(actor)
-            .and_then(|split| Some((split.choose_for_event(actor)?, split.stats.begin())));
-        let (callee, counted) = canary.unzip();
+        let (state, _running) = (self.state.load_full(), self.schedules.begin_run(actor));
+        let split = state.split(actor);
+        let callee = split.and_then(|split| split.choose_for_event(actor));
+        let counted = split.map(|split| split.stats.begin(callee.is_some()));
         let result = match callee.or_else(|| state.callee(actor)) {
             None => Err(Failure::not_started(
                 FailureKind::NotFound,
@@ -164,6 +166,8 @@ impl Invoker {
             Purpose::Probe => ("probe", "other"),
             Purpose::Schedule => ("schedule", "timer"),
         };
+        let actor = &state.actor(at).actor.info.name;
+        let _running = matches!(purpose, Purpose::Schedule).then(|| self.schedules.begin_run(actor));
         let parent = Parent {
             is_probe: matches!(purpose, Purpose::Probe),
             ..Parent::default()
@@ -241,10 +245,21 @@ impl Invoker {
             .run(call, call::run(call.clone(), position, step))
             .await
         {
-            Ok(Some(error @ Val::Result(Err(_)))) => Err(refused(&format!(
-                "the call returned {}",
-                wasm_wave::to_string(&error).unwrap_or_default()
-            ))),
+            Ok(Some(error @ Val::Result(Err(_)))) => {
+                if call.actor.may_log_failure() {
+                    let returned = one_line(&wasm_wave::to_string(&error).unwrap_or_default(), 256);
+                    let _entered = call.span.enter();
+                    tracing::warn!(
+                        actor = call.actor.name.as_str(),
+                        function,
+                        returned,
+                        "a call returned an error"
+                    );
+                }
+                Err(refused(
+                    "the call returned an error; the host's own log has its text",
+                ))
+            }
             Ok(_) => Ok("the call returned".to_owned()),
             Err(error) => Err(failed(&error)),
         }

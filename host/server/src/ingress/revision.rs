@@ -64,11 +64,10 @@ impl<'s> Choice<'s> {
                 split.takes(Some(client.as_bytes()))
             }
         };
-        let route = route.filter(|_| is_taken);
         Self {
-            route,
+            route: route.filter(|_| is_taken),
             split,
-            counted: route.map(|_| split.stats.begin()),
+            counted: route.map(|_| split.stats.begin(is_taken)),
             header,
         }
     }
@@ -78,7 +77,7 @@ impl<'s> Choice<'s> {
         if let Some(counted) = self.counted {
             let (failed, stats) = (response.status().is_server_error(), self.split.stats.clone());
             counted.end(failed);
-            if !failed {
+            if !failed && self.route.is_some() {
                 response.body_mut().on_error(move || stats.body_failed());
             }
         }

@@ -142,11 +142,16 @@ impl Certificates {
     /// # Errors
     /// If the TLS library does not support its own default protocol versions, which it does.
     pub fn acceptor(self: &Arc<Self>) -> Result<TlsAcceptor, rustls::Error> {
+        self.acceptor_for(&[b"h2", b"http/1.1"])
+    }
+
+    /// Like [`Self::acceptor`], but offers only these protocols.
+    pub(crate) fn acceptor_for(self: &Arc<Self>, protocols: &[&[u8]]) -> Result<TlsAcceptor, rustls::Error> {
         let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(self.clone());
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 

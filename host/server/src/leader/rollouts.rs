@@ -4,6 +4,7 @@
 //! A step is timed on the leader's clock alone, so no clocks are compared. A new leader restarts the current step.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use weft_lattice::control::CommitError;
 use weft_observability::step;
 use weft_observability::trace::step::{fail, traced};
 
+use super::evidence::Evidence;
 use super::{AT_ONCE, Leader, POLL_INTERVAL, logged};
 use crate::deploy::DeployError;
 use crate::deploy::rollouts::Transition;
@@ -33,19 +35,34 @@ const LOADING: &str = "the host is fetching and compiling components";
 impl Leader {
     pub(super) async fn drive_rollouts(&self) {
         let mut seen = BTreeMap::<AppName, (Arc<RolloutRecord>, Instant)>::new();
+        let (control, mut evidence) = (self.deployer.control(), BTreeMap::<AppName, Evidence>::new());
         loop {
             let youngest = seen.values().map(|(_, since)| since.elapsed()).min();
             sleep(youngest.unwrap_or_default().clamp(POLL_MIN, POLL_INTERVAL)).await;
-            self.wait_for(|desired| desired.rollouts.values().any(|record| record.is_active()))
-                .await;
+            self.wait_for(|desired| {
+                !evidence.is_empty() || desired.rollouts.values().any(|record| record.is_active())
+            })
+            .await;
             if !self.leads() {
                 seen.clear();
+                evidence.clear();
                 sleep(POLL_INTERVAL).await;
                 continue;
             }
             let progress = self.deployer.progress();
             let records = &progress.desired.rollouts;
             seen.retain(|app, (record, _)| records.get(app) == Some(record));
+            let has_ended = |app: &AppName, of: &mut Evidence| {
+                !records
+                    .get(app)
+                    .is_some_and(|record| record.is_active() && of.is_of(record))
+            };
+            for (app, ended) in evidence.extract_if(.., has_ended).collect::<Vec<_>>() {
+                logged(
+                    "delete the counts of a rollout",
+                    ended.delete(control, &app).await,
+                );
+            }
             let mut decided = Vec::new();
             for ((app, record), rollout) in records.iter().zip(self.rollouts(&progress, true).await) {
                 if !record.is_active() {
@@ -54,9 +71,23 @@ impl Leader {
                 let (_, since) = seen
                     .entry(app.clone())
                     .or_insert_with(|| (record.clone(), Instant::now()));
-                decided.extend(
-                    decide(record, &rollout.hosts, since.elapsed()).map(|next| ((app, &**record), next)),
+                let evidence = match evidence.entry(app.clone()) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(new) => new.insert(Evidence::read(control, app, record).await),
+                };
+                let next = decide(
+                    record,
+                    &rollout.hosts,
+                    evidence.add(&rollout.hosts),
+                    since.elapsed(),
                 );
+                if next.is_none() {
+                    logged(
+                        "store the counts of a rollout",
+                        evidence.store(control, app).await,
+                    );
+                }
+                decided.extend(next.map(|next| ((app, &**record), next)));
             }
             // Apply the decisions only after all are made, because the counts become stale while a change is applied.
             for batch in decided.chunks(AT_ONCE) {
@@ -214,7 +245,12 @@ impl Leader {
 }
 
 /// Decides the next transition of a rollout that has been in its current state for `elapsed`, and gives the reason.
-fn decide(record: &RolloutRecord, hosts: &[RolloutHost], elapsed: Duration) -> Option<(Transition, String)> {
+fn decide(
+    record: &RolloutRecord,
+    hosts: &[RolloutHost],
+    [counts, baseline]: [Counts; 2],
+    elapsed: Duration,
+) -> Option<(Transition, String)> {
     let fail = |reason| Some((Transition::Undo(Phase::Failed), reason));
     if let Some(reason) = hosts
         .iter()
@@ -228,17 +264,13 @@ fn decide(record: &RolloutRecord, hosts: &[RolloutHost], elapsed: Duration) -> O
     } else {
         record.strategy.each
     };
-    let counts = hosts.iter().fold(
-        Counts::default(),
-        |sum,
-         &RolloutHost {
-             calls, errors, slow, ..
-         }| sum + Counts { calls, errors, slow },
-    );
     let is_over = elapsed >= duration && !record.paused;
     // The calls of a silent host are missing from the counts.
     let waiting = hosts.iter().find_map(RolloutHost::obstacle);
-    if let Some(reason) = record.strategy.exceeded(counts, is_over && waiting.is_none()) {
+    if let Some(reason) = record
+        .strategy
+        .exceeded(counts, baseline, is_over && waiting.is_none())
+    {
         return fail(format!("at {}, {reason}", record.share()));
     }
     if !is_over {
@@ -257,6 +289,10 @@ fn decide(record: &RolloutRecord, hosts: &[RolloutHost], elapsed: Duration) -> O
     }
     let passed = match record.phase {
         Phase::Probing => "the new revision's probes have passed".to_owned(),
+        _ if baseline.errors > 0 => format!(
+            "{} of {} calls failed, against {} of {} in the current revision",
+            counts.errors, counts.calls, baseline.errors, baseline.calls
+        ),
         _ => format!("{} of {} calls failed", counts.errors, counts.calls),
     };
     Some(match record.advanced() {
@@ -296,7 +332,8 @@ mod tests {
                 by: String::new(),
                 at: String::new(),
             };
-            decide(&record, &[RolloutHost::default(), other.clone()], elapsed)
+            let hosts = [RolloutHost::default(), other.clone()];
+            decide(&record, &hosts, Evidence::default().add(&hosts), elapsed)
                 .map(|(transition, _)| transition)
         };
         let good = RolloutHost {

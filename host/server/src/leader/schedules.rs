@@ -9,9 +9,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::future::join_all;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
+use weft_api::HostFacts;
 use weft_capabilities::Backoff;
 use weft_compose::encoding::{VERSION, decode, encode};
 use weft_compose::journal::{Outcome, RUNS, RunRecord, TICKS, TickRecord};
@@ -30,6 +31,11 @@ static RUNNING: Semaphore = Semaphore::const_new(10_000);
 const START_MAX: Duration = Duration::from_secs(20);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(2);
+
+/// A tick that lies further in the future than this was claimed by a clock that differs from this host's clock.
+const AHEAD_MAX: SignedDuration = SignedDuration::from_secs(30);
+/// How often a schedule with such a tick is examined again.
+const AHEAD_RECHECK: SignedDuration = SignedDuration::from_secs(5);
 
 /// The runs that this host has made, for metrics.
 #[derive(Default)]
@@ -51,11 +57,15 @@ type Agenda = BTreeMap<ScheduleName, (ScheduleRecord, Timestamp)>;
 
 impl Leader {
     pub(super) async fn tick_schedules(&self) {
-        let (mut agenda, mut read_at) = (Agenda::new(), None);
+        let (mut agenda, mut read_at, mut before) = (Agenda::new(), None, Timestamp::now());
         loop {
             let desired = self
                 .wait_for(|desired| !agenda.is_empty() || read_at != Some(desired.index))
                 .await;
+            if std::mem::replace(&mut before, Timestamp::now()) > before {
+                // The clock was set back, so the agenda's times may be far too late.
+                agenda.values_mut().for_each(|(_, next)| *next = Timestamp::MIN);
+            }
             if self.leads() {
                 if read_at != Some(desired.index) {
                     read_at = logged("read the schedules", self.update(&mut agenda, &desired).await)
@@ -69,6 +79,8 @@ impl Leader {
                         entry.1 = logged("claim a scheduled run", next).unwrap_or(now);
                     }
                 }
+            } else {
+                self.invoker.schedules.clear_blocked();
             }
             let now = Timestamp::now();
             let waits = agenda
@@ -142,6 +154,28 @@ impl Leader {
             control.commit(claim(now)).await?;
             return Ok(next(now));
         };
+        let is_ahead = last.duration_since(now) > AHEAD_MAX;
+        if is_ahead && self.others_confirm_the_clock().await {
+            let message = format!(
+                "schedule {} resumes: it last ran for {last}, on a clock that was ahead",
+                schedule.name.name()
+            );
+            control
+                .commit(with_event(
+                    claim(now),
+                    "schedule",
+                    Some(&schedule.name.app_name()),
+                    &message,
+                ))
+                .await?;
+            return Ok(now);
+        }
+        self.invoker
+            .schedules
+            .set_blocked(&schedule.name, is_ahead.then_some(last));
+        if is_ahead {
+            return Ok(now.saturating_add(AHEAD_RECHECK).unwrap_or(now));
+        }
         let Some(tick) = timetable.due(last, now) else {
             return Ok(next(last));
         };
@@ -186,6 +220,50 @@ impl Leader {
         });
         result.await.unwrap_or(Err(CommitError::Closed))?;
         Ok(next(tick.at))
+    }
+
+    /// Whether most of the nearest hosts have the same time as this host. If this host's clock were behind instead, resuming
+    /// a schedule would repeat ticks.
+    async fn others_confirm_the_clock(&self) -> bool {
+        let Some(mesh) = &self.mesh else { return false };
+        let others = mesh
+            .serving_hosts()
+            .unwrap_or_default()
+            .into_keys()
+            .filter(|name| *name != mesh.name);
+        let facts = join_all(
+            others
+                .take(4)
+                .map(async |name| mesh.monitor().facts_of(name.as_str()).await),
+        )
+        .await;
+        let agrees =
+            |facts: &&HostFacts| i128::from(facts.clock_skew_ms.unsigned_abs()) < AHEAD_MAX.as_millis() / 2;
+        2 * facts.iter().flatten().filter(agrees).count() > facts.len()
+    }
+
+    /// The time of a schedule's last tick, if this host is a controller.
+    pub(crate) async fn last_tick(&self, name: &ScheduleName) -> Result<Option<Timestamp>, DeployError> {
+        let Some(entry) = self.deployer.control().get(&format!("{TICKS}{name}")).await? else {
+            return Ok(None);
+        };
+        Ok(Timestamp::from_second(decode::<TickRecord>(&entry.key, &entry.value)?.claimed).ok())
+    }
+
+    /// Forgets the last tick of a schedule if it lies in the future. The schedule then continues as if it were new.
+    pub(crate) async fn resume_schedule(&self, name: &ScheduleName, by: &str) -> Result<(), DeployError> {
+        if self
+            .last_tick(name)
+            .await?
+            .is_some_and(|last| last.duration_since(Timestamp::now()) > AHEAD_MAX)
+        {
+            self.deployer
+                .control()
+                .commit(Transaction::by(by).delete(format!("{TICKS}{name}")))
+                .await?;
+            self.invoker.schedules.set_blocked(name, None);
+        }
+        Ok(())
     }
 
     /// The last run of a schedule, if this host is a controller.

@@ -46,7 +46,8 @@ impl HostService {
         });
         // A client must not choose the revision.
         invocation.revision = canary.map(|(split, _)| split.revision);
-        let counted = canary.map(|(split, _)| split.stats.begin());
+        let split = name.as_ref().and_then(|name| state.split(name));
+        let counted = split.map(|split| split.stats.begin(canary.is_some()));
         let callee = canary
             .map(|(_, callee)| callee)
             .or_else(|| state.callee(name.as_ref()?));

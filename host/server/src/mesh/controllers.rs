@@ -115,11 +115,40 @@ impl<'a> Controllers<'a> {
         else {
             return self.mesh.controller();
         };
-        // The last known leader may be down. A sync succeeds only with a live leader.
-        let answered = tokio::time::timeout(LEADER_WAIT, store.sync()).await;
-        answered.ok()?.ok()?;
+        let impaired = async {
+            while !self.gives_way() {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        // The last known leader may be down. A sync succeeds only with a live leader, and only if this copy can be written.
+        tokio::select! {
+            biased;
+            () = impaired => return self.mesh.controller(),
+            synced = tokio::time::timeout(LEADER_WAIT, store.sync()) => {
+                if !matches!(synced, Ok(Ok(_))) {
+                    return self.mesh.controller().filter(|_| self.gives_way());
+                }
+            }
+        }
         let name = store.status().borrow().leader_name()?.parse().ok()?;
         Some(self.mesh.host(&name))
+    }
+
+    /// Whether this controller's copy of the store cannot be written, so that its records fall behind.
+    pub(crate) fn is_impaired(self) -> bool {
+        self.store()
+            .is_some_and(|store| store.status().borrow().fault.is_some() || store.disk_failure().is_some())
+    }
+
+    /// Whether this controller should leave requests to the others, because it is impaired or has no store, and another
+    /// controller works. If no controller works, each answers, so that a command can report the reason.
+    pub(crate) fn gives_way(self) -> bool {
+        let is_unfit =
+            self.is_impaired() && !self.leads() || self.status().is_some_and(|status| !status.is_member());
+        let works = |other: &Member| {
+            other.standing == Standing::Alive && other.details.is_member && !other.details.is_impaired
+        };
+        is_unfit && self.other_controllers().iter().any(works)
     }
 
     /// Whether this controller belongs to no store, and another controller has a store that it can join.

@@ -17,8 +17,10 @@ pub(super) const KNOWS_STATS: u32 = 4;
 pub(crate) const KNOWS_WASI_0_3: u32 = 5;
 /// The feature level that added backups, restores and moves of providers' files.
 pub(crate) const KNOWS_BACKUPS: u32 = 6;
+/// The feature level that added the policies of namespaces, and tokens that expire.
+pub(crate) const KNOWS_POLICIES: u32 = 7;
 /// The level of this version.
-pub(crate) const LEVEL: u32 = KNOWS_BACKUPS;
+pub(crate) const LEVEL: u32 = KNOWS_POLICIES;
 
 /// The details of one host, as JSON. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +54,9 @@ pub struct Details {
     /// Whether that copy is part of the store that the controllers share.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_member: bool,
+    /// Whether that copy cannot be written, so that its records fall behind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_impaired: bool,
     /// The first controller, which is the home of providers whose record names no host. Only controllers report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,

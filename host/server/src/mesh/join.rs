@@ -23,7 +23,7 @@ use weft_lattice::membership::{Membership, MembershipError};
 use weft_lattice::rpc::{Call, Client, MonotonicClock, Server};
 use weft_lattice::stream::Streams;
 use weft_lattice::subject::{Address, SubjectError};
-use weft_lattice::transport::nats::{NatsError, NatsTransport, Role};
+use weft_lattice::transport::nats::{Exposure, NatsError, NatsTransport, Role};
 use weft_lattice::transport::{Served as Serving, Transport, TransportError};
 use weft_observability::HostMetrics;
 use weft_observability::metrics::{ConnectionReport, MeshReport};
@@ -32,7 +32,7 @@ use weft_runtime::group::{HOST_NAMESPACE, RemoteHost, View};
 
 use super::details::{Details, LEVEL};
 use super::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HostService, HostServiceHandle};
-use super::{DuplicateHost, Member, Mesh, copies, locality_of};
+use super::{DuplicateHost, LatticeSettings, Member, Mesh, copies, locality_of};
 use crate::desired::Desired;
 use crate::progress::Progress;
 use crate::utilization::Utilization;
@@ -65,6 +65,8 @@ pub(super) struct Joined {
     pub(super) transports: [NatsTransport; 3],
     /// Clients that are not hosts are served as long as these are held.
     clients: Mutex<Vec<Serving>>,
+    /// Commands can find this controller as long as this is held.
+    discovery: Mutex<Option<Serving>>,
     /// Calls from other hosts are served in a namespace as long as its handle is held.
     namespaces: tokio::sync::Mutex<BTreeMap<String, Serving>>,
 }
@@ -131,7 +133,9 @@ impl Joined {
 
     /// Takes the handles that serve clients which are not hosts. Empty after the first call.
     fn take_clients(&self) -> Vec<Serving> {
-        std::mem::take(&mut *self.clients.lock())
+        let mut clients = std::mem::take(&mut *self.clients.lock());
+        clients.extend(self.discovery.lock().take());
+        clients
     }
 
     /// Calls other hosts.
@@ -153,6 +157,14 @@ impl Joined {
     /// Whether heartbeats of other hosts would not arrive.
     pub(super) fn is_isolated(&self) -> bool {
         !self.is_connected() || self.membership.stats().isolated
+    }
+
+    /// Who can connect to NATS without a login. A client certificate counts as a login.
+    pub(super) fn exposure(&self, settings: &LatticeSettings) -> Exposure {
+        match settings.tls.certificate {
+            Some(_) => Exposure::Nobody,
+            None => self.for_messages().exposure(),
+        }
     }
 
     /// Whether calls can be made at the moment, as far as is known.
@@ -238,7 +250,7 @@ impl Mesh {
             address.clone(),
             links.components.clone(),
         );
-        let mut serving = vec![
+        let serving = vec![
             artifacts.serve().await?,
             server.serve_control(&calls, &subjects).await?,
             server.serve(&calls, &subjects, HOST_NAMESPACE).await?,
@@ -246,12 +258,13 @@ impl Mesh {
                 .serve_scoped(&calls, subjects.identity(name)?, HOST_NAMESPACE)
                 .await?,
         ];
+        let mut discovery = None;
         if settings.controller {
             let subject = subjects.controller();
             self.roster
                 .was_first
                 .store(self.is_first(&client).await?, Relaxed);
-            serving.push(server.serve_scoped(&calls, subject, HOST_NAMESPACE).await?);
+            discovery = Some(server.serve_scoped(&calls, subject, HOST_NAMESPACE).await?);
         }
         let clients = Mutex::new(server.serve_clients(&calls, &subjects).await?);
         let membership = Membership::start(
@@ -273,6 +286,7 @@ impl Mesh {
             artifacts,
             transports: [control, calls, bulk],
             clients,
+            discovery: Mutex::new(discovery),
             namespaces: tokio::sync::Mutex::default(),
         });
         let mesh = Arc::downgrade(self);
@@ -418,6 +432,7 @@ impl Mesh {
                 .as_ref()
                 .and_then(|status| status.node)
                 .map(|node| node.to_string()),
+            is_impaired: self.controllers().is_impaired(),
             is_member: controllers.as_ref().is_some_and(weft_control::Status::is_member),
             voters: controllers
                 .as_ref()
@@ -480,8 +495,28 @@ impl Participant {
                 details = now;
             }
             self.refresh();
+            self.offer_to_commands().await;
         }
         self.leave().await;
+    }
+
+    /// Lets commands find this controller only while it can serve them. Commands of older versions take the first answer.
+    async fn offer_to_commands(&self) {
+        let (joined, [_, calls, _]) = (&self.joined, &self.joined.transports);
+        let is_wanted = self.mesh.settings.controller
+            && !joined.clients.lock().is_empty()
+            && !self.mesh.controllers().gives_way();
+        if !is_wanted {
+            joined.discovery.lock().take();
+        } else if joined.discovery.lock().is_none() {
+            let serving =
+                joined
+                    .server
+                    .serve_scoped(calls, self.mesh.settings.subjects.controller(), HOST_NAMESPACE);
+            // A subscription that fails is tried again within a second.
+            let served = tokio::time::timeout(SUBSCRIBE_TIMEOUT, serving).await;
+            *joined.discovery.lock() = served.ok().and_then(Result::ok);
+        }
     }
 
     fn changed(&self, member: &weft_lattice::membership::Member) {
@@ -530,6 +565,7 @@ impl Participant {
             && std::iter::zip(before.iter(), &members).all(|(a, b)| {
                 a.host == b.host
                     && a.standing == b.standing
+                    && a.details.is_impaired == b.details.is_impaired
                     && (a.details.is_member, &a.details.home) == (b.details.is_member, &b.details.home)
             });
         let is_new = std::mem::take(&mut self.is_new);
@@ -544,10 +580,13 @@ impl Participant {
             let has_store = |member: &&Member| {
                 member.host.controller && (member.details.is_member || member.details.level == 0)
             };
-            let controllers: std::collections::BTreeSet<HostName> = members
+            let with_store = members
                 .iter()
                 .filter(|member| member.host.address != *own && member.standing != Standing::Leaving)
-                .filter(has_store)
+                .filter(has_store);
+            let are_all_impaired = with_store.clone().all(|member| member.details.is_impaired);
+            let controllers: std::collections::BTreeSet<HostName> = with_store
+                .filter(|member| are_all_impaired || !member.details.is_impaired)
                 .filter_map(|member| member.host.name.parse().ok())
                 .collect();
             // Otherwise, a host with the controller's name would be asked for the records in its place.
@@ -562,6 +601,7 @@ impl Participant {
                 .then(|| self.mesh.group(HOST_NAMESPACE, Some(Arc::new(controllers))));
             *self.mesh.roster.controller.lock() = group;
         }
+        self.mesh.roster.losses.lock().update(&before, &members);
         self.mesh.roster.members.store(Arc::new(members));
         let name_conflict = self.mesh.name_conflict(&self.joined);
         if let Some(fault) = name_conflict.as_ref().filter(|_| !self.has_name_conflict) {

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use weft_api::{Diagnostics, HostFacts, NatsFacts};
 use weft_lattice::transport::Transport as _;
-use weft_lattice::transport::nats::{NatsTransport, accepts_connections};
+use weft_lattice::transport::nats::{Exposure, NatsTransport, accepts_connections};
 use weft_observability::trace::{InvocationId, Tracer};
 
 use super::Mesh;
@@ -136,6 +136,7 @@ impl LatticeMonitor<'_> {
         let stats = joined.transports.each_ref().map(NatsTransport::stats);
         Some(NatsFacts {
             version: joined.for_messages().server_version(),
+            is_open: joined.exposure(&self.mesh.settings) != Exposure::Nobody,
             max_payload: self.mesh.message_len_max(),
             servers: self.mesh.settings.servers.len(),
             servers_heard,

@@ -18,6 +18,8 @@ pub struct LatticeSettings {
     pub auth: Auth,
     /// The encryption.
     pub tls: Tls,
+    /// The prefix of this host's inbox, if it is not the default. The host's name follows it as a separate token.
+    pub inbox: Option<String>,
     /// The labels of this host; `region` and `zone` say where it is.
     pub labels: BTreeMap<String, String>,
     /// Whether this host has the control store.
@@ -29,10 +31,15 @@ pub struct LatticeSettings {
 impl LatticeSettings {
     /// The connection of `host` for `role`.
     pub fn nats(&self, host: &str, role: Role) -> NatsSettings {
+        let defaults = NatsSettings::new(self.servers.clone(), host, role);
         NatsSettings {
+            inbox: match &self.inbox {
+                Some(prefix) => format!("{prefix}.{host}"),
+                None => defaults.inbox,
+            },
             auth: self.auth.clone(),
             tls: self.tls.clone(),
-            ..NatsSettings::new(self.servers.clone(), host, role)
+            ..defaults
         }
     }
 }

@@ -4,17 +4,22 @@ use std::sync::{Arc, Weak};
 
 use jiff::Timestamp;
 use weft_compose::{HostName, LinkTarget};
+use weft_lattice::transport::nats::Exposure;
 use weft_runtime::provider::health::HealthState;
 
 use super::link_subject;
 use crate::command::ProviderProcesses;
 use crate::mesh::{Mesh, seconds_now};
 use crate::progress::{Condition, ConditionSource, Progress};
+use crate::schedule_state::ScheduleState;
 
 /// The parts of a host whose faults are conditions.
 pub(super) struct LiveConditions {
     pub(super) commands: Option<Arc<ProviderProcesses>>,
     pub(super) mesh: Option<Weak<Mesh>>,
+    pub(super) schedules: Arc<ScheduleState>,
+    /// When this host started, in seconds since 1970.
+    pub(super) started: u64,
 }
 
 impl ConditionSource for LiveConditions {
@@ -31,6 +36,19 @@ impl ConditionSource for LiveConditions {
             since,
             attempts: None,
         }));
+        if mesh.as_ref().and_then(|mesh| mesh.exposure()) == Some(Exposure::Network) {
+            conditions.push(Condition {
+                app: None,
+                subject: "NATS login".to_owned(),
+                reason: "NATS listens on the network and accepts clients without a login, so anyone who reaches it is an \
+                    admin of the lattice: require a login, for which `weft lattice init` writes the configuration, or \
+                    let NATS listen only on 127.0.0.1"
+                    .to_owned(),
+                since: self.started,
+                attempts: None,
+            });
+        }
+        conditions.extend(self.schedules.conditions(&progress.desired));
         if let Some(since) = progress.desired.plans.values().map(|plan| plan.at).max()
             && let Some(Err(reason)) = mesh
                 .as_ref()
@@ -92,7 +110,19 @@ impl ConditionSource for LiveConditions {
             since: *since,
             attempts: None,
         }));
+        conditions.extend(progress.breaches.iter().cloned());
         for (name, guard) in &*progress.guards {
+            conditions.extend(guard.health.full_since().map(|since| Condition {
+                app: Some(name.app_name()),
+                subject: format!("disk limit of {name}"),
+                reason: format!(
+                    "the stores of the namespace have reached their disk limit on this host, so writes that add data are \
+                     rejected: delete data, or have an admin raise the limit with `weft policy limit {} disk SIZE`",
+                    name.namespace()
+                ),
+                since,
+                attempts: None,
+            }));
             let HealthState::Down { reason, since, .. } = guard.health.state() else {
                 continue;
             };

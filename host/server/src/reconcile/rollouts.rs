@@ -10,12 +10,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use weft_compose::deploy::rollout::Canary;
-use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord};
+use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord, ProviderRecord};
 use weft_runtime::actor::Actor;
+use weft_runtime::provider::SecretValues;
 
 use super::placing::Hosts;
 use super::probes::probe;
-use super::{NewCondition, Reconciler};
+use super::{NewCondition, Reconciler, servers};
 use crate::desired::Desired;
 use crate::progress::CanaryStatus;
 
@@ -40,6 +41,8 @@ pub(super) struct RunningCanary {
     /// Whether all its actors that are placed here are loaded.
     is_loaded: bool,
     probes: Option<AbortOnDropHandle<()>>,
+    /// The task that checks its new servers, with the secrets that it uses.
+    servers: Option<(Vec<SecretValues>, AbortOnDropHandle<()>)>,
 }
 
 /// A revision of an app that is not the current one.
@@ -152,6 +155,7 @@ impl Reconciler {
                     status: CanaryStatus::new(&record.strategy),
                     is_loaded: false,
                     probes: None,
+                    servers: None,
                 });
         }
     }
@@ -208,6 +212,52 @@ impl Reconciler {
             }
         }
         self.rollouts.canaries = canaries;
+    }
+
+    /// Starts to check the servers that new revisions use and the current ones do not.
+    pub(super) fn check_new_servers(&mut self, desired: &Desired) {
+        for (app, running) in &mut self.rollouts.canaries {
+            let is_new = |new: &&ProviderRecord| {
+                let is_added = desired
+                    .rollouts
+                    .get(app)
+                    .is_some_and(|rollout| rollout.providers.contains(&new.name));
+                let current = desired.providers.get(&new.name);
+                is_added
+                    || current.is_none_or(|current| {
+                        (&current.backend, &current.config) != (&new.backend, &new.config)
+                    })
+            };
+            let new: Vec<_> = running.canary.servers.iter().filter(is_new).cloned().collect();
+            match new
+                .iter()
+                .map(|record| self.secrets.of_provider(record))
+                .collect::<Result<Vec<_>, _>>()
+            {
+                Ok(secrets)
+                    if new.is_empty()
+                        || running.servers.as_ref().is_some_and(|(used, _)| *used == secrets) => {}
+                Ok(secrets) => {
+                    running.status.lock().untried =
+                        Some("connecting to the new revision's servers".to_owned());
+                    // Backends for objects clean their folder when they are opened, so they must not share the current one.
+                    let folder = self.provider_folder.join("_rollouts");
+                    let check = servers::check(
+                        new.into_iter().zip(secrets.clone()).collect(),
+                        folder,
+                        running.status.clone(),
+                    );
+                    running.servers = Some((
+                        secrets,
+                        AbortOnDropHandle::new(self.invoker.tasks.shared.spawn(check)),
+                    ));
+                }
+                Err(reason) => {
+                    running.servers = None;
+                    running.status.lock().untried = Some(reason);
+                }
+            }
+        }
     }
 
     /// Starts the probes of new revisions. The current snapshot must have them.

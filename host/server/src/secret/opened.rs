@@ -48,8 +48,10 @@ impl OpenSecrets {
         let (mut names, mut sources) = (BTreeSet::new(), BTreeSet::new());
         let of_providers = desired
             .providers
-            .iter()
-            .flat_map(|(name, record)| sources_of(record).map(move |source| (name.app_name(), source)));
+            .values()
+            .map(|record| &**record)
+            .chain(desired.canaries.values().flat_map(|canary| &canary.servers))
+            .flat_map(|record| sources_of(record).map(move |source| (record.name.app_name(), source)));
         // A new backend is opened before the provider's record names it.
         let migrations = desired.migrations.iter().filter(|(_, record)| record.is_active());
         let of_migrations = migrations.flat_map(|(name, record)| {
@@ -155,6 +157,11 @@ impl OpenSecrets {
         Ok(used)
     }
 
+    /// The value of a sealed secret that is in use.
+    pub(crate) fn sealed(&self, name: &SecretName) -> Option<Secret> {
+        self.sealed.get(name)?.1.clone().ok()
+    }
+
     /// The values that an actor may read, by its own names for them.
     pub(crate) fn of_actor(&self, record: &ActorRecord) -> BTreeMap<String, Value> {
         let app = record.name.app_name();
@@ -224,7 +231,7 @@ pub(crate) fn sources_of_command(command: &CommandRecord) -> impl Iterator<Item 
     sources_in(command.env.values())
 }
 
-fn sources_in<'a>(texts: impl Iterator<Item = &'a String>) -> impl Iterator<Item = SecretSource> {
+pub(crate) fn sources_in<'a>(texts: impl Iterator<Item = &'a String>) -> impl Iterator<Item = SecretSource> {
     let texts = texts.filter(|text| text.contains("${"));
     let templates = texts.filter_map(|text| text.parse::<Template>().ok());
     templates.flat_map(|template| template.sources().cloned().collect::<Vec<_>>())

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_nats::{ConnectErrorKind, ConnectOptions, ServerAddr};
 pub use weft_nats_client::{Auth, Tls};
-use weft_nats_client::{ConnectError, Settings};
+use weft_nats_client::{ConnectError, Settings, split_url};
 
 use super::super::TransportError;
 
@@ -104,14 +104,31 @@ impl Role {
     }
 }
 
-/// Checks the URL of a server.
+/// Checks the URL of a server, and returns the credentials that it contains.
 ///
 /// # Errors
-/// A message that names the problem and the expected form.
-pub fn check_server(url: &str) -> Result<(), String> {
-    match url.parse::<ServerAddr>() {
-        Ok(_) => Ok(()),
-        Err(error) => Err(format!("{error}: expected nats://HOST:PORT")),
+/// A message that names the expected form. It does not quote the URL, which may contain a password.
+pub fn login_in(url: &str) -> Result<Auth, &'static str> {
+    let expected = "expected SCHEME://[USER:PASSWORD@]HOST:PORT with the scheme nats, tls, ws or wss; percent-encode special \
+        characters in the password";
+    split_url(url).map(|(_, login)| login).ok_or(expected)
+}
+
+impl NatsError {
+    /// Whether no server could be reached. A later attempt may then succeed with the same settings.
+    pub fn is_temporary(&self) -> bool {
+        use ConnectErrorKind::{Dns, Io, TimedOut};
+        match self {
+            // rustls reports a certificate that is not trusted as an I/O error.
+            Self::Connect {
+                source: ConnectError::Server(error),
+                ..
+            } => {
+                matches!(error.kind(), Dns | Io | TimedOut)
+                    && !error.to_string().to_lowercase().contains("certificate")
+            }
+            _ => false,
+        }
     }
 }
 
@@ -143,11 +160,11 @@ impl NatsSettings {
         if !(self.inbox.starts_with("_INBOX") && well_formed && !self.inbox.ends_with('.')) {
             return Err(NatsError::InboxName(self.inbox.clone()));
         }
-        let servers: Result<_, _> = self.servers.iter().map(|url| url.parse()).collect();
+        let servers: Option<_> = self.servers.iter().map(|url| Some(split_url(url)?.0)).collect();
         let (name, role) = (self.name.clone(), self.role);
         Ok(Settings {
             servers: servers
-                .map_err(|_| self.failure(ConnectError::Server(ConnectErrorKind::ServerParse.into())))?,
+                .ok_or_else(|| self.failure(ConnectError::Server(ConnectErrorKind::ServerParse.into())))?,
             announced: Vec::new(),
             auth: self.auth.clone(),
             tls: self.tls.clone(),

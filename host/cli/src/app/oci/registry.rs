@@ -84,7 +84,12 @@ impl<'r> Registry<'r> {
 
     /// Fetches the manifest with this tag or digest.
     pub(super) async fn manifest(&self, name: &str, accept: &str) -> Result<Vec<u8>, Problem> {
-        let url = self.url(&format!("manifests/{name}"))?;
+        self.document(&format!("manifests/{name}"), accept).await
+    }
+
+    /// Fetches a manifest or an index from `path` within the repository.
+    pub(super) async fn document(&self, path: &str, accept: &str) -> Result<Vec<u8>, Problem> {
+        let url = self.url(path)?;
         let mut headers = HeaderMap::new();
         headers.insert(ACCEPT, header(accept)?);
         let answer = self.send(Method::GET, url, headers, Bytes::new()).await?;

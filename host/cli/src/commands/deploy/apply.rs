@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use http::Method;
-use weft_api::{App, Apps, Changed, Condition, Route, SkippedFiles};
+use weft_api::{App, Apps, Changed, Condition, Policies, Route, Signature, SkippedFiles};
 use weft_compose::AppName;
 use weft_host::config::Deployment;
 use weft_host::deploy::{self, BY_COMPONENT};
@@ -12,7 +12,7 @@ use weft_host::deploy::{self, BY_COMPONENT};
 use super::push;
 use crate::app::files;
 use crate::app::overrides::Overrides;
-use crate::app::source::RegistryArgs;
+use crate::app::source::{self, RegistryArgs};
 use crate::client::admin::{AdminClient, Answer, HostArgs};
 use crate::failure::Failure;
 use crate::output::{Output, print, print_json, print_stderr, with_progress};
@@ -45,7 +45,7 @@ pub(crate) struct Deploy {
     /// Run the probes of the new revision, but send it no calls until you run `weft rollout resume`.
     #[arg(long, conflicts_with = "immediate")]
     paused: bool,
-    /// Return without waiting for the rollout to finish.
+    /// Return without waiting until the rollout has finished and all running hosts serve the app.
     #[arg(long)]
     detach: bool,
     /// Before deploying, copy the data of each key-value, sql or blob-store provider whose backend or address changes.
@@ -91,9 +91,10 @@ pub(crate) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
     // A rollout is not part of this trace, because the leader traces each of its steps separately.
     let Changed { rollout, index, .. } =
         client.traced("weft deploy", output, |client| apply(client, deploy, output))?;
-    match rollout.filter(|_| !(deploy.dry_run || deploy.detach)) {
+    match rollout {
+        _ if deploy.dry_run || deploy.detach => Ok(()),
         Some(started) => super::rollout::follow(&client, &started, index, deploy.paused, output),
-        None => Ok(()),
+        None => super::hosts::wait_until_applied(&client, index, output),
     }
 }
 
@@ -144,7 +145,44 @@ pub(crate) fn request(
             "weft: {name} is served at /{name}, because {holder} has the route /"
         ));
     }
-    pushed(client, deployment, text, file, output)
+    let signatures = required_signatures(client, &deployment, registries)?;
+    Ok(weft_api::Deploy {
+        signatures,
+        ..pushed(client, deployment, text, file, output)?
+    })
+}
+
+/// Fetches the signatures of the components from registries, if the policy of the app's namespace asks for them.
+fn required_signatures(
+    client: &AdminClient,
+    deployment: &Deployment,
+    registries: &RegistryArgs,
+) -> Result<Vec<Signature>, Failure> {
+    let sources = deployment
+        .files
+        .values()
+        .filter_map(|component| Some((component.path.to_str()?, component.digest)));
+    let pulled: BTreeMap<_, _> = sources.filter(|(path, _)| source::is_reference(path)).collect();
+    if pulled.is_empty() {
+        return Ok(Vec::new());
+    }
+    let path = format!("/v1/policies?name={}", deployment.manifest.app.value.namespace());
+    // A host of an earlier version has no policies. After any other failure, the deploy names what is missing.
+    let policies = client
+        .get::<Policies>(&path)
+        .map(|list| list.policies)
+        .unwrap_or_default();
+    if !policies
+        .iter()
+        .any(|policy| policy.rules.get("signer").is_some_and(|keys| !keys.is_empty()))
+    {
+        return Ok(Vec::new());
+    }
+    let registries = registries.registries(pulled.keys().copied())?;
+    let fetched = pulled
+        .into_iter()
+        .map(|(path, digest)| source::signatures(path, digest, &registries));
+    Ok(fetched.collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 /// Sends the components that the host lacks, and returns the request that deploys them with the manifest `text`.
@@ -170,6 +208,7 @@ pub(crate) fn pushed(
         digests,
         migrations: deployment.migrations,
         skipped_migrations: None,
+        signatures: Vec::new(),
         by: None,
         dry_run: false,
         expect: None,

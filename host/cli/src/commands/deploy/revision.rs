@@ -56,7 +56,7 @@ const REVISIONS: &[Column<Revision>] = &[
 
 pub(crate) fn history(history: &History, output: Output) -> Result<(), Failure> {
     let path = format!("/v1/revisions?name={}", percent_encoded(&history.app));
-    let answer: Answer<Revisions> = history.host.client()?.get(&path)?;
+    let answer: Answer<Revisions> = history.host.client()?.get_state(&path)?;
     match output {
         Output::Json => print_json(&answer.json),
         Output::Text => print(&table(REVISIONS, &answer.read()?.revisions)),
@@ -77,6 +77,10 @@ pub(crate) fn roll_back(rollback: &Rollback, output: Output) -> Result<(), Failu
         planned if planned.difference.is_some() && planned.changed && output == Output::Text => {
             plan::show(&planned)
         }
-        _ => apply::show(&changed, output),
+        _ if rollback.dry_run => apply::show(&changed, output),
+        Changed { index, .. } => {
+            apply::show(&changed, output)?;
+            super::hosts::wait_until_applied(&client, index, output)
+        }
     }
 }

@@ -119,7 +119,7 @@ pub(crate) fn follow(
         Output::Text => print(&format!("revision {revision} of {app} {what}")),
     };
     let (began, mut reported) = (Instant::now(), None::<(String, Instant)>);
-    loop {
+    let promoted_by = loop {
         sleep(began.elapsed().clamp(POLL_MIN, POLL_MAX));
         let mut known: Rollouts = client.get_with_retries(&format!("/v1/rollouts?hosts=true&name={app}"))?;
         let rollout = match known.rollouts.pop() {
@@ -130,7 +130,7 @@ pub(crate) fn follow(
                 let Revisions { revisions, .. } =
                     client.get_with_retries(&format!("/v1/revisions?name={app}"))?;
                 if revisions.iter().any(|deployed| deployed.revision == *revision) {
-                    break;
+                    break known.index;
                 }
                 return undone(&format!(
                     "was replaced by another deploy: `weft events {app}` shows who deployed it"
@@ -139,7 +139,7 @@ pub(crate) fn follow(
         };
         let reason = rollout.reason.as_deref().unwrap_or_default();
         match rollout.phase {
-            Phase::Promoted => break,
+            Phase::Promoted => break known.index,
             Phase::Failed => return undone(&format!("failed and was rolled back: {reason}")),
             Phase::Aborted => return undone(&format!("was aborted: {reason}")),
             _ if until_paused
@@ -153,7 +153,8 @@ pub(crate) fn follow(
             _ if output == Output::Text => report(&rollout, &mut reported),
             _ => {}
         }
-    }
+    };
+    super::hosts::wait_until_applied(client, promoted_by, output)?;
     done("now serves all calls")
 }
 

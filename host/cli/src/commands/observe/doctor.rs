@@ -13,8 +13,8 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json};
 use crate::table::text;
 
-/// The checks whose findings are only advice.
-const ADVISORY_CHECKS: [&str; 2] = ["swap", "builds"];
+/// The checks whose findings are only advice. A missing login is also a condition, unless NATS listens on loopback.
+const ADVISORY_CHECKS: [&str; 3] = ["swap", "builds", "login"];
 
 #[derive(Debug, clap::Args)]
 #[command(

@@ -17,6 +17,7 @@ use weft_compose::LinkTarget;
 
 use crate::args::show_bytes;
 use crate::client::admin::{Answer, HostArgs, percent_encoded};
+use crate::commands::operate::policy;
 use crate::commands::operate::provider::progress;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
@@ -106,6 +107,9 @@ pub(crate) enum Kind {
     /// The per-host quota of each namespace, and how much the host has rejected.
     #[value(alias = "quota")]
     Quotas,
+    /// What the deployers of each namespace may use.
+    #[value(alias = "policy")]
+    Policies,
     /// Stored components, the hosts that store them, and the apps that keep them from being deleted.
     #[value(alias = "artifact")]
     Artifacts,
@@ -259,6 +263,7 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
             list.controllers
         }),
         Kind::Secrets => list(get, output, "secrets", SECRETS, |list: Secrets| list.secrets),
+        Kind::Policies => list(get, output, "policies", policy::COLUMNS, policy::rows),
         Kind::Quotas => list(get, output, "quotas", QUOTAS, |list: Quotas| list.quotas),
         Kind::Rollouts => list(get, output, "rollouts", lifecycle::ROLLOUTS, |list: Rollouts| {
             list.rollouts
@@ -300,7 +305,7 @@ fn manifest(get: &Get, output: Output) -> Result<(), Failure> {
         .revision
         .map_or_else(String::new, |revision| format!("&revision={revision}"));
     let path = format!("/v1/manifest?name={}{revision}", percent_encoded(name));
-    let answer: Answer<DeployedManifest> = get.host.client()?.get(&path)?;
+    let answer: Answer<DeployedManifest> = get.host.client()?.get_state(&path)?;
     match output {
         Output::Json => print_json(&answer.json),
         Output::Text => print(answer.read()?.manifest.trim_end()),
@@ -328,7 +333,7 @@ fn list<L: DeserializeOwned, T>(
         [] => String::new(),
         parts => format!("?{}", parts.join("&")),
     };
-    let answer: Answer<L> = get.host.client()?.get(&format!("/v1/{kind}{query}"))?;
+    let answer: Answer<L> = get.host.client()?.get_state(&format!("/v1/{kind}{query}"))?;
     if output == Output::Json {
         return print_json(&answer.json);
     }

@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 use http::Method;
 use serde::Serialize;
 use weft_api::{
-    Actor, Actors, Changed, Conditions, ControllerName, Controllers, Cordon, Hosts, MoveToHost, Placement,
-    Providers,
+    Actor, Actors, Changed, Conditions, ControllerName, Controllers, Cordon, Diagnostics, Host, Hosts,
+    MoveToHost, Placement, Provider, Providers,
 };
 use weft_compose::HostName;
+use weft_compose::placement::has_labels;
 
 use super::provider;
 use crate::client::admin::{AdminClient, Answer, HostArgs, percent_encoded};
@@ -32,8 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[command(
     after_help = "Examples:\n  weft drain eu-2                  move the actors that run only on eu-2\n  weft drain eu-2 --move-data      also move the data that is stored on eu-2\n\n\
         The exit code is 0 once the host is safe to stop: no actor is placed on it, it stores no provider\n\
-        data, and the other controllers form a majority without it. Actors that run on every host keep\n\
-        running on this host until it stops.\n\n\
+        data, no scheduled run depends on it, and the other controllers form a majority without it and\n\
+        without other drained hosts. Actors that run on every host keep running on this host until it stops.\n\n\
         The host stays cordoned (no actors are placed on it), even after a restart, until you run `weft\n\
         uncordon`. It is safe to interrupt this command and run it again."
 )]
@@ -66,17 +67,44 @@ struct Drained {
     reasons: Vec<String>,
 }
 
-/// The other available hosts, each with the number of actors and stores that are assigned to it.
-struct Others(BTreeMap<String, usize>);
+/// The other available hosts, by name.
+struct Others {
+    hosts: BTreeMap<String, Other>,
+    /// The labels of the host that is drained.
+    own_labels: Labels,
+}
+
+struct Other {
+    labels: Labels,
+    /// The number of placed actors and stores that are assigned to it.
+    given: usize,
+}
+
+type Labels = BTreeMap<String, String>;
 
 impl Others {
-    /// The host with the fewest placed actors and stores.
-    fn choose(&mut self) -> String {
-        let least = self.0.iter_mut().min_by_key(|(_, given)| **given);
-        least.map_or_else(String::new, |(name, given)| {
-            *given += 1;
-            name.clone()
-        })
+    /// Chooses a host that has the `required` labels. It prefers the region of the drained host, and then the host with the
+    /// fewest placed actors and stores.
+    fn choose(&mut self, what: &str, required: &Labels) -> Result<String, String> {
+        let region = self.own_labels.get("region");
+        let fitting = self
+            .hosts
+            .iter_mut()
+            .filter(|(_, host)| has_labels(&host.labels, required));
+        let Some((name, host)) =
+            fitting.min_by_key(|(_, host)| (host.labels.get("region") != region, host.given))
+        else {
+            let labels: Vec<_> = required
+                .iter()
+                .map(|(key, value)| format!("{key}={value}"))
+                .collect();
+            return Err(format!(
+                "{what} requires a host with {}, and no other available host has that: start or uncordon such a host",
+                labels.join(", ")
+            ));
+        };
+        host.given += 1;
+        Ok(name.clone())
     }
 }
 
@@ -91,13 +119,19 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
     // Nothing is moved if the host can't be stopped anyway.
     drained.reasons.extend(needed_by_controllers(&client, own)?);
     let stores = stores(&client, drain, &mut drained)?;
+    let mut moves = Vec::new();
+    for store in stores.into_iter().filter(|_| drain.move_data) {
+        match others.choose(&format!("the data of {}", store.name), &store.host_labels) {
+            Ok(to) => moves.push((store.name, to)),
+            Err(reason) => drained.reasons.push(reason),
+        }
+    }
     if drained.reasons.is_empty() {
         move_planned_actors(&client, &drain.name, &mut drained)?;
     }
     if drained.reasons.is_empty() {
         move_actors(&client, own, &mut others, &mut drained)?;
-        for name in stores {
-            let to = others.choose();
+        for (name, to) in moves {
             let wanted = MoveToHost {
                 provider: name.clone(),
                 to: to.clone(),
@@ -109,9 +143,10 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
             provider::move_data(&client, &wanted)?;
             drained.providers.insert(name, to);
         }
-        if hand_over_lead(&client, own)? {
+        if hand_over_lead(&client, own, &others)? {
             drained.reasons.extend(needed_by_controllers(&client, own)?);
         }
+        drained.reasons.extend(wait_for_scheduled_runs(&client, own)?);
     }
     drained.may_stop = drained.reasons.is_empty();
     if output == Output::Json {
@@ -148,14 +183,37 @@ fn others(client: &AdminClient, own: &str) -> Result<Others, Failure> {
             .map(|seen| seen.standing.as_str());
         host.host != own && host.state != "draining" && standing == Some("alive")
     });
-    let others: BTreeMap<_, _> = alive.map(|host| (host.host.clone(), 0)).collect();
+    let labels = |host: &Host| {
+        host.lattice
+            .as_ref()
+            .map(|lattice| lattice.labels.clone())
+            .unwrap_or_default()
+    };
+    let others = alive.map(|host| {
+        (
+            host.host.clone(),
+            Other {
+                labels: labels(host),
+                given: 0,
+            },
+        )
+    });
+    let others: BTreeMap<_, _> = others.collect();
     if others.is_empty() {
         let text = format!(
             "{own} is the only running host that is not cordoned: start or uncordon another host first"
         );
         return Err(Failure::text(Exit::Input, text));
     }
-    Ok(Others(others))
+    let own_labels = hosts
+        .iter()
+        .find(|host| host.host == own)
+        .map(labels)
+        .unwrap_or_default();
+    Ok(Others {
+        hosts: others,
+        own_labels,
+    })
 }
 
 /// Cordons the host, and waits until the actors that the planner had placed there run elsewhere.
@@ -173,7 +231,14 @@ fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drain
         drain: true,
         by: Some("weft drain".to_owned()),
     };
-    let Changed { index, .. } = client.send(Method::PUT, "/v1/cordons", &cordon)?;
+    let Changed { index, .. } = match client.send(Method::PUT, "/v1/cordons", &cordon) {
+        // The leader has refused the drain, for example because another controller is drained.
+        Err(refusal) if refusal.exit == Exit::Input => {
+            drained.reasons.push(refusal.message);
+            return Ok(());
+        }
+        cordoned => cordoned?,
+    };
     let started = Instant::now();
     loop {
         let known: Actors = client.get_with_retries("/v1/actors")?;
@@ -226,23 +291,28 @@ fn move_actors(
     let placed = actors
         .into_iter()
         .filter(|actor| !actor.planned)
-        .filter_map(|actor| Some((actor.name, actor.placed_on?)));
-    let placed: BTreeMap<String, Vec<String>> = placed.collect();
-    for host in placed.values().flatten() {
-        if let Some(given) = others.0.get_mut(host) {
-            *given += 1;
+        .filter_map(|actor| Some((actor.name, actor.placed_on?, actor.host_labels)));
+    let placed: Vec<_> = placed.collect();
+    for host in placed.iter().flat_map(|(_, hosts, _)| hosts) {
+        if let Some(other) = others.hosts.get_mut(host) {
+            other.given += 1;
         }
     }
-    for (actor, hosts) in placed
+    for (actor, hosts, labels) in placed
         .into_iter()
-        .filter(|(_, hosts)| hosts.iter().any(|host| host == own))
+        .filter(|(_, hosts, _)| hosts.iter().any(|host| host == own))
     {
         let mut left: BTreeSet<String> = hosts
             .into_iter()
-            .filter(|host| others.0.contains_key(host))
+            .filter(|host| others.hosts.contains_key(host))
             .collect();
         if left.is_empty() {
-            let to = others.choose();
+            let Ok(to) = others
+                .choose(&actor, &labels)
+                .map_err(|reason| drained.reasons.push(reason))
+            else {
+                continue;
+            };
             place(client, Method::PUT, &actor, &to)?;
             left.insert(to);
         }
@@ -289,7 +359,7 @@ fn wait_until_it_runs(client: &AdminClient, actor: &str) -> Result<(), Failure> 
 
 /// Returns the providers whose data has to move. Adds a reason why the host can't be stopped if there is such data but
 /// no `--move-data`, or if only this host runs an external provider.
-fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<Vec<String>, Failure> {
+fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<Vec<Provider>, Failure> {
     let own = drain.name.as_str();
     let Providers { providers, .. } = client.get("/v1/providers")?;
     for provider in &providers {
@@ -307,7 +377,8 @@ fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<
     let stored = providers
         .into_iter()
         .filter(|provider| !drain.keep_data && provider.host.as_deref() == Some(own));
-    let names: Vec<_> = stored.map(|provider| provider.name).collect();
+    let stored: Vec<_> = stored.collect();
+    let names: Vec<_> = stored.iter().map(|provider| provider.name.as_str()).collect();
     if !drain.move_data && !names.is_empty() {
         drained.reasons.push(format!(
             "the host stores the data of {}: `weft drain {own} --move-data` moves the data to another host; with \
@@ -315,7 +386,7 @@ fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<
             names.join(", ")
         ));
     }
-    Ok(names)
+    Ok(stored)
 }
 
 /// Returns the reason why the controllers need this host, if they do. Waits long enough for them to notice a controller
@@ -350,17 +421,42 @@ fn needed_by_controllers(client: &AdminClient, own: &str) -> Result<Option<Strin
     )))
 }
 
+/// Waits for the scheduled runs that would end with the host. Returns a reason if they take too long.
+fn wait_for_scheduled_runs(client: &AdminClient, own: &str) -> Result<Option<String>, Failure> {
+    let (until, mut reported) = (Instant::now() + START_MAX, String::new());
+    loop {
+        let Diagnostics { hosts, .. } = client.get_with_retries("/v1/diagnostics")?;
+        let facts = hosts.into_iter().find(|facts| facts.host == own);
+        let actors = facts
+            .map(|facts| facts.scheduled_runs.join(", "))
+            .unwrap_or_default();
+        if actors.is_empty() {
+            return Ok(None);
+        }
+        if Instant::now() >= until {
+            return Ok(Some(format!(
+                "a scheduled run of {actors} is in progress, and would end with the host: run `weft drain {own}` again to keep waiting"
+            )));
+        }
+        if actors != reported {
+            print_stderr(&format!("weft: waiting for a scheduled run of {actors}"));
+            reported = actors;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
 /// Transfers leadership to another controller if this host is the leader. Returns whether leadership was transferred.
-fn hand_over_lead(client: &AdminClient, own: &str) -> Result<bool, Failure> {
+fn hand_over_lead(client: &AdminClient, own: &str, others: &Others) -> Result<bool, Failure> {
     let mut known: Controllers = client.get("/v1/controllers")?;
     if known.leader.as_deref() != Some(own) {
         return Ok(false);
     }
-    let mut voters = known
+    let voters = known
         .controllers
         .iter()
-        .filter(|controller| controller.role == "voter");
-    let Some(next) = voters.find(|controller| controller.active == Some(true)) else {
+        .filter(|controller| controller.role == "voter" && controller.active == Some(true));
+    let Some(next) = voters.min_by_key(|controller| !others.hosts.contains_key(&controller.name)) else {
         return Ok(false);
     };
     let next = ControllerName {

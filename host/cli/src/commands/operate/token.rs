@@ -17,7 +17,7 @@ pub(crate) enum Command {
     ///
     /// The secret cannot be shown again.
     #[command(
-        after_help = "Examples:\n  weft token create grafana --role reader\n  weft token create ci --role deployer:default/shop\n\n\
+        after_help = "Examples:\n  weft token create grafana --role reader\n  weft token create ci --role deployer:default/shop --expires 90d\n\n\
             Every host that was started with --admin accepts the token. To use it, set WEFT_TOKEN and pass\n\
             --server."
     )]
@@ -35,6 +35,9 @@ pub(crate) enum Command {
         /// deployer has full access to the stores of its apps.
         #[arg(long)]
         stores: bool,
+        /// Time after which the token expires, such as 12h or 90d. By default, the token is valid until it is revoked.
+        #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+        expires: Option<u64>,
         #[command(flatten)]
         host: HostArgs,
     },
@@ -56,6 +59,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             role,
             payloads,
             stores,
+            expires,
             host,
         } => {
             // Only the digest of the secret is sent to the host.
@@ -65,6 +69,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
                 role: role.to_string(),
                 payloads,
                 stores,
+                expires_in_s: expires,
                 digest: Digest::of(secret.as_bytes()).to_string(),
                 by: None,
             };
@@ -90,5 +95,18 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
                 output,
             )
         }
+    }
+}
+
+/// Parses a duration, which may be a number of days, and returns it in seconds.
+fn lifetime(text: &str) -> Result<u64, String> {
+    match text
+        .trim()
+        .to_ascii_lowercase()
+        .strip_suffix('d')
+        .and_then(|days| days.trim_end().parse::<u64>().ok())
+    {
+        Some(days) => Ok(days.saturating_mul(86_400)),
+        None => crate::args::duration(text).map(|duration| duration.as_secs()),
     }
 }

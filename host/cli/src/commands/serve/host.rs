@@ -31,6 +31,10 @@ pub(crate) struct HostCommand {
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
     lattice: LatticeArgs,
+    /// Prefix of the subjects on which this host receives replies, such as _INBOX_weft. The host appends a dot and its name,
+    /// so that one NATS permission covers all hosts. By default, the subjects begin with _INBOX_NAME.
+    #[arg(long, value_name = "PREFIX", env = "WEFT_NATS_INBOX", hide_short_help = true)]
+    nats_inbox: Option<String>,
     /// Name of the host, which must be a DNS label. By default, a name is generated. The name is saved in the data
     /// folder.
     #[arg(long, value_name = "NAME", env = "WEFT_HOST_NAME")]
@@ -69,6 +73,7 @@ pub(crate) fn run(host: HostCommand, output: Output) -> Result<(), Failure> {
     };
     let settings = LatticeSettings {
         bootstrap_expect: host.bootstrap_expect,
+        inbox: host.nats_inbox,
         ..settings
     };
     let log_format = host.serving.log_format(output);

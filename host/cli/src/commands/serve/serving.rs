@@ -70,6 +70,10 @@ pub(crate) struct Serving {
     /// default, the API is available only on a Unix socket.
     #[arg(long, value_name = "ADDR", value_parser = address, help_heading = "Network")]
     admin: Option<SocketAddr>,
+    /// Certificate and private key for --admin, as two PEM files. The admin API then accepts only TLS. Changed files are
+    /// reloaded without a restart.
+    #[arg(long, value_name = "CERT:KEY", help_heading = "Network")]
+    admin_tls: Option<CertificateFiles>,
     /// Folder in which the host stores its state, its components and the data of embedded stores.
     #[arg(long, value_name = "DIR", default_value = ".weft", env = "WEFT_DATA")]
     data: PathBuf,
@@ -234,6 +238,7 @@ impl Serving {
             tls: self.tls,
             monitor: self.monitor,
             admin: self.admin,
+            admin_tls: self.admin_tls,
             trusted_proxies: self.trusted_proxies,
             proxy_guests: self.proxy_guests,
             preview_from: self.preview_from,

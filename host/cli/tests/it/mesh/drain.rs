@@ -3,9 +3,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use super::controllers::{fresh, three};
 use super::{Lattice, component};
-use crate::support::AppFile;
-use crate::support::guests::KV;
+use crate::support::guests::{CONFIG, KV};
+use crate::support::{AppFile, Weft, assert_has};
 
 #[tokio::test]
 async fn a_drained_host_is_stopped_without_a_lost_request_or_write() {
@@ -68,4 +69,71 @@ routes:
     assert!(told.contains("start 2 more with --controller"), "{told}");
     let unknown = lattice.hosts[0].try_cli(&["drain", "h7"]).await;
     assert_eq!(unknown.status.code(), Some(3));
+}
+
+#[tokio::test]
+async fn only_one_of_three_controllers_is_drained_even_by_simultaneous_commands() {
+    let lattice = three().await;
+    let drain = async |name: &str| lattice.hosts[3].try_cli(&["drain", name]).await.status.success();
+    let drained = futures::future::join_all(["h1", "h2", "h3"].map(drain)).await;
+    assert_eq!(
+        drained.iter().filter(|is_drained| **is_drained).count(),
+        1,
+        "{drained:?}"
+    );
+}
+
+#[tokio::test]
+async fn data_moves_only_to_a_host_with_its_labels() {
+    let mut lattice = Lattice::of(1).await;
+    let (url, labels) = (lattice.nats.url(), ["--label", "disk=ssd"]);
+    lattice.hosts.push(Weft::host(&url, "h2", &labels, fresh()));
+    lattice.wait_for_members(2).await;
+    let store = "providers: { p: { capability: key-value, backend: redb, hostLabels: { disk: ssd } } }";
+    lattice
+        .deploy(&AppFile::new(&format!(
+            "apiVersion: weft/v1\nname: store\n{store}"
+        )))
+        .await;
+    assert_has(
+        &lattice.hosts[0]
+            .cli_fails(1, &["drain", "h2", "--move-data"])
+            .await,
+        "disk=ssd",
+    );
+    lattice.hosts.push(Weft::host(&url, "h3", &labels, fresh()));
+    lattice.wait_for_members(3).await;
+    lattice.cli(&["drain", "h2", "--move-data"]);
+    assert_eq!(lattice.json(&["get", "providers"])["providers"][0]["host"], "h3");
+}
+
+#[tokio::test]
+async fn changes_over_nats_succeed_while_controllers_restart_and_all_hosts_then_serve_them() {
+    let mut lattice = three().await;
+    let app = AppFile::new("");
+    let deploy = |lattice: &Lattice, round: usize| {
+        let actor = format!(
+            "{{ component: {}, config: {{ round: 'r{round}' }} }}",
+            component(CONFIG)
+        );
+        app.write(&format!("apiVersion: weft/v1\nname: web\nactors: {{ web: {actor} }}\nroutes: [{{ actor: web, path: /round }}]"));
+        lattice.cli(&["deploy", &app.arg()]);
+    };
+    for round in 0..3 {
+        let mut host = lattice.hosts.remove(0);
+        host.signal("-TERM");
+        deploy(&lattice, round);
+        for other in &lattice.hosts {
+            assert_has(other.get("/round").await.text(), &format!("r{round}"));
+        }
+        host.wait();
+        let name = host.ready["host"].as_str().unwrap();
+        lattice.hosts.push(Weft::host(
+            &lattice.nats.url(),
+            name,
+            &["--controller"],
+            host.data.clone(),
+        ));
+        lattice.settle().await;
+    }
 }

@@ -148,7 +148,14 @@ async fn payloads_take_a_right_of_their_own() {
 
 #[tokio::test]
 async fn dead_message_is_listed_and_retried_only_for_the_actor_that_failed() {
-    let lattice = Lattice::on(Nats::start_with_jetstream(""), 2, &[], &[]).await;
+    let lattice = Lattice::on(
+        Nats::start_with_jetstream(""),
+        2,
+        &["--admin", "127.0.0.1:0"],
+        &[],
+    )
+    .await;
+    let token = lattice.cli(&["token", "create", "r", "--role", "reader"]);
     lattice.deploy(&post(&lattice.nats)).await;
     lattice.cli(&["link", "delete", "reader", "wasi:keyvalue"]);
     lattice.settle_with(9).await;
@@ -167,7 +174,26 @@ async fn dead_message_is_listed_and_retried_only_for_the_actor_that_failed() {
     );
     let trace = lattice.cli(&["trace", dead["root_id"].as_str().unwrap()]);
     assert_eq!(trace.matches("refused-by-guest").count(), 2, "{trace}");
-    assert_has(&trace, dead["reason"].as_str().unwrap());
+    // What the handler returned is a payload.
+    let returned = dead["reason"].as_str().unwrap();
+    assert_has(&trace, "the handler returned an error");
+    assert_has(
+        &lattice
+            .hosts
+            .iter()
+            .map(crate::support::Weft::log)
+            .collect::<String>(),
+        returned,
+    );
+    for view in [
+        &["get", "messages", "--dead"][..],
+        &["logs"],
+        &["events"],
+        &["trace", dead["root_id"].as_str().unwrap()],
+    ] {
+        let shown = lattice.by_token(&token, view).unwrap();
+        assert!(!shown.contains(returned), "{view:?}: {shown}");
+    }
     assert_has(
         &host.cli_fails(3, &["messages", "retry", "auditor", "1"]).await,
         "no dead message 1",

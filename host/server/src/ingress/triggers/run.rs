@@ -29,6 +29,7 @@ use weft_runtime::call;
 use weft_runtime::callee::{ActorIndex, Callee};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::Invocation;
+use weft_runtime::rollout::Split;
 use weft_runtime::snapshot::Snapshot;
 use weft_runtime::step::Step;
 
@@ -433,10 +434,8 @@ impl Context {
         );
         let call = Invocation::root(state.clone(), at, span);
         let name = &call.actor.name;
-        let split = state
-            .split(name)
-            .filter(|split| split.callees.get(name) == Some(&Callee::Local(at)));
-        let counted = split.map(|split| split.stats.begin());
+        let is_new = |split: &Split| split.callees.get(name) == Some(&Callee::Local(at));
+        let counted = state.split(name).map(|split| split.stats.begin(is_new(split)));
         let run = call::run(call.clone(), function, step);
         let result = self.tasks.run(&call, run).await;
         let has_failed = ended(&call, result.as_ref().ok()) || result.is_err();

@@ -51,6 +51,9 @@ pub(super) const TOKENS: &[Column<Token>] = &[
     }),
     ("BY", |token| sender(&token.by)),
     ("AT", |token| whole_seconds(&token.at)),
+    ("EXPIRES", |token| {
+        or_dash(token.expires.as_deref().map(whole_seconds))
+    }),
 ];
 
 fn time(seconds: Option<i64>) -> String {

@@ -40,7 +40,7 @@ pub(super) fn list(get: &Get, output: Output) -> Result<(), Failure> {
     let apps: Apps = get
         .host
         .client()?
-        .get(&format!("/v1/apps{}", query.unwrap_or_default()))?;
+        .get_state(&format!("/v1/apps{}", query.unwrap_or_default()))?;
     let mut routes: Vec<Route> = apps.apps.into_iter().flat_map(|app| app.routes).collect();
     routes.sort_by(|a, b| (&a.host, &a.path).cmp(&(&b.host, &b.path)));
     match output {

@@ -107,12 +107,13 @@ async fn try_call(
         .await
 }
 
-fn record_refusal(call: &Invocation, message: &Message, reason: &str) {
-    call.span.set_cause(&reason);
+fn record_refusal(call: &Invocation, message: &Message, returned: &str) {
+    // The handler's text can quote the message, so it must not reach those who may not see payloads.
+    call.span.set_cause(&"the handler returned an error");
     call.span.end(Outcome::RefusedByGuest, std::time::Instant::now());
     if call.actor.may_log_failure() {
         let (actor, subject) = (call.actor.name.as_str(), message.subject.as_str());
         let _entered = call.span.enter();
-        tracing::warn!(actor, subject, reason, "the handler refused a message");
+        tracing::warn!(actor, subject, returned, "the handler refused a message");
     }
 }

@@ -1,0 +1,188 @@
+//! `weft lattice`: writes the certificates, credentials and configuration of a secured lattice into a folder.
+//!
+//! The commands need no running host. NATS trusts every user whom the lattice's account has signed, so adding a host or a
+//! team changes nothing on the servers. [`folder`] owns the layout, [`jwt`] the credentials, and [`nats_conf`] the
+//! configuration of the servers.
+
+mod certificates;
+mod folder;
+mod jwt;
+mod nats_conf;
+mod users;
+
+use std::path::PathBuf;
+
+use serde_json::json;
+
+use self::folder::LatticeFolder;
+use self::nats_conf::Server;
+use self::users::{HostOptions, User, label};
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json};
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Write everything that a secured lattice needs into a new folder.
+    #[command(
+        after_help = "Examples:\n  weft lattice init prod\n  weft lattice init prod --server 10.0.0.1,10.0.0.2,10.0.0.3 --host a,b,c\n  weft lattice init prod --server eu=nats.eu.example,us=nats.us.example --host eu=eu-1,eu=eu-2,us=us-1\n\n\
+            The folder gets a certificate authority, a root key for secrets, and one subfolder for each NATS\n\
+            server, each host and the first operator. Copy each subfolder to the machine that needs it. Keep\n\
+            `authority` in a safe place: it can create credentials for the lattice."
+    )]
+    Init {
+        /// Folder to create.
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+        /// Name of the lattice.
+        #[arg(long, value_name = "NAME", default_value = "default", value_parser = label)]
+        name: String,
+        /// Name or address at which hosts reach a NATS server; may be repeated. The servers of a region form a cluster, and
+        /// gateways join the regions. A server also listens on its port plus 2000 and plus 3000 for the other servers.
+        #[arg(
+            long = "server",
+            value_name = "[REGION=]HOST[:PORT]",
+            default_value = "localhost",
+            value_delimiter = ','
+        )]
+        servers: Vec<Server>,
+        /// Name of a host; may be repeated. The first three hosts are controllers, or only the first if there are fewer.
+        #[arg(
+            long = "host",
+            value_name = "[REGION=]NAME",
+            default_value = "host-1",
+            value_delimiter = ','
+        )]
+        hosts: Vec<String>,
+        /// Use the root key in this file instead of a new one, so that an existing lattice can still read its secrets.
+        #[arg(long, value_name = "FILE")]
+        root_key: Option<PathBuf>,
+    },
+    /// Add a host, a team or another member to a folder of `weft lattice init`.
+    #[command(
+        after_help = "Examples:\n  weft lattice add prod host eu-4 --region eu\n  weft lattice add prod team shop\n  weft lattice add prod pool workers\n\n\
+            The new credentials work at once. Only a new server requires changes on the other servers."
+    )]
+    Add {
+        /// Folder of the lattice.
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+        /// Kind of member.
+        kind: Kind,
+        /// Name of the host, pool or operator; namespace of the team; NAMESPACE/APP/NAME of the provider; or
+        /// [REGION=]HOST[:PORT] of the server.
+        name: String,
+        #[command(flatten)]
+        host: HostOptions,
+    },
+    /// Revoke the credentials of a member.
+    #[command(after_help = "Example:\n  weft lattice revoke prod team shop\n\n\
+            The revocation takes effect when the NATS servers reload their new configuration.")]
+    Revoke {
+        /// Folder of the lattice.
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+        /// Kind of member.
+        kind: Kind,
+        /// Name with which the member was added.
+        name: String,
+    },
+    /// Issue new certificates for all NATS servers and hosts. Each certificate is valid for two years.
+    Renew {
+        /// Folder of the lattice.
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Kind {
+    /// One host with a fixed name.
+    Host,
+    /// Any number of hosts that share their credentials, such as the hosts that an autoscaler starts.
+    Pool,
+    /// A person or a pipeline that may change everything.
+    Operator,
+    /// People or pipelines that may read and change one namespace.
+    Team,
+    /// People or programs that may only read one namespace.
+    Reader,
+    /// An external provider.
+    Provider,
+    /// A NATS server.
+    Server,
+}
+
+/// A folder that a command has written, and what to do with it.
+struct Written {
+    path: PathBuf,
+    next: &'static str,
+}
+
+pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
+    let written = match command {
+        Command::Init {
+            folder,
+            name,
+            servers,
+            hosts,
+            root_key,
+        } => {
+            let controllers = if hosts.len() >= 3 { 3 } else { 1 };
+            let hosts = hosts.iter().enumerate().map(|(at, text)| {
+                let (region, name) = text
+                    .split_once('=')
+                    .map_or((None, text.as_str()), |(region, name)| (Some(region), name));
+                let region = region
+                    .map(label)
+                    .transpose()
+                    .map_err(|reason| Failure::text(Exit::Usage, reason))?;
+                User::new(
+                    Kind::Host,
+                    name,
+                    HostOptions {
+                        region,
+                        controller: at < controllers,
+                        addresses: Vec::new(),
+                    },
+                )
+            });
+            let operator = User::new(Kind::Operator, "admin", HostOptions::default());
+            LatticeFolder::create(
+                &folder,
+                name,
+                servers,
+                root_key.as_deref(),
+                hosts.chain([operator]).collect::<Result<_, _>>()?,
+            )?
+        }
+        Command::Add {
+            folder,
+            kind: Kind::Server,
+            name,
+            ..
+        } => {
+            let server = name
+                .parse()
+                .map_err(|reason: String| Failure::text(Exit::Usage, reason))?;
+            LatticeFolder::open(&folder)?.add_server(server)?
+        }
+        Command::Add {
+            folder,
+            kind,
+            name,
+            host,
+        } => LatticeFolder::open(&folder)?.add_user(User::new(kind, &name, host)?)?,
+        Command::Revoke { folder, kind, name } => {
+            LatticeFolder::open(&folder)?.revoke(&User::new(kind, &name, HostOptions::default())?)?
+        }
+        Command::Renew { folder } => LatticeFolder::open(&folder)?.renew()?,
+    };
+    if output == Output::Json {
+        return print_json(&json!({ "folders": written.iter().map(|one| &one.path).collect::<Vec<_>>() }));
+    }
+    let groups = written.chunk_by(|a, b| a.next == b.next).map(|group| {
+        let paths = group.iter().map(|one| format!("{}\n", one.path.display()));
+        format!("{}  {}", paths.collect::<String>(), group[0].next)
+    });
+    print(&groups.collect::<Vec<_>>().join("\n"))
+}

@@ -1,0 +1,345 @@
+//! The folder of a lattice: its authority, and the subfolders that are generated from it.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::fs::{self, DirBuilder, File};
+use std::io::Write as _;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use jiff::Timestamp;
+use nkeys::{KeyPair, KeyPairType};
+use serde::{Deserialize, Serialize};
+use weft_secrets::Keyring;
+
+use super::certificates::{self, Purpose};
+use super::nats_conf::Server;
+use super::users::{HostOptions, User};
+use super::{Kind, Written, jwt};
+use crate::failure::{Exit, Failure};
+
+const STATE: &str = "authority/lattice.json";
+const CA: &str = "authority/ca.pem";
+const ROOT_KEY: &str = "authority/root.key";
+const START_SERVER: &str =
+    "Copy the folder to the server's machine, and run `nats-server -c nats.conf` in it.";
+const RELOAD_SERVER: &str = "Copy the folder to the server's machine again, and send SIGHUP to the server.";
+const RESTART_SERVER: &str =
+    "Copy the folder to the server's machine, and start or restart the servers one at a time.";
+
+/// Everything from which the subfolders are generated, including the keys that sign credentials.
+#[derive(Serialize, Deserialize)]
+struct State {
+    lattice: String,
+    servers: Vec<Server>,
+    ca_key: String,
+    operator_seed: String,
+    /// It is stored, because a server does not reload a configuration whose operator has changed.
+    operator_jwt: String,
+    account_seed: String,
+    system_account: String,
+    /// The users by their folders.
+    users: BTreeMap<String, Issued>,
+    /// The time of revocation for each public key.
+    revoked: BTreeMap<String, i64>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Issued {
+    public_key: String,
+    host: HostOptions,
+}
+
+pub(super) struct LatticeFolder {
+    root: PathBuf,
+    state: State,
+    /// Keeps two commands from overwriting each other's changes.
+    _lock: File,
+}
+
+fn failed(error: impl Error) -> Failure {
+    Failure::new(Exit::Failed, &error)
+}
+
+fn refused(text: String) -> Failure {
+    Failure::text(Exit::Input, text)
+}
+
+fn file_failure(path: &Path) -> impl Fn(std::io::Error) -> Failure {
+    move |error| {
+        Failure::text(
+            Exit::Environment,
+            format!("failed to access {}: {error}", path.display()),
+        )
+    }
+}
+
+impl LatticeFolder {
+    /// Writes a new lattice. The folder appears only when it is complete.
+    pub(super) fn create(
+        root: &Path,
+        lattice: String,
+        servers: Vec<Server>,
+        root_key: Option<&Path>,
+        users: Vec<User>,
+    ) -> Result<Vec<Written>, Failure> {
+        if fs::read_dir(root).is_ok_and(|mut entries| entries.next().is_some()) || root.is_file() {
+            return Err(refused(format!(
+                "{} exists and is not empty: choose another folder, or add to that lattice with `weft lattice add`",
+                root.display()
+            )));
+        }
+        let target = std::path::absolute(root).map_err(file_failure(root))?;
+        let parent = target.parent().unwrap_or(&target);
+        let draft = fs::create_dir_all(parent)
+            .and_then(|()| tempfile::tempdir_in(parent))
+            .map_err(file_failure(parent))?;
+        let authority = certificates::new_authority(&lattice).map_err(failed)?;
+        let operator = jwt::new_key(KeyPairType::Operator).map_err(failed)?;
+        let system_account = jwt::new_key(KeyPairType::Account).map_err(failed)?.public_key();
+        let state = State {
+            lattice,
+            servers: Vec::new(),
+            ca_key: authority.key,
+            operator_seed: operator.seed().map_err(failed)?,
+            operator_jwt: jwt::operator(&operator, &system_account).map_err(failed)?,
+            account_seed: jwt::new_key(KeyPairType::Account)
+                .and_then(|key| key.seed())
+                .map_err(failed)?,
+            system_account,
+            users: BTreeMap::new(),
+            revoked: BTreeMap::new(),
+        };
+        let lock = File::open(&draft).map_err(file_failure(parent))?;
+        let mut folder = Self {
+            root: draft.path().to_owned(),
+            state,
+            _lock: lock,
+        };
+        folder.write(CA, &authority.certificate)?;
+        match root_key {
+            Some(file) => {
+                Keyring::read(file)?;
+                folder.write(ROOT_KEY, &fs::read_to_string(file).map_err(file_failure(file))?)?;
+            }
+            None => drop(Keyring::add(&folder.root.join(ROOT_KEY))?),
+        }
+        servers
+            .into_iter()
+            .try_for_each(|server| folder.note_server(server))?;
+        let mut written = folder.write_servers(START_SERVER)?;
+        let controllers = users.iter().filter(|user| user.host.controller).count();
+        for user in &users {
+            written.push(folder.write_user(user, controllers)?);
+        }
+        let next = "Back up the folder, and keep it secret. It creates credentials, and it has the key of all secrets.";
+        written.push(Written {
+            path: folder.root.join("authority"),
+            next,
+        });
+        folder.save()?;
+        // Moving the entries keeps an existing empty folder, which may be the current directory.
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(root)
+            .map_err(file_failure(root))?;
+        for entry in fs::read_dir(&draft).map_err(file_failure(root))?.flatten() {
+            fs::rename(entry.path(), root.join(entry.file_name())).map_err(file_failure(root))?;
+        }
+        for one in &mut written {
+            one.path = root.join(one.path.strip_prefix(&draft).unwrap_or(&one.path));
+        }
+        Ok(written)
+    }
+
+    pub(super) fn open(root: &Path) -> Result<Self, Failure> {
+        let path = root.join(STATE);
+        if !path.exists() {
+            return Err(refused(format!(
+                "{} does not exist: name a folder that `weft lattice init` has written",
+                path.display()
+            )));
+        }
+        let lock = File::open(root.join("authority")).and_then(|lock| lock.lock().map(|()| lock));
+        let lock = lock.map_err(file_failure(root))?;
+        let state = serde_json::from_slice(&fs::read(&path).map_err(file_failure(&path))?);
+        let state = state.map_err(|error| {
+            refused(format!(
+                "{} is damaged ({error}): restore it from a backup",
+                path.display()
+            ))
+        })?;
+        Ok(Self {
+            root: root.to_owned(),
+            state,
+            _lock: lock,
+        })
+    }
+
+    pub(super) fn add_user(mut self, user: User) -> Result<Vec<Written>, Failure> {
+        // A later controller joins the existing ones. It must not create a control store if it finds none.
+        let written = self.write_user(&user, 3)?;
+        self.save().map(|()| vec![written])
+    }
+
+    pub(super) fn add_server(mut self, server: Server) -> Result<Vec<Written>, Failure> {
+        self.note_server(server)?;
+        self.save()?;
+        self.write_servers(RESTART_SERVER)
+    }
+
+    pub(super) fn revoke(mut self, user: &User) -> Result<Vec<Written>, Failure> {
+        let Some(issued) = self.state.users.remove(&user.path()) else {
+            let known: Vec<_> = self.state.users.keys().map(String::as_str).collect();
+            return Err(refused(format!(
+                "the lattice has no {}: its members are {}",
+                user.path(),
+                known.join(", ")
+            )));
+        };
+        // NATS rejects credentials that were issued before this time. The key is never used again, so it may lie far ahead.
+        self.state
+            .revoked
+            .insert(issued.public_key, Timestamp::now().as_second() + (1 << 30));
+        self.save()?;
+        self.write_servers(RELOAD_SERVER)
+    }
+
+    pub(super) fn renew(self) -> Result<Vec<Written>, Failure> {
+        let mut written = self.write_servers(RELOAD_SERVER)?;
+        for (path, issued) in &self.state.users {
+            if let Some(("hosts" | "pools", name)) = path.split_once('/') {
+                self.write_admin_certificate(path, &User::new(Kind::Host, name, issued.host.clone())?)?;
+                let next = "Copy admin.pem and admin.key to the host's machine. The host reloads them.";
+                written.push(Written {
+                    path: self.root.join(path),
+                    next,
+                });
+            }
+        }
+        Ok(written)
+    }
+
+    fn note_server(&mut self, server: Server) -> Result<(), Failure> {
+        if let Some(other) = self
+            .state
+            .servers
+            .iter()
+            .find(|other| other.collides_with(&server))
+        {
+            return Err(refused(format!(
+                "the servers {} and {} would use the same port: choose another port",
+                other.url(),
+                server.url()
+            )));
+        }
+        self.state.servers.push(server);
+        Ok(())
+    }
+
+    fn write_servers(&self, next: &'static str) -> Result<Vec<Written>, Failure> {
+        let State {
+            lattice,
+            servers,
+            system_account,
+            ..
+        } = &self.state;
+        let accounts = || {
+            let operator = KeyPair::from_seed(&self.state.operator_seed)?;
+            let account = KeyPair::from_seed(&self.state.account_seed)?.public_key();
+            Ok::<_, nkeys::error::Error>(format!(
+                "# The server accepts every user whom the lattice's account has signed and not revoked.\n\
+                 operator: {:?}\nsystem_account: {system_account:?}\nresolver: MEMORY\n\
+                 resolver_preload {{\n  {system_account}: {:?}\n  {account}: {:?}\n}}\n",
+                self.state.operator_jwt,
+                jwt::account(&operator, system_account, "system", &BTreeMap::new())?,
+                jwt::account(&operator, &account, lattice, &self.state.revoked)?,
+            ))
+        };
+        let accounts = accounts().map_err(failed)?;
+        let write = |server: &Server| {
+            let path = format!("nats/{}", server.name());
+            // The local names are for clients that reach the server through a forwarded port.
+            let names = [&server.host, "localhost", "127.0.0.1"].map(str::to_owned);
+            let pem = certificates::issue(lattice, &self.state.ca_key, names.into(), Purpose::NatsServer)
+                .map_err(failed)?;
+            self.write(&format!("{path}/cert.pem"), &pem.certificate)?;
+            self.write(&format!("{path}/key.pem"), &pem.key)?;
+            self.copy(CA, &format!("{path}/ca.pem"))?;
+            self.write(
+                &format!("{path}/nats.conf"),
+                &server.configuration(servers, &accounts),
+            )?;
+            Ok(Written {
+                path: self.root.join(path),
+                next,
+            })
+        };
+        servers.iter().map(write).collect()
+    }
+
+    fn write_user(&mut self, user: &User, controllers: usize) -> Result<Written, Failure> {
+        let (path, lattice) = (user.path(), &self.state.lattice);
+        if self.state.users.contains_key(&path) {
+            return Err(refused(format!(
+                "the lattice already has {path}: choose another name, or first revoke it with `weft lattice revoke`"
+            )));
+        }
+        let key = jwt::new_key(KeyPairType::User).map_err(failed)?;
+        let account = KeyPair::from_seed(&self.state.account_seed).map_err(failed)?;
+        let credentials =
+            jwt::credentials(&account, &key, &path, user.permissions(lattice)).map_err(failed)?;
+        self.copy(CA, &format!("{path}/ca.pem"))?;
+        if user.is_host() {
+            self.copy(ROOT_KEY, &format!("{path}/root.key"))?;
+            self.write_admin_certificate(&path, user)?;
+        }
+        let (file, settings) = user.settings(lattice, &self.state.servers, controllers);
+        self.write(&format!("{path}/{file}"), &settings)?;
+        self.write(&format!("{path}/nats.creds"), &credentials)?;
+        let written = Written {
+            path: self.root.join(&path),
+            next: user.next_step(),
+        };
+        self.state.users.insert(
+            path,
+            Issued {
+                public_key: key.public_key(),
+                host: user.host.clone(),
+            },
+        );
+        Ok(written)
+    }
+
+    fn write_admin_certificate(&self, path: &str, host: &User) -> Result<(), Failure> {
+        let State { lattice, ca_key, .. } = &self.state;
+        let pem = certificates::issue(lattice, ca_key, host.certificate_names(), Purpose::AdminApi)
+            .map_err(failed)?;
+        self.write(&format!("{path}/admin.pem"), &pem.certificate)?;
+        self.write(&format!("{path}/admin.key"), &pem.key)
+    }
+
+    fn save(&self) -> Result<(), Failure> {
+        self.write(STATE, &serde_json::to_string_pretty(&self.state).map_err(failed)?)
+    }
+
+    fn copy(&self, from: &str, to: &str) -> Result<(), Failure> {
+        let from = self.root.join(from);
+        self.write(to, &fs::read_to_string(&from).map_err(file_failure(&from))?)
+    }
+
+    /// Replaces a file in one step. Only its owner can read it.
+    fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
+        let path = self.root.join(name);
+        let folder = path.parent().unwrap_or(&self.root);
+        let write = || {
+            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+            let mut file = tempfile::NamedTempFile::new_in(folder)?;
+            file.write_all(text.as_bytes())?;
+            file.as_file().sync_all()?;
+            file.persist(&path).map(drop).map_err(|error| error.error)
+        };
+        write().map_err(file_failure(&path))
+    }
+}

@@ -1,0 +1,78 @@
+//! The JWTs by which NATS identifies an operator, an account and its users.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jiff::Timestamp;
+use nkeys::error::Error;
+use nkeys::{KeyPair, KeyPairType};
+use serde_json::{Value, json};
+
+pub(super) fn new_key(kind: KeyPairType) -> Result<KeyPair, Error> {
+    KeyPair::new_from_raw(kind, rand::random())
+}
+
+fn signed(issuer: &KeyPair, subject: &str, name: &str, mut claims: Value) -> Result<String, Error> {
+    claims["version"] = 2.into();
+    let claims = json!({
+        "jti": format!("{:032X}", rand::random::<u128>()),
+        "iat": Timestamp::now().as_second(),
+        "iss": issuer.public_key(),
+        "sub": subject,
+        "name": name,
+        "nats": claims,
+    });
+    let parts = [json!({ "typ": "JWT", "alg": "ed25519-nkey" }), claims];
+    let text = parts
+        .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
+        .join(".");
+    let signature = URL_SAFE_NO_PAD.encode(issuer.sign(text.as_bytes())?);
+    Ok(format!("{text}.{signature}"))
+}
+
+pub(super) fn operator(key: &KeyPair, system_account: &str) -> Result<String, Error> {
+    signed(
+        key,
+        &key.public_key(),
+        "weft",
+        json!({ "type": "operator", "system_account": system_account }),
+    )
+}
+
+/// An account without limits. `revoked` has the time of revocation for each public key of a user.
+pub(super) fn account(
+    operator: &KeyPair,
+    id: &str,
+    name: &str,
+    revoked: &BTreeMap<String, i64>,
+) -> Result<String, Error> {
+    let limits = json!({
+        "subs": -1, "data": -1, "payload": -1, "conn": -1, "leaf": -1, "imports": -1, "exports": -1, "wildcards": true,
+    });
+    signed(
+        operator,
+        id,
+        name,
+        json!({ "type": "account", "limits": limits, "revocations": revoked }),
+    )
+}
+
+/// The content of a credentials file for `user`, who gets `permissions`.
+pub(super) fn credentials(
+    account: &KeyPair,
+    user: &KeyPair,
+    name: &str,
+    mut permissions: Value,
+) -> Result<String, Error> {
+    permissions["type"] = "user".into();
+    for limit in ["subs", "data", "payload"] {
+        permissions[limit] = (-1).into();
+    }
+    Ok(format!(
+        "-----BEGIN NATS USER JWT-----\n{}\n------END NATS USER JWT------\n\n\
+         -----BEGIN USER NKEY SEED-----\n{}\n------END USER NKEY SEED------\n",
+        signed(account, &user.public_key(), name, permissions)?,
+        user.seed()?
+    ))
+}

@@ -1,0 +1,204 @@
+//! The NATS users of a lattice: their permissions, and the settings that use their credentials.
+
+use rustls::pki_types::ServerName;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use weft_compose::name::is_label;
+use weft_compose::{HostName, ProviderName};
+
+use super::Kind;
+use super::nats_conf::Server;
+use crate::failure::{Exit, Failure};
+
+/// The prefix of the inboxes of all hosts.
+const HOST_INBOX: &str = "_INBOX_weft";
+/// How long a reply stays permitted, in nanoseconds. An actor's timeout can be 24 hours, and NATS's default is 2 minutes.
+const REPLY_TTL_NS: u64 = 25 * 3_600 * 1_000_000_000;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
+pub(crate) struct HostOptions {
+    /// For a host or a pool: its region, whose NATS servers it connects to.
+    #[arg(long, value_name = "NAME", value_parser = label)]
+    pub(super) region: Option<String>,
+    /// For a host or a pool: make it a controller.
+    #[arg(long)]
+    pub(super) controller: bool,
+    /// For a host or a pool: another name or address for the certificate of its admin API; may be repeated.
+    #[arg(long = "address", value_name = "NAME", value_parser = address)]
+    pub(super) addresses: Vec<String>,
+}
+
+/// A member of the lattice that logs in to NATS.
+#[derive(Debug, Clone)]
+pub(super) struct User {
+    pub(super) kind: Kind,
+    pub(super) name: String,
+    pub(super) host: HostOptions,
+}
+
+pub(super) fn label(text: &str) -> Result<String, String> {
+    let lower = text.trim().to_ascii_lowercase();
+    if is_label(&lower) {
+        return Ok(lower);
+    }
+    Err(format!(
+        "`{text}` is not a valid name: expected 1 to 63 letters, digits or inner hyphens"
+    ))
+}
+
+fn address(text: &str) -> Result<String, String> {
+    let valid = ServerName::try_from(text.trim().trim_start_matches("*."));
+    valid
+        .map(|_| text.trim().to_owned())
+        .map_err(|_| "expected a host name or an IP address".to_owned())
+}
+
+impl User {
+    pub(super) fn new(kind: Kind, name: &str, host: HostOptions) -> Result<Self, Failure> {
+        let name = match kind {
+            Kind::Host | Kind::Pool => label(name).and_then(|name| {
+                name.parse::<HostName>()
+                    .map(|_| name)
+                    .map_err(|error| error.to_string())
+            }),
+            _ if host != HostOptions::default() => {
+                Err("--region, --controller and --address apply only to a host or a pool".to_owned())
+            }
+            Kind::Provider => name
+                .parse::<ProviderName>()
+                .map(|name| name.as_str().replace('/', "."))
+                .map_err(|error| error.to_string()),
+            Kind::Server => Err("a server has no credentials that could be revoked".to_owned()),
+            Kind::Operator | Kind::Team | Kind::Reader => label(name),
+        };
+        let name = name.map_err(|reason| Failure::text(Exit::Usage, reason))?;
+        Ok(Self { kind, name, host })
+    }
+
+    /// The user's folder within the folder of the lattice. It also identifies the user.
+    pub(super) fn path(&self) -> String {
+        format!("{}s/{}", format!("{:?}", self.kind).to_lowercase(), self.name)
+    }
+
+    pub(super) fn is_host(&self) -> bool {
+        matches!(self.kind, Kind::Host | Kind::Pool)
+    }
+
+    /// The permissions of docs/wire.md, as claims of a JWT.
+    pub(super) fn permissions(&self, lattice: &str) -> Value {
+        let name = &self.name;
+        let of_lattice = |subjects: &[&str]| {
+            subjects
+                .iter()
+                .map(|subject| format!("weft.{lattice}.{subject}"))
+                .collect()
+        };
+        let (inbox, mut publish, mut subscribe): (_, Vec<_>, Vec<_>) = match self.kind {
+            Kind::Host => (
+                format!("{HOST_INBOX}.{name}"),
+                of_lattice(&[">"]),
+                of_lattice(&[">"]),
+            ),
+            Kind::Pool | Kind::Server => (HOST_INBOX.to_owned(), of_lattice(&[">"]), of_lattice(&[">"])),
+            Kind::Operator => (
+                "_INBOX_cli".to_owned(),
+                of_lattice(&["api.>", "h.*.call._host", "h.*.stream", "h.*.ctl"]),
+                of_lattice(&["h.*.stream"]),
+            ),
+            Kind::Team => {
+                let subjects = [&*format!("api.read.{name}"), &format!("api.write.{name}")];
+                (format!("_INBOX_tool_{name}"), of_lattice(&subjects), Vec::new())
+            }
+            Kind::Reader => (
+                format!("_INBOX_tool_{name}"),
+                of_lattice(&[&format!("api.read.{name}")]),
+                Vec::new(),
+            ),
+            Kind::Provider => {
+                let subjects = [&*format!("p.{name} weft"), &format!("p.{name}.* weft")];
+                (
+                    format!("_INBOX_{}", name.rsplit('.').next().unwrap_or(name)),
+                    Vec::new(),
+                    of_lattice(&subjects),
+                )
+            }
+        };
+        publish.push(format!("{}.>", if self.is_host() { HOST_INBOX } else { &inbox }));
+        subscribe.push(format!("{inbox}.>"));
+        let mut permissions = json!({ "pub": { "allow": publish }, "sub": { "allow": subscribe } });
+        if self.is_host() || self.kind == Kind::Provider {
+            permissions["resp"] = json!({ "max": 1, "ttl": REPLY_TTL_NS });
+        }
+        permissions
+    }
+
+    /// The names in the certificate of a host's admin API.
+    pub(super) fn certificate_names(&self) -> Vec<String> {
+        let own = [self.name.as_str(), "localhost", "127.0.0.1"].map(str::to_owned);
+        own.into_iter().chain(self.host.addresses.clone()).collect()
+    }
+
+    /// The name and the content of the file with the user's settings. A new lattice waits for `controllers` controllers.
+    pub(super) fn settings(
+        &self,
+        lattice: &str,
+        servers: &[Server],
+        controllers: usize,
+    ) -> (&'static str, String) {
+        let is_near = |server: &&Server| Some(&server.region) == self.host.region.as_ref();
+        let has_near = servers.iter().any(|server| is_near(&server));
+        let urls: Vec<_> = servers
+            .iter()
+            .filter(|server| !has_near || is_near(server))
+            .map(Server::url)
+            .collect();
+        if !self.is_host() {
+            let namespace = match self.kind {
+                Kind::Team | Kind::Reader => format!("export WEFT_NAMESPACE={}", self.name),
+                Kind::Provider => format!("export WEFT_PROVIDER={}", self.name.replace('.', "/")),
+                _ => "unset WEFT_NAMESPACE".to_owned(),
+            };
+            let script = format!(
+                "# Read this file in bash or zsh with `source`. Then `weft` commands use the lattice {lattice}.\n\
+                 weft_folder=$(cd \"$(dirname \"${{BASH_SOURCE:-$0}}\")\" && pwd)\n\
+                 export WEFT_NATS='{}'\nexport WEFT_LATTICE={lattice}\n\
+                 export WEFT_NATS_CREDS=\"$weft_folder/nats.creds\"\nexport WEFT_NATS_CA=\"$weft_folder/ca.pem\"\n\
+                 {namespace}\nunset weft_folder\n",
+                urls.join(",")
+            );
+            return ("env.sh", script);
+        }
+        let mut lines = vec![
+            "# Start the host in this folder, with `weft host --config host.yaml`.".to_owned(),
+            format!(
+                "lattice: {lattice:?}\nnats: {urls:?}\nnats-ca: ca.pem\nnats-creds: nats.creds\nnats-inbox: {HOST_INBOX}"
+            ),
+            "root-key: root.key".to_owned(),
+            "# The admin API uses this certificate if you also set `admin`.\nadmin-tls: admin.pem:admin.key"
+                .to_owned(),
+        ];
+        lines.extend((self.kind == Kind::Host).then(|| format!("name: {:?}", self.name)));
+        lines.extend(
+            self.host
+                .region
+                .as_ref()
+                .map(|region| format!("label: {{ region: {region:?} }}")),
+        );
+        lines.extend(
+            self.host
+                .controller
+                .then(|| format!("controller: true\nbootstrap-expect: {controllers}")),
+        );
+        ("host.yaml", lines.join("\n") + "\n")
+    }
+
+    pub(super) fn next_step(&self) -> &'static str {
+        match self.kind {
+            Kind::Host | Kind::Pool => {
+                "Copy the folder to the host's machine, and run `weft host --config host.yaml` in it."
+            }
+            Kind::Provider => "Run `source env.sh` in the folder before you start the provider.",
+            _ => "Run `source env.sh` in the folder. `weft` commands then use the lattice.",
+        }
+    }
+}

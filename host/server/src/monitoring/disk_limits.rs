@@ -1,0 +1,48 @@
+//! Enforces the disk limits of namespaces on this host.
+
+use std::path::{Path, PathBuf};
+
+use walkdir::WalkDir;
+use weft_compose::policy::Limit;
+use weft_runtime::provider::data_path;
+
+use crate::mesh::seconds_now;
+use crate::progress::Progress;
+
+/// Measures the stores of each namespace that has a limit, and marks them as full or not. `folder` contains the stores.
+pub(super) async fn enforce(progress: &Progress, folder: &Path) {
+    let desired = &progress.desired;
+    let mut full = Vec::new();
+    for (namespace, policy) in &desired.policies {
+        let Some(limit) = policy.limits.get(&Limit::Disk) else {
+            continue;
+        };
+        // The files of deleted apps count too, because deploying and deleting apps would otherwise fill the disk.
+        let files = folder.join(namespace);
+        if tokio::task::spawn_blocking(move || size_of(files))
+            .await
+            .is_ok_and(|size| size >= *limit)
+        {
+            full.push(namespace.as_str());
+        }
+    }
+    for (name, guard) in &*progress.guards {
+        let has_files = desired
+            .providers
+            .get(name)
+            .and_then(|record| data_path(record, folder))
+            .is_some_and(|path| path.exists());
+        let is_full = has_files && full.contains(&name.namespace());
+        guard
+            .health
+            .set_full_since(is_full.then(|| guard.health.full_since().unwrap_or_else(seconds_now)));
+    }
+}
+
+fn size_of(folder: PathBuf) -> u64 {
+    use std::os::unix::fs::MetadataExt as _;
+    let files = WalkDir::new(folder)
+        .into_iter()
+        .filter_map(|entry| entry.ok()?.metadata().ok());
+    files.map(|file| file.blocks().saturating_mul(512)).sum()
+}
