@@ -17,7 +17,6 @@ pub(crate) use keys::{ACTOR_LINK, HTTP_LINK, LIMITS, MANIFEST, PROVIDER_LINK};
 pub use layers::Layer;
 pub use read::{parse, parse_layers};
 
-use crate::ProviderRecord;
 use crate::call::ActorCall;
 use crate::capability::Capability;
 use crate::fault::{Fault, FaultKind, Span, Spanned};
@@ -27,6 +26,7 @@ use crate::mount::{Mount, key_of_files};
 use crate::name::{ActorName, AppName, DEFAULT_NAMESPACE, HostName, NameError, ProviderName};
 use crate::placement::Placement;
 use crate::record::CommandRecord;
+use crate::record::ProviderRecord;
 use crate::rollout::Strategy;
 use crate::scope::AppPattern;
 use crate::secret::{self, SecretSource};

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 use self::routes::RouteScope;
-use crate::AllowPattern;
+use crate::allow::AllowPattern;
 use crate::capability::BACKENDS;
 use crate::encoding::{VERSION, known_version};
 use crate::text::excerpt;

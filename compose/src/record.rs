@@ -97,7 +97,7 @@ pub struct ActorRecord {
     /// Functions that may be retried, in the form `INTERFACE.FUNCTION`.
     #[serde(default)]
     pub idempotent: Vec<String>,
-    /// The sources of its secrets, by the keys that the actor reads. Each is the text of a [`crate::SecretSource`].
+    /// The sources of its secrets, by the keys that the actor reads. Each is the text of a [`crate::secret::SecretSource`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<String, String>,
     /// Other apps that may link to it.
@@ -205,7 +205,7 @@ impl CommandRecord {
     pub fn without_secrets(mut self) -> Self {
         let is_reference = |text: &str| {
             let source = text.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
-            source.is_some_and(|source| source.parse::<crate::SecretSource>().is_ok())
+            source.is_some_and(|source| source.parse::<crate::secret::SecretSource>().is_ok())
         };
         let values = self.env.values_mut().filter(|value| !is_reference(value));
         for value in values.chain(self.args.iter_mut().skip(1)) {

@@ -28,9 +28,8 @@ const SHORT_ID_LEN: usize = 12;
 pub(crate) const FILTER_VAR: &str = "WEFT_LOG";
 
 /// The base filter, which the directives in [`FILTER_VAR`] extend. The exporter's transports are silenced, because they
-/// would log each export. The spans of steps are traced, and are not part of log lines.
-const FILTER_BASE: &str =
-    "info,hyper=off,hyper_util=off,h2=off,tower=off,tonic=off,rustls=warn,opentelemetry=off,weft::step=off";
+/// would log each export. Weft logs the state of its NATS connections itself. The spans of steps are traced, and are not part of log lines.
+const FILTER_BASE: &str = "info,hyper=off,hyper_util=off,h2=off,tower=off,tonic=off,rustls=warn,async_nats=warn,opentelemetry=off,weft::step=off";
 
 /// The base filter with the operator's directives on top.
 pub(crate) fn filter(directives: Option<&str>) -> Result<EnvFilter, tracing_subscriber::filter::ParseError> {

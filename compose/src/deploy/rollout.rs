@@ -8,7 +8,6 @@
 use std::collections::BTreeMap;
 
 use super::{Change, Claims, CurrentApp, Stored, desired, plan_revision};
-use crate::ProviderRecord;
 use crate::capability::is_server;
 use crate::diff::Sign;
 use crate::encoding::{VERSION, decode, encode};
@@ -16,6 +15,7 @@ use crate::fault::{Collector, Faults};
 use crate::key::{self, Key};
 use crate::manifest::{Manifest, parse};
 use crate::name::{ActorName, HostName, ProviderName};
+use crate::record::ProviderRecord;
 use crate::record::{ActorRecord, AppRecord, LinkRecord};
 use crate::revision::{RevisionRecord, manifest_of, parts_of};
 use crate::rollout::{Phase, RolloutRecord};

@@ -7,7 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::{Kind, PolicyRecord, UNCLAIMED};
-use crate::RouteRecord;
+use crate::trigger::route::RouteRecord;
 use crate::trigger::route::pattern;
 
 /// The requests for a host name and below a path. A route rule has this form.
@@ -85,7 +85,7 @@ impl RouteScope {
     /// meant for the namespace that names it, because browsers send its cookies to every path.
     fn intrudes_on(&self, other: &Self) -> bool {
         let (own_host, other_host) = (self.host.as_deref(), other.host.as_deref());
-        if own_host.is_some() && own_host == other_host {
+        if other_host.is_some() && has_host(other_host, own_host) {
             return true;
         }
         let is_shorter = segments(&self.path).count() < segments(&other.path).count();
@@ -125,19 +125,20 @@ pub fn check(policy: &PolicyRecord, route: &RouteScope, others: &[RouteScope]) -
     if grants.is_empty() && !policy.has(Kind::Route, UNCLAIMED) {
         return Err(RouteRefusal::NotGranted);
     }
+    let mut result = Ok(());
     for other in others.iter().filter(|other| route.intrudes_on(other)) {
         // A grant cuts its scope out of a wider route. It gives nothing of what the other namespace has within the scope.
         let takes_part = other.contains(route) || !route.contains(other) && paths_overlap(route, other);
         let is_excused = |grant: &RouteScope| !(takes_part && grant.contains(other));
+        // The narrowest grant is the route itself. If that would not help, no grant would.
+        if !is_excused(route) {
+            return Err(RouteRefusal::Shared);
+        }
         if !grants.iter().any(is_excused) {
-            return Err(if route == other {
-                RouteRefusal::Shared
-            } else {
-                RouteRefusal::Claimed
-            });
+            result = Err(RouteRefusal::Claimed);
         }
     }
-    Ok(())
+    result
 }
 
 /// Whether some path lies below both paths.
@@ -169,6 +170,8 @@ mod tests {
             ("shop.example", "/api", false),
             ("eu.shop.example", "*.shop.example", false),
             ("*.shop.example", "*.example", false),
+            ("eu.shop.example/blog", "*.shop.example/api", false),
+            ("*.eu.shop.example/blog", "*.shop.example/api", false),
             ("/api/login", "/api", false),
             ("/api", "/api", false),
             ("/:any/login", "/api", false),
@@ -183,6 +186,34 @@ mod tests {
             assert_eq!(
                 is_allowed(&[UNCLAIMED], route, other),
                 expected,
+                "{route} beside {other}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_grant_is_advised_exactly_if_it_would_help() {
+        let scopes = [
+            "/",
+            "/api",
+            "/api/login",
+            "a.example",
+            "a.example/api",
+            "*.example",
+            "*.example/api",
+        ];
+        for (route, other) in scopes
+            .iter()
+            .flat_map(|route| scopes.map(|other| (*route, other)))
+        {
+            let others = ["/".parse().unwrap(), other.parse().unwrap()];
+            let mut policy = PolicyRecord::default_of("team");
+            let before = check(&policy, &route.parse().unwrap(), &others);
+            policy.allow(Kind::Route, route.to_owned()).unwrap();
+            let after = check(&policy, &route.parse().unwrap(), &others);
+            assert_eq!(
+                after.is_ok(),
+                before != Err(RouteRefusal::Shared),
                 "{route} beside {other}"
             );
         }

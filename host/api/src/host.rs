@@ -152,6 +152,9 @@ pub struct GoneHost {
     pub since: u64,
     /// Up to 200 actors that were placed on the host. Actors without a placement, which it also ran, are not listed.
     pub actors: Vec<String>,
+    /// Whether the host was drained before it went, so that its absence is probably intended.
+    #[serde(default)]
+    pub drained: bool,
 }
 
 /// Keeps the planner from choosing a host.

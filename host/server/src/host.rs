@@ -386,7 +386,10 @@ fn start_services(
     let monitoring = Monitoring::new(
         status.clone(),
         plane.deployer.clone(),
-        certificates,
+        certificates
+            .into_iter()
+            .chain(listeners::admin_certificates(setup))
+            .collect(),
         setup.telemetry,
         setup.data,
     );

@@ -297,6 +297,14 @@ impl Mesh {
         Some(joined.exposure(&self.settings))
     }
 
+    /// Whether this host has lost its connection to the lattice.
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.joined
+            .load()
+            .as_ref()
+            .is_some_and(|joined| joined.is_isolated())
+    }
+
     /// Waits until this host can call each host that runs a placed actor or stores data, or until those hosts would have
     /// reported if they were running.
     pub(crate) async fn wait_for_hosts_of(&self, desired: &Desired) {

@@ -52,7 +52,7 @@ pub(crate) struct Monitoring {
     metrics: HostMetrics,
     data: PathBuf,
     providers: PathBuf,
-    certificates: Option<Arc<Certificates>>,
+    certificates: Vec<Arc<Certificates>>,
     history: Mutex<History>,
     measured: Mutex<Measured>,
 }
@@ -98,7 +98,7 @@ impl Monitoring {
     pub(crate) fn new(
         status: Arc<HostStatus>,
         deployer: Deployer,
-        certificates: Option<Arc<Certificates>>,
+        certificates: Vec<Arc<Certificates>>,
         telemetry: &Telemetry,
         data: &DataDir,
     ) -> Self {
@@ -182,9 +182,13 @@ impl Monitoring {
             measured
                 .stores
                 .extend(sizes.buffer_unordered(STORES_AT_ONCE).collect::<Vec<_>>().await);
-            if let Some(mesh) = self.status.mesh.as_ref().filter(|_| is_round) {
-                measured.servers_heard = Some(mesh.monitor().servers_heard().await);
-                if let Some(facts) = mesh.monitor().nats_facts(None) {
+            if let Some(mesh) = &self.status.mesh {
+                let facts = mesh.monitor().nats_facts(None);
+                // A missing server is checked at each tick, so that its finding ends soon after its return.
+                if is_round || measured.servers_heard < facts.as_ref().map(|facts| facts.servers) {
+                    measured.servers_heard = Some(mesh.monitor().servers_heard().await);
+                }
+                if let Some(facts) = facts.filter(|_| is_round) {
                     measured.nats.truncate(RECENT_ROUNDS);
                     measured.nats.push_front(facts);
                 }

@@ -88,8 +88,9 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Checks everything that a manifest names, except its components and the totals of its namespace.
-    pub(crate) fn manifest(&mut self, manifest: &Manifest, reveal: Reveal<'_>) {
+    /// Checks everything that a manifest names, except its components and the totals of its namespace. A rollback may keep
+    /// the providers that the app already has, so that a deployer can undo an admin's release.
+    pub(crate) fn manifest(&mut self, manifest: &Manifest, is_rollback: bool, reveal: Reveal<'_>) {
         for (name, actor) in &manifest.actors {
             self.at = actor.name.span;
             let sources = actor
@@ -105,7 +106,14 @@ impl<'a> Check<'a> {
         }
         for provider in manifest.providers.values() {
             self.at = provider.name.span;
-            self.provider(&provider.record(), reveal);
+            let record = provider.record();
+            let is_kept = self.desired.providers.get(&record.name).is_some_and(|own| {
+                (&own.backend, &own.config, &own.command)
+                    == (&record.backend, &record.config, &record.command)
+            });
+            if !(is_rollback && is_kept) {
+                self.provider(&record, reveal);
+            }
         }
         let (others, own) = (
             self.foreign_routes(),
@@ -136,7 +144,19 @@ impl<'a> Check<'a> {
             return;
         };
         for pattern in allow {
-            if !self.policy.allows_link(pattern) {
+            if self.policy.allows_link(pattern) {
+                continue;
+            }
+            if pattern.to_string().starts_with("*://")
+                && pattern.server_text().ends_with(":80-443")
+                && !pattern.is_for_any_host()
+            {
+                // The rule for this pattern would open all ports in between.
+                self.report(format!(
+                    "the actor {actor} connects to {pattern}, and no `destination` rule allows that: write http:// or https:// \
+                     instead of *://, and the next refusal names the rule"
+                ));
+            } else {
                 let rule = if pattern.is_for_any_host() {
                     PUBLIC.to_owned()
                 } else {
@@ -215,9 +235,14 @@ impl<'a> Check<'a> {
             .chain(&reach.sockets)
             .map(|path| path.to_string_lossy())
         {
-            if !self.policy.allows_path(&path) {
-                let path = shown(&path, "PATH");
+            if self.policy.allows_path(&path) {
+                continue;
+            }
+            let (is_plain, path) = (Kind::Path.normalized(&path).is_ok(), shown(&path, "PATH"));
+            if is_plain {
                 self.refuse(&format!("{user} uses {path} on the hosts"), Kind::Path, &path);
+            } else {
+                self.report(format!("{user} uses {path} on the hosts, which no `path` rule can allow: write an absolute path without `..`"));
             }
         }
         if let Some(bucket) = reach
@@ -234,8 +259,8 @@ impl<'a> Check<'a> {
         }
         if let Some(option) = reach.unclear {
             self.report(format!(
-                "the option `{option}` of {user} is missing or malformed, so the policy's `destination` rules can't be \
-                 checked: correct the option"
+                "the option `{option}` of {user} is missing, is malformed or has an unsupported parameter, so the \
+                 policy's `destination` rules can't be checked: compare it with the documentation of its backend"
             ));
         }
     }
@@ -259,17 +284,24 @@ impl<'a> Check<'a> {
     /// The routes of the other namespaces, and the scopes that their policies grant them.
     fn foreign_routes(&self) -> Vec<RouteScope> {
         let own = self.policy.namespace.as_str();
-        let routes = routes_of(self.desired, None)
+        let (kept, routes): (Vec<_>, Vec<_>) = routes_of(self.desired, None)
             .into_iter()
-            .filter(|route| route.app.namespace() != own);
+            .partition(|route| route.app.namespace() == own);
+        // A grant of the very scope that this namespace already serves gives the other namespace nothing.
+        let is_effective = |grant: &RouteScope| !kept.iter().any(|route| RouteScope::of(route) == *grant);
         let policies = self
             .desired
             .policies
             .values()
             .filter(|policy| policy.namespace != own);
         routes
+            .into_iter()
             .map(RouteScope::of)
-            .chain(policies.flat_map(|policy| routes::granted(policy)))
+            .chain(
+                policies
+                    .flat_map(|policy| routes::granted(policy))
+                    .filter(is_effective),
+            )
             .collect()
     }
 }

@@ -153,8 +153,11 @@ impl Connector {
             }
             ready(())
         });
+        let client = options.connect(&servers[..]).await?;
+        // The server sends the account's `max_payload` right after it accepts the login. The flush waits until that is read.
+        let _ = client.flush().await;
         Ok(Connection {
-            client: options.connect(&servers[..]).await?,
+            client,
             status,
             opened: SetOnce::new(),
         })

@@ -75,7 +75,7 @@ class Chart extends HTMLElement {
     return {
       width: this.clientWidth,
       height: HEIGHT,
-      padding: [12, 18, 0, 0],
+      padding: [12, 26, 0, 0],
       legend: { show: false },
       cursor: { y: false, drag: { x: false, y: false } },
       scales: { x: { range: () => [start(), end()] }, y: { range: (_, __, max) => [0, max * 1.1 || 1] } },
@@ -104,7 +104,9 @@ class Chart extends HTMLElement {
     for (const event of this.#content?.events ?? []) {
       const x = Math.min(plot.valToPos(event.at, "x", true), bbox.left + bbox.width);
       if (x < bbox.left) continue;
-      ctx.strokeStyle = ctx.fillStyle = this.#color(event.kind === "outage" ? "bad" : "muted");
+      ctx.strokeStyle = ctx.fillStyle = this.#color(
+        event.kind !== "outage" ? "muted" : event.message.includes(" again ") ? "good" : "bad",
+      );
       ctx.stroke(new Path2D(`M${x} ${bbox.top}v${bbox.height}`));
       ctx.beginPath();
       ctx.arc(x, bbox.top - 4 * devicePixelRatio, 3.5 * devicePixelRatio, 0, 2 * Math.PI);

@@ -16,6 +16,7 @@ const ORDER = [
   "route",
   "rollout",
   "waiting",
+  "policy",
   "messages",
   "advice",
   "ended",
@@ -42,6 +43,12 @@ const EXAMINED_MAX = 5;
 /** After this many seconds without errors, the next error starts a new period of failures. */
 const QUIET_S = 60;
 
+/** The start of the title for the findings whose name is not a plain noun. */
+const FINDINGS = new Map([
+  ["nats", "Check the NATS servers of"],
+  ["login", "NATS requires no login from"],
+]);
+
 /** @param {Issue} issue */
 export const isMinor = (issue) => ORDER.indexOf(issue.kind) >= FIRST_MINOR;
 
@@ -64,9 +71,12 @@ export async function findIssues(reader) {
   for (const error of dead?.errors ?? []) reader.gaps.add(error);
   // Without a leader, no host is recorded as gone, so unreachable hosts are also taken from the conditions.
   const homes = conditions.flatMap(({ reason }) => /^the host that has its data, ([^,]+),/.exec(reason)?.[1] ?? []);
+  const deployed = new Set(apps.map(({ name }) => name));
   /** @type {Find} */
   const find = (list, holds) => {
-    const rows = [minute, moment].flatMap((stats) => stats[list].filter((row) => holds(row, stats)));
+    const rows = [minute, moment].flatMap((stats) =>
+      stats[list].filter((row) => deployed.has(appOf(row.name)) && holds(row, stats)),
+    );
     return [...Map.groupBy(rows, (row) => row.name).values()].map(([first]) => first);
   };
   const all = [
@@ -109,7 +119,12 @@ const ended = (row, subject) => ({
 /** @param {Api["Hosts"] | undefined} hosts @param {Set<string>} silent @returns {Generator<Issue>} */
 function* ofHosts(hosts, silent) {
   const [kind, page] = ["host", { view: "hosts" }];
-  const gone = (hosts?.gone ?? []).filter((host) => seconds() - host.since < RECENT_S);
+  const recent = (hosts?.gone ?? []).filter((host) => seconds() - host.since < RECENT_S);
+  const gone = recent.filter((host) => !host.drained);
+  for (const { host, since } of recent.filter((host) => host.drained)) {
+    const reason = `After you have started it again, run \`weft uncordon ${host}\`.`;
+    yield { kind: "ended", page, hosts: [host], since, title: `Host ${host} was drained and has stopped`, reason };
+  }
   if (gone.length) {
     const [names, actors] = [gone.map((host) => host.host), new Set(gone.flatMap((host) => host.actors.map(short)))];
     yield {
@@ -119,11 +134,13 @@ function* ofHosts(hosts, silent) {
       about: gone.flatMap((host) => host.actors),
       title: names.length > 1 ? `${names.length} hosts are gone` : `Host ${names[0]} is gone`,
       reason: `Heartbeats have stopped.${actors.size ? ` Actors placed there: ${some([...actors])}.` : ""}`,
-      remedy: `Restart the host. If it is permanently lost, remove it with \`weft delete host ${names[0]}\`.`,
+      remedy:
+        "Restart the host. If it is lost for good, first check with `weft get controllers` and `weft get providers` " +
+        "whether it was a controller or had data.",
       since: Math.min(...gone.map((host) => host.since)),
     };
   }
-  const names = [...silent].filter((name) => !gone.some((host) => host.host === name));
+  const names = [...silent].filter((name) => !recent.some((host) => host.host === name));
   if (names.length) {
     const title = names.length > 1 ? `${names.length} hosts do not answer` : `Host ${names[0]} does not answer`;
     yield {
@@ -149,7 +166,7 @@ function ofFindings(findings) {
       title:
         check === "disk"
           ? `Disk of ${some(hosts)} is ${problem.startsWith("0 ") ? "" : "nearly "}full`
-          : `Check ${check} of ${some(hosts)}`,
+          : `${FINDINGS.get(check) ?? `Check the ${check} of`} ${some(hosts)}`,
       reason: problem,
       hosts,
       remedy,
@@ -166,11 +183,16 @@ function* ofConditions(conditions) {
     const { reason, since, app, attempts } = own[0] ?? all[0];
     const isStore = subject.startsWith("provider ");
     const isNats = subject === "lattice" && reason.includes("connection to NATS");
+    const isPolicy = subject.startsWith("policy of ");
     const name = subject.replaceAll("default/", "");
     const affected = [...new Set(links.map((link) => link.subject.replaceAll("default/", "")))];
     yield {
-      kind: isStore ? "store" : isNats ? "nats" : subject === "lattice" ? subject : "condition",
-      title: isNats ? "NATS is not available" : capital(name) + (isStore ? " is not available" : ""),
+      kind: isStore ? "store" : isNats ? "nats" : subject === "lattice" ? subject : isPolicy ? "policy" : "condition",
+      title: isNats
+        ? "NATS is not available"
+        : isPolicy
+          ? `${short(app ?? "")} breaks the policy of its namespace`
+          : capital(name) + (isStore ? " is not available" : ""),
       about: all.flatMap((one) => one.subject.match(/[^\s/]+\/[^\s/]+\/[^\s/]+/g) ?? []),
       reason:
         [...new Set([reason, ...own.map((one) => one.reason)])].slice(0, 3).join("; ") +
@@ -179,7 +201,7 @@ function* ofConditions(conditions) {
       remedy: isNats
         ? "Check the NATS servers, and the network to them. The state of other hosts is unknown."
         : reason.includes("does not answer")
-          ? "Check its server and address, or link its actors to another provider with `weft link put`."
+          ? "Check the server or the disk that has its data, and the network to it."
           : undefined,
       since,
       attempts,
@@ -288,7 +310,7 @@ function ofFailures(reader, find, apps, rollouts) {
         title: target
           ? `${short(name)} answers ${percent(row)} of its requests with an error`
           : `${short(name)} fails ${percent(row)} of its calls`,
-        reason: `${row.errors} of ${count(row.calls, "call")}${target ? ` of the route \`${target}\`` : ""} failed.${last ? ` Latest error: ${last.cause ?? last.outcome}.` : ""}`,
+        reason: `${row.errors} of ${count(row.calls, "recent call")}${target ? ` of the route \`${target}\`` : ""} failed.${last ? ` Latest error: ${last.cause ?? last.outcome}.` : ""}`,
         remedy: "Look for the cause in the actor's failed traces and its log.",
         since: began?.start,
         page: { view: "actor", name },
@@ -297,7 +319,10 @@ function ofFailures(reader, find, apps, rollouts) {
       const canary = rollouts.find((rollout) => rollout.app === appOf(name) && rollout.phase === "progressing");
       const release = canary ?? apps.find((app) => app.name === appOf(name) && app.revision > 1);
       const after = began && release ? began.end - seconds(release.at) : Infinity;
-      if (!release || after < -BEFORE_DEPLOY_S || after > AFTER_DEPLOY_S) return issue;
+      // A store or a host that fails explains the errors better than a deploy does, unless it failed right after that deploy.
+      const isExplained = last?.outcome === "unavailable" || last?.cause?.startsWith("provider ");
+      if (!release || after < -BEFORE_DEPLOY_S || after > (isExplained ? BEFORE_DEPLOY_S : AFTER_DEPLOY_S))
+        return issue;
       return {
         ...issue,
         kind: "release",

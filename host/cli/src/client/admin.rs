@@ -594,6 +594,12 @@ fn unresponsive_host(address: &str) -> Failure {
 }
 
 fn connection_failed(error: hyper::Error) -> Failure {
+    if error.is_parse() {
+        return Failure::text(
+            Exit::Unreachable,
+            "the answer is not HTTP: if the host has --admin-tls, use an https:// URL or --server-ca",
+        );
+    }
     Failure::new(Exit::Unreachable, &error)
 }
 

@@ -559,12 +559,12 @@ fn all_faults_of_the_lattice_flags_are_reported_at_once() {
 #[test]
 fn invalid_nats_url_is_a_usage_error_that_does_not_print_the_password() {
     for command in [&["host"][..], &["get", "hosts"]] {
-        let output = weft(&[command, &["--nats", "nats://a:1,nats://user:pass/word@b"]].concat());
+        let output = weft(&[command, &["--nats", "nats://a:1,nats://user:pass/phrase@b"]].concat());
         assert_eq!(output.status.code(), Some(2));
         let error = String::from_utf8(output.stderr).unwrap();
         assert!(error.contains("--nats, URL 2: "), "{error}");
-        assert!(error.contains("expected nats://HOST:PORT"), "{error}");
-        assert!(!error.contains("word"), "{error}");
+        assert!(error.contains("expected SCHEME://"), "{error}");
+        assert!(!error.contains("phrase"), "{error}");
     }
 }
 

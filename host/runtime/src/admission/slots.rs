@@ -284,7 +284,10 @@ mod tests {
             let nested_len = len * 3 / 7;
             let nested = divide(nested_len, len, &apps(&asked));
             prop_assert!(nested.values().map(|slots| u64::from(*slots)).sum::<u64>() <= u64::from(nested_len));
-            let fits = asked.iter().flatten().map(|slots| u64::from(*slots)).sum::<u64>() <= u64::from(len);
+            let reservable = u64::from(len) * if asked.contains(&None) { RESERVABLE_PERCENT } else { 100 } / 100;
+            let fits = asked.iter().flatten().map(|slots| u64::from(*slots)).sum::<u64>() <= reservable;
+            let reserved = std::iter::zip(&asked, &granted).filter(|(asked, _)| asked.is_some());
+            prop_assert!(reserved.map(|(_, slots)| u64::from(*slots)).sum::<u64>() <= reservable);
             for (asked, granted) in std::iter::zip(&asked, granted) {
                 prop_assert!(!fits || asked.is_none_or(|asked| asked == granted));
             }

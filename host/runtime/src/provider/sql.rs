@@ -28,7 +28,7 @@ impl Guarded {
             return Ok(());
         };
         let verb = statement.split_whitespace().next().unwrap_or_default();
-        let frees = ["DELETE", "DROP", "VACUUM"]
+        let frees = ["DELETE", "DROP"]
             .iter()
             .any(|known| known.eq_ignore_ascii_case(verb));
         if frees || gate.store().only_reads(statement) {

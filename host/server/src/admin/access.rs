@@ -149,7 +149,7 @@ impl Guard {
         };
         if let Some(Expiry { at, .. }) = token.expiry.as_ref().filter(|expiry| expiry.has_passed()) {
             let detail = format!(
-                "the token expired at {at}: an admin can create another one with `weft token create`"
+                "the token expired at {at}: an admin can remove it with `weft token revoke`, and create another one with `weft token create`"
             );
             return Err(Problem::new(StatusCode::UNAUTHORIZED, "token", detail));
         }

@@ -241,6 +241,7 @@ async fn deploy_manifest(
         .map(|(actor, digest)| Ok((actor, parse_digest(&digest)?)));
     let digests = digests.collect::<Result<_, Problem>>()?;
     let artifacts = Artifacts {
+        is_rollback: false,
         digests: &digests,
         signatures: Some(&signatures),
     };

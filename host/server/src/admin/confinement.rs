@@ -54,6 +54,8 @@ pub(super) struct Artifacts<'a> {
     pub(super) digests: &'a BTreeMap<String, Digest>,
     /// The signatures of the components. `None` if the change deploys no component.
     pub(super) signatures: Option<&'a [Signature]>,
+    /// Whether the manifest is an earlier revision of the app.
+    pub(super) is_rollback: bool,
 }
 
 /// The apps whose current, previous or upcoming revisions use the artifact.
@@ -83,19 +85,19 @@ impl Confinement {
         }
     }
 
-    /// Whether the artifact belongs only to apps that the client may not change. Knowing its digest is then not enough.
+    /// Whether the artifact belongs only to other clients, or to apps that the client may not change. Knowing its digest is then not enough.
     pub(super) fn is_foreign(&self, scope: &Scope, desired: &Desired, digest: Digest) -> bool {
         if scope.namespace().is_none() {
             return false;
         }
-        let users = users_of(desired, digest);
-        !users.is_empty()
+        let (users, uploads) = (users_of(desired, digest), self.uploads.lock());
+        let mut uploaders = uploads
+            .iter()
+            .filter(|(_, uploaded)| *uploaded == digest)
+            .peekable();
+        (!users.is_empty() || uploaders.peek().is_some())
             && users.iter().all(|app| scope.allows_name(app.as_str()).is_err())
-            && !self
-                .uploads
-                .lock()
-                .iter()
-                .any(|(by, uploaded)| *uploaded == digest && by == scope)
+            && uploaders.all(|(by, _)| by != scope)
     }
 }
 
@@ -156,7 +158,9 @@ impl Admin {
             manifest.providers.values().map(|provider| provider.record()),
             None,
         )?;
-        check.manifest(manifest, &|name| secrets.get(name).cloned());
+        check.manifest(manifest, artifacts.is_rollback, &|name| {
+            secrets.get(name).cloned()
+        });
         totals::check(&mut check, manifest);
         self.check_artifacts(&mut check, (scope, &desired), manifest, &artifacts);
         if is_admin {

@@ -32,6 +32,7 @@ pub(super) async fn begin(
     let manifest = parse(&request.file, &request.manifest)
         .map_err(|faults| Problem::faults(&faults, &request.manifest))?;
     let artifacts = Artifacts {
+        is_rollback: false,
         digests: &BTreeMap::new(),
         signatures: None,
     };

@@ -93,6 +93,7 @@ pub(super) async fn roll_back(
         let retained = deployer.retained(&app, request.to).await;
         let retained = retained.map_err(|error| Problem::of_change(&error, ""))?;
         let artifacts = Artifacts {
+            is_rollback: true,
             digests: &BTreeMap::new(),
             signatures: None,
         };

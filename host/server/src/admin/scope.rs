@@ -10,6 +10,7 @@ use axum::extract::{FromRequestParts, Request};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, request};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use weft_compose::name::DEFAULT_NAMESPACE;
 use weft_compose::token::Role;
 use weft_compose::{LinkTarget, Manifest};
 
@@ -80,7 +81,7 @@ pub(super) fn restrict(request: &mut Request, role: &Role, rights: Rights) -> Re
         Role::Reader if path == "/v1/stores" && rights.reads_stores => return Ok(()),
         Role::Reader => {
             return Err(denied(
-                "the token has the role `reader`: this request requires the role `deployer` or `admin`"
+                "the token has the role `reader`: this request requires the role `admin`, or `deployer` if it concerns one app"
                     .to_owned(),
             ));
         }
@@ -174,6 +175,10 @@ impl Scope {
     /// The request is restricted to another namespace.
     pub(super) fn allows(&self, namespace: &str) -> Result<(), Problem> {
         match self.namespace.as_deref() {
+            Some(own) if own != namespace && namespace == DEFAULT_NAMESPACE => Err(denied(format!(
+                "these credentials are restricted to the namespace `{own}`, but the request concerns `{namespace}`: write \
+                 `namespace: {own}` in the manifest, or `{own}/` before the name"
+            ))),
             Some(own) if own != namespace => Err(denied(format!(
                 "these credentials are restricted to the namespace `{own}`, but the request concerns `{namespace}`"
             ))),

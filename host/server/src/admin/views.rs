@@ -60,6 +60,12 @@ pub(super) async fn hosts(
             .iter()
             .filter(|member| Some(member.host.address.as_str()) != own.as_deref());
         hosts.extend(others.filter(|member| !member.is_lost()).map(other_host));
+        if mesh.is_isolated() {
+            // This host keeps the last reports of the others, but cannot tell whether they still run.
+            for seen in hosts[1..].iter_mut().filter_map(|host| host.seen.as_mut()) {
+                "suspect".clone_into(&mut seen.standing);
+            }
+        }
         hosts.sort_by(|a, b| a.host.cmp(&b.host));
     }
     let is_named = |host: &String| filter.name.as_ref().is_none_or(|name| host == name);
@@ -77,6 +83,7 @@ pub(super) async fn hosts(
         labels: record.labels.clone(),
         since: record.since,
         actors: texts(record.actors.iter()),
+        drained: desired.cordons.get(name).is_some_and(|cordon| cordon.drain),
     });
     let gone = gone
         .filter(|gone| is_named(&gone.host) && !hosts.iter().any(|host| host.host == gone.host))

@@ -406,6 +406,17 @@ impl Deployer {
         change
             .summary
             .push(Sign::Removed, format!("host {host}"), Vec::new());
+        for provider in desired
+            .providers
+            .values()
+            .filter(|provider| is_single_host(&provider.backend) && provider.host.as_ref() == Some(host))
+        {
+            change.warnings.push(format!(
+                "the data of {0} is still only on {host}, so its calls fail: start that host again, or restore a backup with \
+                 `weft provider restore`",
+                provider.name
+            ));
+        }
         self.write_once(&change, desired.index, by).await
     }
 

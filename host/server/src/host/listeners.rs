@@ -87,6 +87,17 @@ impl OperatorListeners {
     }
 }
 
+/// The certificate of `--admin-tls`, for diagnostics. It is watched even without `--admin`, because `weft lattice` issues it
+/// together with the certificates of the NATS servers, which expire at the same time.
+pub(super) fn admin_certificates(setup: &Setup<'_>) -> Option<Arc<Certificates>> {
+    let certificates = Certificates::load(vec![setup.config.admin_tls.clone()?], None).ok()?;
+    setup
+        .shutdown
+        .servers
+        .spawn(certificates.clone().watch(setup.shutdown.end.clone()));
+    Some(certificates)
+}
+
 async fn listen(
     what: &'static str,
     address: SocketAddr,

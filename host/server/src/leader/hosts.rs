@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weft_compose::capability::has_files;
 use weft_compose::deploy::Change;
 use weft_compose::diff::Sign;
 use weft_compose::encoding::{VERSION, encode};
@@ -40,11 +41,18 @@ impl HostTracker {
                 .into_iter()
                 .map(|(name, member)| (name, member.details))
                 .collect(),
-            // On the first observation, assume that every host in a plan was running before.
+            // On the first observation, assume that every host that is in a plan or has data was running before.
             None => desired
                 .plans
                 .values()
                 .flat_map(|plan| &plan.hosts)
+                .chain(
+                    desired
+                        .providers
+                        .values()
+                        .filter(|provider| has_files(&provider.backend))
+                        .filter_map(|provider| provider.host.as_ref()),
+                )
                 .map(|name| (name.clone(), Details::default()))
                 .collect(),
         };

@@ -239,6 +239,24 @@ impl<'a> Controllers<'a> {
             ));
         }
         if status.leader.is_none() {
+            let voters = status
+                .members
+                .iter()
+                .filter(|member| member.role != weft_control::Role::Learner);
+            let is_running = |name: &str| {
+                self.mesh.name.as_str() == name
+                    || others
+                        .iter()
+                        .any(|other| other.host.name == name && other.standing == Standing::Alive)
+            };
+            if !self.mesh.is_isolated()
+                && 2 * voters.clone().filter(|voter| is_running(&voter.name)).count() > voters.count()
+            {
+                return Some(
+                    "waiting for the controllers to elect a leader: changes are delayed until then"
+                        .to_owned(),
+                );
+            }
             let names: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
             return Some(format!(
                 "no majority of the controllers ({}) can be reached: hosts keep serving, but nothing can be changed; \

@@ -117,7 +117,8 @@ impl ConditionSource for LiveConditions {
                 subject: format!("disk limit of {name}"),
                 reason: format!(
                     "the stores of the namespace have reached their disk limit on this host, so writes that add data are \
-                     rejected: delete data, or have an admin raise the limit with `weft policy limit {} disk SIZE`",
+                     rejected: an admin can raise the limit with `weft policy limit {} disk SIZE`; deleting objects frees space, \
+                     but deleting keys or rows does not",
                     name.namespace()
                 ),
                 since,

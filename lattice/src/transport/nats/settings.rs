@@ -64,7 +64,8 @@ pub enum NatsError {
     Subscribe(#[from] async_nats::SubscribeError),
     /// The server does not allow this user to subscribe to its inbox.
     #[error(
-        "the NATS server does not answer on this host's inbox: check that the NATS user may use the inbox subject"
+        "the NATS server does not answer on this client's inbox: check that the NATS user may use the inbox subject, \
+         which depends on --name for a host and on --namespace for a command"
     )]
     Inbox(#[from] TransportError),
     /// The prefix of an inbox is invalid.

@@ -1,6 +1,6 @@
 // All apps, and one app with its map and its releases.
 
-import { appOf, clock, count, percent, seconds, sender, short, span } from "../format.js";
+import { appOf, clock, count, percent, seconds, sender, short, size, span } from "../format.js";
 import { map } from "../map.js";
 import { problemsOf } from "../problems.js";
 import { charts } from "../charts.js";
@@ -83,6 +83,7 @@ export async function app(reader, params) {
     changes,
     { actors },
     problems,
+    policies,
   ] = await Promise.all([
     reader.stats(windowS(), name),
     reader.history(name),
@@ -95,6 +96,8 @@ export async function app(reader, params) {
     reader.optional("/v1/events", { name, tail: 200 }, 4),
     reader.get("/v1/actors", {}, 4),
     problemsOf(reader, name),
+    // A host of an older version has no policies.
+    reader.get("/v1/policies", { name: name.split("/")[0] }, 10).catch(() => undefined),
   ]);
   const own = providers
     .filter((one) => appOf(one.name) === name && matches(one.name))
@@ -140,7 +143,26 @@ export async function app(reader, params) {
         ...FIGURES,
       ]),
     ),
+    policies?.policies.map(policy),
   ];
+}
+
+/** What the deployers of a namespace may use. @param {Api["Policy"]} policy */
+function policy({ namespace, rules, limits, by }) {
+  const rows = [
+    ...Object.entries(rules).map(([kind, all]) => [kind, all.join(", ")]),
+    ...Object.entries(limits).map(([kind, most]) => [
+      kind,
+      `at most ${["memory", "disk"].includes(kind) ? size(most) : most}`,
+    ]),
+  ];
+  return section(
+    `${by ? "Policy" : "Default policy"} for deployers in the namespace ${namespace}`,
+    table("rules", rows, [
+      ["Kind", ([kind]) => kind, "name"],
+      ["Allowed", ([, allowed]) => allowed, "text"],
+    ]),
+  );
 }
 
 /** The age of the last scheduled backup, or a link to the reason why there is no newer one. @param {Api["Provider"]} provider */

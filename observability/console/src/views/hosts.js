@@ -32,8 +32,8 @@ function byRegion({ hosts, gone = [] }) {
     ...gone.map((host) => ({
       ...host,
       controller: false,
-      state: `gone since ${clock(host.since)}`,
-      tone: /** @type {const} */ ("bad"),
+      state: `${host.drained ? "stopped" : "gone"} since ${clock(host.since)}`,
+      tone: /** @type {"warn" | "bad"} */ (host.drained ? "warn" : "bad"),
     })),
     ...there,
   ];
@@ -64,6 +64,8 @@ export async function hosts(reader) {
   const controllers = listed.hosts.some((host) => host.controller)
     ? await reader.optional("/v1/controllers")
     : undefined;
+  const isHeard = (/** @type {{ host: string, state: unknown }} */ { host, state }) =>
+    state !== "suspect" && !reader.silent.has(host) && !listed.gone?.some((gone) => gone.host === host);
   const tables = byRegion(listed).map(([region, all]) => {
     const rows = all
       .filter((host) => matches(host.host, host.state, ...Object.values(host.labels ?? {})))
@@ -80,7 +82,11 @@ export async function hosts(reader) {
             ["Zone", (row) => row.labels?.zone, "wide"],
             ["Version", (row) => row.version, "wide"],
             ["Disk left", (row) => (disk(row.host) == null ? "–" : size(Number(disk(row.host)))), "number wide"],
-            ...FIGURES,
+            // A host that does not answer has no figures, which must not look like "no errors".
+            ...FIGURES.map(
+              ([title, cell, kind]) =>
+                /** @type {Column<(typeof rows)[0]>} */ ([title, (row) => (isHeard(row) ? cell(row) : "–"), kind]),
+            ),
           ]),
         )
       : "";

@@ -7,8 +7,33 @@ import { html } from "../vendor/lit-html.js";
 /** The lines that are read from each host, and the lines that are shown. */
 const [READ_MAX, SHOWN_MAX] = [1000, 200];
 
-/** The last `tail` lines, oldest first. @param {Record<string, string>[]} lines @param {number} tail */
-export function logTable(lines, tail) {
+/** The fields that have their own column or place. */
+const PLACED = new Set([
+  "timestamp",
+  "level",
+  "target",
+  "message",
+  "actor",
+  "logged_by",
+  "root_id",
+  "invocation",
+  "detail",
+]);
+
+/** A message with its fields. A backtrace is folded. @param {Record<string, string>} line */
+function messageOf(line) {
+  const fields = Object.entries(line).filter(([name]) => !PLACED.has(name));
+  const text = html`${line.message} <span class="muted">${fields.map(([name, value]) => `${name}=${value} `)}</span>`;
+  return line.detail
+    ? html`<details>
+        <summary>${text}</summary>
+        <pre>${line.detail}</pre>
+      </details>`
+    : text;
+}
+
+/** The last `tail` lines. @param {Record<string, string>[]} lines @param {number} tail */
+export function logTable(lines, tail, isNewestFirst = false) {
   // The digits after the millisecond decide between lines of one invocation.
   const time = (/** @type {Record<string, string>} */ line) => line.timestamp.replace("Z", "");
   const rows = lines
@@ -17,7 +42,7 @@ export function logTable(lines, tail) {
     .slice(-tail);
   return table(
     "lines",
-    rows,
+    isNewestFirst ? rows.toReversed() : rows,
     [
       [
         "At",
@@ -26,17 +51,7 @@ export function logTable(lines, tail) {
       ],
       ["Level", ({ level }) => badge(level, level === "ERROR" ? "bad" : level === "WARN" ? "warn" : ""), "wide"],
       ["From", (line) => `${line.logged_by} ${short(line.actor ?? "")}`, "name wide"],
-      [
-        "Message",
-        ({ message, detail, reason }) =>
-          detail || reason
-            ? html`<details>
-                <summary>${message}</summary>
-                <pre>${detail || reason}</pre>
-              </details>`
-            : message,
-        "text log",
-      ],
+      ["Message", messageOf, "text log"],
     ],
     tail,
   );
@@ -51,7 +66,7 @@ export async function logs(reader, { actor, host, level }) {
     reader.get("/v1/actors", {}, 10),
     reader.optional("/v1/hosts"),
   ]);
-  const limits = `The page shows the last ${SHOWN_MAX} matching lines. The text filter searches the last ${READ_MAX} lines of each host.`;
+  const limits = `The page shows the last ${SHOWN_MAX} matching lines, newest first. The text filter searches the last ${READ_MAX} lines of each host.`;
   return [
     heading(
       "Logs",
@@ -65,7 +80,7 @@ export async function logs(reader, { actor, host, level }) {
       select("Actor", "actor", [["", "All actors"], ...actors.map(({ name }) => [name, short(name)])]),
       windows(),
     ),
-    logTable(lines, SHOWN_MAX),
+    logTable(lines, SHOWN_MAX, true),
     html`<p class="muted">${limits}</p>`,
   ];
 }

@@ -27,7 +27,7 @@ export async function overview(reader) {
   const more = html`<p><button @click=${() => set({ all: true })}>Show all ${issues.length}</button></p>`;
   const calm = reader.gaps.size ? "Not everything could be checked" : html`<span class="good">Nothing is wrong</span>`;
   const current = issues.filter(({ kind }) => kind !== "ended");
-  const events = changes?.events ?? [];
+  const events = changes?.events.filter(({ kind }) => kind !== "payloads") ?? [];
   return [
     heading(current.length ? count(current.length, "problem") : calm, windows()),
     html`${shown.map(card)}${shown.length < issues.length ? more : ""}`,

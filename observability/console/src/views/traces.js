@@ -101,7 +101,7 @@ export async function trace(reader, { id }) {
     causes.map(
       (span) =>
         html`<article class="card">
-          <h2>Cause: ${span.actor ? named("actor", span.actor) : span.name} on ${span.host}</h2>
+          <h2>The failure began in ${span.actor ? named("actor", span.actor) : span.name} on ${span.host}</h2>
           <p>${span.cause ?? span.outcome}</p>
         </article>`,
     ),
@@ -116,7 +116,7 @@ export async function trace(reader, { id }) {
             </summary>
             <pre>${Object.entries(span.attributes).map(([key, value]) => `${key}: ${value}\n`)}</pre>
           </details>`,
-        "name",
+        "name span",
       ],
       [
         axis,
@@ -130,7 +130,7 @@ export async function trace(reader, { id }) {
               rx="2"
             />
           </svg>`,
-        "text wide",
+        "text timeline",
       ],
       ...RESULT,
     ]),

@@ -84,7 +84,7 @@ impl PendingDelivery {
             subject = %self.message.subject,
             consumer = %self.consumer,
             attempts = self.attempt(),
-            reason,
+            returned = reason,
             "a message was moved to the dead letters"
         );
         let buried = async {

@@ -20,7 +20,7 @@ pub(crate) fn wait_until_applied(client: &AdminClient, index: u64, output: Outpu
             Ok(applied) => applied,
             Err(failure) => {
                 // Hosts of older versions lack this route, and refuse it to clients of one namespace.
-                if failure.exit != Exit::Input && output == Output::Text {
+                if failure.exit != Exit::Input {
                     print_stderr(&format!(
                         "weft: warning: failed to ask the other hosts about the change: {}",
                         failure.message
@@ -30,7 +30,7 @@ pub(crate) fn wait_until_applied(client: &AdminClient, index: u64, output: Outpu
             }
         };
         if pending.is_empty() {
-            if !unable.is_empty() && output == Output::Text {
+            if !unable.is_empty() {
                 let hosts = unable.join(", ");
                 print_stderr(&format!(
                     "weft: warning: the change cannot reach {hosts}: see `weft get conditions`"

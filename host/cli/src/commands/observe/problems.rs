@@ -12,8 +12,8 @@ use crate::table::{micros, text};
 const GONE_RECENT_S: u64 = 3_600;
 /// An actor or a provider is failing if it has this many errors, and they are at least 1% of its calls.
 const ERRORS_MIN: u64 = 3;
-/// Errors have ended if there was none for this long.
-const QUIET_MS: u64 = 10_000;
+/// Errors count as ended after this time at the earliest.
+const ENDED_MIN_MS: f64 = 4_000.0;
 /// A provider is slow if it had this many operations, and their 95th percentile is this long.
 const SLOW_CALLS_MIN: u64 = 5;
 const SLOW_P95_MS: f64 = 250.0;
@@ -56,11 +56,13 @@ pub(super) fn of_hosts(client: &AdminClient) -> Result<Vec<Problem>, Failure> {
         .into_iter()
         .filter(|host| now.saturating_sub(host.since) < GONE_RECENT_S)
         .map(|host| {
-            let reason = format!(
-                "the host is gone: restart it, or remove it with `weft delete host {}` if it is not needed",
-                host.host
-            );
-            Problem::new(format!("host {}", host.host), reason)
+            let reason = if host.drained {
+                "the host was drained and has stopped"
+            } else {
+                "the host is gone: restart it; if it is lost for good, first check with `weft get controllers` and \
+ `weft get providers` whether it was a controller or had data"
+            };
+            Problem { needs_person: !host.drained, ..Problem::new(format!("host {}", host.host), reason.to_owned()) }
         });
     let silent = unanswered.into_iter().map(|host| {
         let reason =
@@ -101,19 +103,28 @@ pub(super) fn of_disks(client: &AdminClient) -> Vec<Problem> {
         .collect()
 }
 
+/// Whether there was no error for ten times the mean interval between the errors. The console uses the same rule.
+fn has_ended(row: &StatsRow) -> bool {
+    row.last_error_age_ms.is_some_and(|age_ms| {
+        let failing_ms = 1e3 * row.calls as f64 / row.rate - age_ms as f64;
+        age_ms as f64 > ENDED_MIN_MS.max(10.0 * failing_ms / row.errors as f64)
+    })
+}
+
 /// The providers that are failing or slow, and the actors that are failing or saturated.
 pub(super) fn of_calls(stats: &Stats) -> Vec<Problem> {
     let failing = |row: &StatsRow| {
-        let is_current = row.last_error_age_ms.is_none_or(|age| age < QUIET_MS);
-        (is_current && row.errors >= ERRORS_MIN && row.errors.saturating_mul(100) >= row.calls).then(|| {
-            let (errors, calls) = (row.errors, row.calls);
-            match row.shed {
-                0 => format!(
-                    "{errors} of {calls} recent calls failed: `weft get traces --failed` shows the causes"
-                ),
-                shed => format!("the actor is saturated, and rejected {shed} of {calls} recent calls"),
-            }
-        })
+        (!has_ended(row) && row.errors >= ERRORS_MIN && row.errors.saturating_mul(100) >= row.calls).then(
+            || {
+                let (errors, calls) = (row.errors, row.calls);
+                match row.shed {
+                    0 => format!(
+                        "{errors} of {calls} recent calls failed: `weft get traces --failed` shows the causes"
+                    ),
+                    shed => format!("the actor is saturated, and rejected {shed} of {calls} recent calls"),
+                }
+            },
+        )
     };
     let slow = |row: &StatsRow| {
         let p95_ms = row

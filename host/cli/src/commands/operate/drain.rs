@@ -166,7 +166,13 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
 }
 
 fn others(client: &AdminClient, own: &str) -> Result<Others, Failure> {
-    let Hosts { hosts, .. } = client.get("/v1/hosts")?;
+    let Hosts { mut hosts, .. } = client.get("/v1/hosts")?;
+    // A host that has just started is listed before its name and its labels are known.
+    let is_known = |host: &Host| !host.http.is_empty();
+    if hosts.len() == 1 || !hosts.iter().all(is_known) || !hosts.iter().any(|host| host.host == own) {
+        std::thread::sleep(DETECTION_DELAY);
+        Hosts { hosts, .. } = client.get("/v1/hosts")?;
+    }
     if !hosts.iter().any(|host| host.host == own) {
         let names: Vec<_> = hosts.iter().map(|host| host.host.as_str()).collect();
         let text = format!(
@@ -184,9 +190,9 @@ fn others(client: &AdminClient, own: &str) -> Result<Others, Failure> {
         host.host != own && host.state != "draining" && standing == Some("alive")
     });
     let labels = |host: &Host| {
-        host.lattice
+        host.seen
             .as_ref()
-            .map(|lattice| lattice.labels.clone())
+            .and_then(|seen| seen.labels.clone())
             .unwrap_or_default()
     };
     let others = alive.map(|host| {

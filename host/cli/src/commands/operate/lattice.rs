@@ -60,7 +60,7 @@ pub(crate) enum Command {
     /// Add a host, a team or another member to a folder of `weft lattice init`.
     #[command(
         after_help = "Examples:\n  weft lattice add prod host eu-4 --region eu\n  weft lattice add prod team shop\n  weft lattice add prod pool workers\n\n\
-            The new credentials work at once. Only a new server requires changes on the other servers."
+            The new credentials work at once. Only a new server changes the files of the other members."
     )]
     Add {
         /// Folder of the lattice.

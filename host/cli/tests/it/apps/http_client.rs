@@ -140,11 +140,15 @@ async fn span_of_an_outgoing_request_names_the_server_and_hides_the_query() {
     let there = format!("http://{}", server.address);
     let weft = Weft::app(&app(std::slice::from_ref(&there)), &[]);
     assert_eq!(weft.get(&format!("/0/?url={there}/prices?key")).await.status, 200);
-    let listed = weft.api("/v1/traces");
-    let trace = weft.api(&format!(
-        "/v1/trace?id={}",
-        listed["traces"][0]["root_id"].as_str().unwrap()
-    ));
+    // The request's span ends after its response has been sent.
+    let listed = async || {
+        weft.api("/v1/traces")["traces"][0]["root_id"]
+            .as_str()
+            .map(str::to_owned)
+            .ok_or("no trace".to_owned())
+    };
+    let id = weft_servers::eventually("the request is listed", listed).await;
+    let trace = weft.api(&format!("/v1/trace?id={id}"));
     let attributes = &trace["spans"][1]["attributes"];
     for (key, expected) in [
         ("http.request.method", "GET"),

@@ -504,6 +504,11 @@ async fn client_of_one_namespace_can_read_and_change_only_that_namespace() {
     let app = team_app("team");
     let file = app.path();
     let file = file.to_str().unwrap();
+    // The route takes requests from the route `/` of another namespace.
+    restricted.in_team("writer", &["deploy", file]).unwrap_err();
+    restricted.lattice.hosts[0]
+        .cli(&["policy", "allow", "team", "route", "/team"])
+        .await;
     let deployed = restricted.in_team("writer", &["deploy", file]).unwrap();
     assert!(deployed.contains("app team/greeter"), "{deployed}");
     restricted.lattice.settle().await;

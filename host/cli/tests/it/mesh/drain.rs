@@ -102,8 +102,9 @@ async fn data_moves_only_to_a_host_with_its_labels() {
         "disk=ssd",
     );
     lattice.hosts.push(Weft::host(&url, "h3", &labels, fresh()));
-    lattice.wait_for_members(3).await;
-    lattice.cli(&["drain", "h2", "--move-data"]);
+    lattice.hosts[0]
+        .cli_until(&["drain", "h2", "--move-data"], "can be stopped")
+        .await;
     assert_eq!(lattice.json(&["get", "providers"])["providers"][0]["host"], "h3");
 }
 

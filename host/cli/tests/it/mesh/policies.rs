@@ -115,7 +115,7 @@ async fn routes_and_totals_are_limited_and_deployed_apps_keep_running() {
             "another namespace",
         );
     }
-    deploy("web", "routes: [{ actor: web, path: /team }]").unwrap();
+    deploy("web", "routes: [{ actor: web, path: /team, stripPrefix: true }]").unwrap();
     assert_has(
         &deploy("greedy", "reserve: 101").unwrap_err(),
         "weft policy limit team slots",

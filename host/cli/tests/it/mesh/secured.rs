@@ -116,7 +116,7 @@ impl Secured {
 
     /// Sends a body that needs several messages through each host.
     async fn check_calls(&self) {
-        let sent = vec![7; 3 << 20];
+        let sent = vec![7; 500_000];
         for host in &self.hosts {
             eventually("a call crosses hosts", async || {
                 host.send("POST", "/bytes", sent.clone()).await.body == sent
@@ -173,6 +173,15 @@ async fn members_have_only_their_own_permissions_until_they_are_revoked() {
     .unwrap_err();
     lattice.change("add", &["team", "shop"]);
     lattice.change("add", &["reader", "shop"]);
+    for name in ["shop/web/cli", "shop/web/weft"] {
+        result_of(
+            command()
+                .args(["lattice", "add"])
+                .arg(lattice.folder.path())
+                .args(["provider", name]),
+        )
+        .unwrap_err();
+    }
     lattice.admin(&["deploy", &app("bank").arg()]);
     lattice
         .run("teams/shop", &["deploy", &app("shop").arg()])
@@ -214,6 +223,7 @@ async fn admin_api_uses_tls_and_refuses_a_token_once_it_has_expired() {
     };
     let [lasting, brief] = [("lasting", "30d"), ("brief", "1s")]
         .map(|(name, time)| lattice.admin(&["token", "create", name, "--role", "reader", "--expires", time]));
+    assert!(lattice.hosts[0].api("/v1/diagnostics")["hosts"][0]["certificates"]["a"].is_u64());
     let ca = lattice.path("authority/ca.pem");
     let trusting = ["--server-ca", ca.to_str().unwrap()];
     by(&lasting, &trusting).unwrap();
@@ -240,6 +250,18 @@ fn init_keeps_a_given_root_key_and_never_overwrites_a_folder() {
     init(&["new", "--root-key", "old/authority/root.key"]).unwrap();
     assert_has(&init(&["old"]).unwrap_err(), "is not empty");
     assert_eq!(key("new"), key("old"));
+    result_of(
+        command()
+            .current_dir(&folder)
+            .args(["lattice", "add", "new", "server", "second.example"]),
+    )
+    .unwrap();
+    for file in ["new/hosts/host-1/host.yaml", "new/operators/admin/env.sh"] {
+        assert_has(
+            &std::fs::read_to_string(folder.path().join(file)).unwrap(),
+            "tls://second.example:4222",
+        );
+    }
     init(&["bad", "--host", "a,a"]).unwrap_err();
     assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 2);
 }

@@ -52,7 +52,17 @@ pub(super) const TOKENS: &[Column<Token>] = &[
     ("BY", |token| sender(&token.by)),
     ("AT", |token| whole_seconds(&token.at)),
     ("EXPIRES", |token| {
-        or_dash(token.expires.as_deref().map(whole_seconds))
+        let has_passed = |at: &str| {
+            at.parse()
+                .is_ok_and(|at: jiff::Timestamp| at <= jiff::Timestamp::now())
+        };
+        or_dash(token.expires.as_deref().map(|at| {
+            if has_passed(at) {
+                "expired".to_owned()
+            } else {
+                whole_seconds(at)
+            }
+        }))
     }),
 ];
 

@@ -186,7 +186,37 @@ impl LatticeFolder {
     pub(super) fn add_server(mut self, server: Server) -> Result<Vec<Written>, Failure> {
         self.note_server(server)?;
         self.save()?;
-        self.write_servers(RESTART_SERVER)
+        let mut written = self.write_servers(RESTART_SERVER)?;
+        for (path, issued) in &self.state.users {
+            // Only the line with the servers changes, because operators add their own settings to these files.
+            let urls = issued.host.server_urls(&self.state.servers);
+            for (file, start, line) in [
+                ("host.yaml", "nats: [", format!("nats: {urls:?}")),
+                (
+                    "env.sh",
+                    "export WEFT_NATS=",
+                    format!("export WEFT_NATS='{}'", urls.join(",")),
+                ),
+            ] {
+                let name = format!("{path}/{file}");
+                let Ok(old) = fs::read_to_string(self.root.join(&name)) else {
+                    continue;
+                };
+                let new: String = old
+                    .lines()
+                    .flat_map(|old| [if old.starts_with(start) { &line } else { old }, "\n"])
+                    .collect();
+                if new != old {
+                    self.write(&name, &new)?;
+                    let next = "Copy the file to its member again, so that the member can start while another server is down.";
+                    written.push(Written {
+                        path: self.root.join(name),
+                        next,
+                    });
+                }
+            }
+        }
+        Ok(written)
     }
 
     pub(super) fn revoke(mut self, user: &User) -> Result<Vec<Written>, Failure> {

@@ -112,7 +112,7 @@ impl Server {
              # A peer that hangs is dropped after a few pings. Until then, it receives a share of the requests.\n\
              ping_interval: \"3s\"\nping_max: 2\n\
              # After SIGUSR2, hosts move to other servers without losing a call.\n\
-             lame_duck_duration: \"30s\"\nlame_duck_grace_period: \"5s\"\n",
+             lame_duck_duration: \"45s\"\nlame_duck_grace_period: \"35s\"\n",
             self.name(),
             self.listen(0),
             self.address(0),

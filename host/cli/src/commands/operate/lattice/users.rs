@@ -28,6 +28,19 @@ pub(crate) struct HostOptions {
     pub(super) addresses: Vec<String>,
 }
 
+impl HostOptions {
+    /// The servers in the member's region, or all servers if there is none.
+    pub(super) fn server_urls(&self, servers: &[Server]) -> Vec<String> {
+        let is_near = |server: &&Server| Some(&server.region) == self.region.as_ref();
+        let has_near = servers.iter().any(|server| is_near(&server));
+        servers
+            .iter()
+            .filter(|server| !has_near || is_near(server))
+            .map(Server::url)
+            .collect()
+    }
+}
+
 /// A member of the lattice that logs in to NATS.
 #[derive(Debug, Clone)]
 pub(super) struct User {
@@ -64,6 +77,10 @@ impl User {
             _ if host != HostOptions::default() => {
                 Err("--region, --controller and --address apply only to a host or a pool".to_owned())
             }
+            // The inbox of a provider is named after it, and must not be the inbox of the commands or of the hosts.
+            Kind::Provider if ["cli", "weft"].contains(&name.rsplit('/').next().unwrap_or(name)) => Err(
+                format!("a provider with credentials cannot be called {name}: rename it in its manifest"),
+            ),
             Kind::Provider => name
                 .parse::<ProviderName>()
                 .map(|name| name.as_str().replace('/', "."))
@@ -145,13 +162,7 @@ impl User {
         servers: &[Server],
         controllers: usize,
     ) -> (&'static str, String) {
-        let is_near = |server: &&Server| Some(&server.region) == self.host.region.as_ref();
-        let has_near = servers.iter().any(|server| is_near(&server));
-        let urls: Vec<_> = servers
-            .iter()
-            .filter(|server| !has_near || is_near(server))
-            .map(Server::url)
-            .collect();
+        let urls = self.host.server_urls(servers);
         if !self.is_host() {
             let namespace = match self.kind {
                 Kind::Team | Kind::Reader => format!("export WEFT_NAMESPACE={}", self.name),
