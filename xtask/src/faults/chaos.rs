@@ -155,8 +155,8 @@ fn wait_until_agreed(testbed: &Testbed, last_deploy: u64) -> anyhow::Result<()> 
                 );
                 let answer = hosts::request(host.http, "GET", PLACED, "")?;
                 let deploy = answer
-                    .split('"')
-                    .nth(1)
+                    .split_whitespace()
+                    .nth(2)
                     .and_then(|number| number.parse::<u64>().ok());
                 let deploy = deploy.with_context(|| format!("{name} answered {answer}"))?;
                 ensure!(

@@ -84,7 +84,7 @@ impl Rounds {
         let [delay, lasts] =
             [self.below(400), 1_000 + self.below(11_000)].map(|ms| Duration::from_millis(ms as u64));
         let (setting, manifest) = (
-            format!("--set=actors.placed.config.n='{}'", self.count),
+            format!("--set=actors.placed.config.n={}", self.count),
             self.manifest.display().to_string(),
         );
         let args = match self.below(3) {
