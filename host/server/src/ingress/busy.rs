@@ -12,6 +12,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock, mpsc};
 
+use starvation::Starvation;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 use turns::{InTurn, Turns};
@@ -27,8 +28,7 @@ const NICENESS: i32 = 10;
 pub struct BusyThreads {
     /// The runtime that has these threads.
     pub runtime: Handle,
-    /// The runtime of normal priority on which a starving guest continues.
-    normal: Handle,
+    starvation: Arc<Starvation>,
     turns: Arc<Turns>,
 }
 
@@ -64,9 +64,18 @@ impl BusyThreads {
         let runtime = told.recv().map_err(io::Error::other)??;
         Ok(Self {
             runtime,
-            normal: Handle::current(),
+            starvation: Starvation::new(Handle::current()),
             turns: Turns::new(count),
         })
+    }
+
+    /// The runtime for the next busy guest. It has a normal priority while other programs starve the busy threads.
+    pub(crate) fn for_guest(&self) -> &Handle {
+        if self.starvation.is_current() {
+            &self.starvation.normal
+        } else {
+            &self.runtime
+        }
     }
 
     /// Wraps a guest of `actor` so that it takes turns with all other CPU-bound guests.
@@ -76,7 +85,7 @@ impl BusyThreads {
     {
         static HASH: LazyLock<RandomState> = LazyLock::new(RandomState::new);
         let guest = InTurn::new(guest, self.turns.clone(), HASH.hash_one(actor.name.as_str()));
-        Box::pin(starvation::with_rescue(Box::pin(guest), self.normal.clone()))
+        self.starvation.clone().watch(Box::pin(guest))
     }
 }
 

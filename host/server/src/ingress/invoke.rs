@@ -57,7 +57,7 @@ impl GuestTasks {
     /// Lets a guest continue after its response's head, until `client_gone` or `end`.
     fn finish(&self, guest: Guest, end: Instant, client_gone: CancellationToken) {
         let threads = if guest.in_turn {
-            &self.busy.runtime
+            self.busy.for_guest()
         } else {
             &self.shared
         };
@@ -103,7 +103,7 @@ impl GuestTasks {
             }
         }
         let threads = &self.busy;
-        let (in_turn, runtime) = (threads.in_turn(guest, &call.actor), threads.runtime.clone());
+        let (in_turn, runtime) = (threads.in_turn(guest, &call.actor), threads.for_guest().clone());
         let moved = AbortOnDropHandle::new(self.tracker.spawn_on(in_turn, &runtime));
         tokio::select! {
             ended = moved => {
@@ -435,7 +435,7 @@ async fn until_head(tasks: &GuestTasks, mut guest: Guest) -> Result<(Guest, Head
             }
             (guest, head)
         },
-        &tasks.busy.runtime,
+        tasks.busy.for_guest(),
     );
     // This fails only if the host ends, or if polling panicked, which was logged then.
     AbortOnDropHandle::new(moved).await.map_err(|error| CallError {

@@ -1,65 +1,108 @@
 //! Keeps busy guests running while other programs use the processors.
 //!
 //! Busy threads have a low priority, so that they yield to this host's connections. They also yield to every other process
-//! on the machine. If the whole host gets little processor time while a guest is running, other processes are the cause,
-//! and the guest continues on a thread of normal priority.
+//! on the machine. If the whole host gets little processor time while a guest waits for such a thread or runs on it, other
+//! processes are the cause. All busy guests then use threads of normal priority for a while.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 use weft_runtime::clock::process_cpu_time;
 
 use super::GuestFuture;
 
-/// The running time after which a guest's progress is judged.
-const WINDOW: Duration = Duration::from_millis(200);
+/// The time of waiting and running after which a guest's progress is judged.
+const WINDOW: Duration = Duration::from_millis(100);
+/// How long guests avoid the busy threads before those are tried again.
+const RELIEF: Duration = Duration::from_secs(10);
 
-/// Runs `guest`, and moves it to `normal` if it starves.
-pub(super) async fn with_rescue<O: Send + 'static>(mut guest: GuestFuture<O>, normal: Handle) -> O {
-    let (mut running, mut used) = (Duration::ZERO, Duration::ZERO);
-    let finished = poll_fn(|cx| {
-        let (started, used_before) = (Instant::now(), process_cpu_time());
-        if let Poll::Ready(output) = guest.as_mut().poll(cx) {
-            return Poll::Ready(Some(output));
-        }
-        running += started.elapsed();
-        used += process_cpu_time().saturating_sub(used_before);
-        if running >= WINDOW && 2 * std::mem::take(&mut used) < std::mem::take(&mut running) {
-            return Poll::Ready(None);
-        }
-        Poll::Pending
-    });
-    if let Some(output) = finished.await {
-        return output;
+/// Knows whether the busy threads starve.
+pub(super) struct Starvation {
+    /// The runtime of normal priority.
+    pub(super) normal: Handle,
+    noticed: Mutex<Option<Instant>>,
+}
+
+impl Starvation {
+    pub(super) fn new(normal: Handle) -> Arc<Self> {
+        Arc::new(Self {
+            normal,
+            noticed: Mutex::default(),
+        })
     }
-    match AbortOnDropHandle::new(normal.spawn(guest))
-        .await
-        .map_err(tokio::task::JoinError::try_into_panic)
-    {
-        Ok(output) => output,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The host is stopping, and drops this future too.
-        Err(Err(_)) => std::future::pending().await,
+
+    pub(super) fn is_current(&self) -> bool {
+        self.noticed
+            .lock()
+            .is_some_and(|noticed| noticed.elapsed() < RELIEF)
+    }
+
+    /// Wraps a guest that is about to be handed to a thread, so that it moves to the normal runtime if guests starve.
+    pub(super) fn watch<O: Send + 'static>(self: Arc<Self>, mut guest: GuestFuture<O>) -> GuestFuture<O> {
+        // The wait for the first poll counts. Later waits do not, because the guest may be waiting for input.
+        let mut handed_over = Some((Instant::now(), process_cpu_time()));
+        Box::pin(async move {
+            let (mut elapsed, mut used) = (Duration::ZERO, Duration::ZERO);
+            let finished = poll_fn(|cx| {
+                if self.is_current() {
+                    return Poll::Ready(None);
+                }
+                let (started, used_before) = handed_over
+                    .take()
+                    .unwrap_or_else(|| (Instant::now(), process_cpu_time()));
+                let polled = guest.as_mut().poll(cx);
+                elapsed += started.elapsed();
+                used += process_cpu_time().saturating_sub(used_before);
+                if elapsed >= WINDOW && 2 * std::mem::take(&mut used) < std::mem::take(&mut elapsed) {
+                    *self.noticed.lock() = Some(Instant::now());
+                }
+                polled.map(Some)
+            });
+            if let Some(output) = finished.await {
+                return output;
+            }
+            match AbortOnDropHandle::new(self.normal.spawn(guest))
+                .await
+                .map_err(JoinError::try_into_panic)
+            {
+                Ok(output) => output,
+                Err(Ok(panic)) => std::panic::resume_unwind(panic),
+                // The host is stopping, and drops this future too.
+                Err(Err(_)) => std::future::pending().await,
+            }
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::runtime::{Builder, Runtime};
+
     use super::*;
+
+    /// The normal runtime, and the runtime that stands for a busy thread.
+    fn runtimes() -> (Runtime, Runtime) {
+        let normal = Builder::new_multi_thread().thread_name("normal").build().unwrap();
+        (normal, Builder::new_current_thread().build().unwrap())
+    }
+
+    fn is_on_normal() -> bool {
+        std::thread::current().name() == Some("normal")
+    }
 
     /// A thread that sleeps within a poll gets as little processor time as a thread that is preempted.
     #[test]
     fn guest_that_gets_no_processor_time_moves_to_the_other_runtime() {
-        let normal = tokio::runtime::Builder::new_multi_thread()
-            .thread_name("normal")
-            .build()
-            .unwrap();
+        let (normal, busy) = runtimes();
         let guest = Box::pin(async {
             for _ in 0..600 {
-                if std::thread::current().name() == Some("normal") {
+                if is_on_normal() {
                     return true;
                 }
                 std::thread::sleep(Duration::from_millis(50));
@@ -67,7 +110,18 @@ mod tests {
             }
             false
         });
-        let busy = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        assert!(busy.block_on(with_rescue(guest, normal.handle().clone())));
+        assert!(busy.block_on(Starvation::new(normal.handle().clone()).watch(guest)));
+    }
+
+    #[test]
+    fn short_guests_move_once_one_of_them_has_waited_for_its_thread() {
+        let (normal, busy) = runtimes();
+        let starvation = Starvation::new(normal.handle().clone());
+        let has_moved = (0..100).any(|_| {
+            let guest = starvation.clone().watch(Box::pin(async { is_on_normal() }));
+            std::thread::sleep(WINDOW);
+            busy.block_on(guest)
+        });
+        assert!(has_moved);
     }
 }
