@@ -2,6 +2,8 @@
 //! as it should.
 
 use std::process::Command;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -71,6 +73,13 @@ const CASES: &[Case] = &[
         loaded: THREE,
         may_fail: 0,
         cause: many_deploys,
+    },
+    Case {
+        name: "controllers restarted by the runbook",
+        hosts: &["eu-1", "eu-2", "eu-3", "eu-4"],
+        loaded: &["eu-4"],
+        may_fail: 0,
+        cause: rolling_restart,
     },
     Case {
         name: "host killed",
@@ -172,6 +181,60 @@ fn many_deploys(site: &mut Site<'_>) -> anyhow::Result<String> {
         ])?;
     }
     Ok("each was probed and promoted".to_owned())
+}
+
+/// Follows "Restart or upgrade hosts" in docs/operations.md, while commands make changes over NATS. Each host gets requests as
+/// soon as it is ready again.
+fn rolling_restart(site: &mut Site<'_>) -> anyhow::Result<String> {
+    let (weft, nats, is_over) = (&site.programs.weft, site.nats["eu"].url(), AtomicBool::new(false));
+    let change = |number: usize| {
+        let args = [
+            "quota",
+            "put",
+            "team",
+            "--connections",
+            &number.to_string(),
+            "--nats",
+            &nats,
+        ];
+        sh::read(Duration::from_secs(60), Command::new(weft).args(args))
+    };
+    let mut restart = |name: &&str| {
+        site.weft(&["drain", name])?;
+        site.stop(name)?;
+        site.launch(name, true)?;
+        let (_, requests) = site.under_load(&[name], |site| {
+            site.weft(&["uncordon", name])?;
+            std::thread::sleep(Duration::from_secs(2));
+            site.entry()?.wait_for_voters(THREE.len())
+        })?;
+        ensure!(
+            requests.unserved == 0,
+            "{name} failed {} requests after it was ready",
+            requests.unserved
+        );
+        Ok(requests.served)
+    };
+    let (served, changes) = std::thread::scope(|scope| {
+        let changes = scope.spawn(|| {
+            (1..usize::MAX)
+                .take_while(|_| !is_over.load(Relaxed))
+                .map(change)
+                .collect::<anyhow::Result<Vec<_>>>()
+        });
+        let served: anyhow::Result<u64> = THREE.iter().map(&mut restart).sum();
+        is_over.store(true, Relaxed);
+        (served, changes.join())
+    });
+    let changes = changes
+        .ok()
+        .context("the client panicked")?
+        .context("a change failed")?
+        .len();
+    Ok(format!(
+        "all {changes} changes succeeded, and all {} requests to restarted hosts",
+        served?
+    ))
 }
 
 /// The actor runs on eu-1 and eu-2, and loses both during the first step.
