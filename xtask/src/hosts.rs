@@ -221,8 +221,19 @@ pub(crate) fn free_address() -> io::Result<SocketAddr> {
 
 /// Sends a request to an app, and returns the body of the response. Fails unless the status is 200.
 pub(crate) fn request(host: SocketAddr, method: &str, path: &str, body: &str) -> anyhow::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&host, ANSWER_LIMIT)?;
-    stream.set_read_timeout(Some(ANSWER_LIMIT))?;
+    request_within(ANSWER_LIMIT, host, method, path, body)
+}
+
+/// Like [`request`], but fails if the host is silent for `limit`.
+pub(crate) fn request_within(
+    limit: Duration,
+    host: SocketAddr,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> anyhow::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&host, limit)?;
+    stream.set_read_timeout(Some(limit))?;
     // HTTP/1.0 has no chunks, so the body of the response needs no decoding.
     let request = format!(
         "{method} {path} HTTP/1.0\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n{body}",

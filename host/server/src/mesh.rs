@@ -291,6 +291,11 @@ impl Mesh {
         self.roster.losses.lock().hosts_before(is_drained)
     }
 
+    /// The hosts that fell silent in the last hour without leaving, each with the approximate time since then.
+    pub(crate) fn silent_hosts(&self) -> Vec<(Member, std::time::Duration)> {
+        self.roster.losses.lock().unreachable()
+    }
+
     /// Who can connect to this host's NATS server without a login. `None` while this host is not connected.
     pub(crate) fn exposure(&self) -> Option<Exposure> {
         let joined = self.joined.load_full().filter(|joined| joined.is_connected())?;

@@ -319,10 +319,9 @@ function ofFailures(reader, find, apps, rollouts) {
       const canary = rollouts.find((rollout) => rollout.app === appOf(name) && rollout.phase === "progressing");
       const release = canary ?? apps.find((app) => app.name === appOf(name) && app.revision > 1);
       const after = began && release ? began.end - seconds(release.at) : Infinity;
-      // A store or a host that fails explains the errors better than a deploy does, unless it failed right after that deploy.
+      // A store or a host that fails explains the errors better than a deploy does.
       const isExplained = last?.outcome === "unavailable" || last?.cause?.startsWith("provider ");
-      if (!release || after < -BEFORE_DEPLOY_S || after > (isExplained ? BEFORE_DEPLOY_S : AFTER_DEPLOY_S))
-        return issue;
+      if (!release || isExplained || after < -BEFORE_DEPLOY_S || after > AFTER_DEPLOY_S) return issue;
       return {
         ...issue,
         kind: "release",

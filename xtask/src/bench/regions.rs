@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use self::world::{HOSTS, REGIONS, ROUND_TRIP, World};
 use super::{Row, Subjects, median, placement};
-use crate::hosts::{Admin, Host, Line};
+use crate::hosts::{Admin, Host, Line, request_within};
 
 const IDLE: Duration = Duration::from_secs(20);
 /// How long a region stays away after the other regions have recovered.
@@ -163,7 +163,9 @@ fn outages(subjects: &Subjects, world: &mut World<'_>) -> anyhow::Result<Duratio
         let entry = world.host("us-2")?;
         entry.wait_until("a change is committed", || commit(entry, Duration::from_secs(1)))?;
         times[0].push(ms_since(started));
-        entry.wait_until("the actor runs in another region", || entry.get("/single"))?;
+        // A call that was sent to the silent region waits for its whole timeout, so the client does not wait for it.
+        let call = || request_within(Duration::from_millis(500), entry.http, "GET", "/single", "");
+        entry.wait_until("the actor runs in another region", call)?;
         times[1].push(ms_since(started));
         thread::sleep(OUTAGE);
         let started = Instant::now();

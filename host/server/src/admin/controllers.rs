@@ -211,10 +211,30 @@ async fn change(admin: &Admin, sender: &Sender, removed: &[NodeId], added: &[Nod
 }
 
 fn describe(admin: &Admin, mesh: &Mesh, status: &Status) -> Controllers {
-    let homes = mesh.homes().counts(&admin.services.deployer.progress().desired);
+    let desired = admin.services.deployer.progress().desired;
+    let homes = mesh.homes().counts(&desired);
     let leader = status.leader_name().map(str::to_owned);
     let members = mesh.members();
+    // A drained voter may stop at any moment, until it has restarted.
+    let is_drained = |name: &str| {
+        let cordon = name
+            .parse()
+            .ok()
+            .and_then(|name: weft_compose::HostName| desired.cordons.get(&name));
+        let run = cordon
+            .filter(|cordon| cordon.drain)
+            .and_then(|cordon| cordon.run.as_deref());
+        members
+            .iter()
+            .any(|host| host.is_available() && Some(host.host.address.as_str()) == run)
+    };
+    let drained: Vec<_> = status
+        .voters()
+        .map(|voter| voter.name.as_str())
+        .filter(|name| is_drained(name))
+        .collect();
     let controllers = status.members.iter().map(|member| {
+        let others_drained = drained.iter().filter(|name| **name != member.name).count();
         let host = members.iter().find(|host| host.host.name == member.name);
         let is_leader = Some(member.id) == status.leader;
         let stored = homes.iter().find(|(home, _)| home.as_str() == member.name);
@@ -225,6 +245,11 @@ fn describe(admin: &Admin, mesh: &Mesh, status: &Status) -> Controllers {
             })
         } else if member.role == Role::Voter && spare(status, Some(member.id)).is_none() {
             Some("without it there is no majority".to_owned())
+        } else if member.role == Role::Voter && spare(status, Some(member.id)) < Some(others_drained) {
+            Some(format!(
+                "without it there is no majority once {} has stopped after its drain",
+                drained.join(", ")
+            ))
         } else {
             None
         };

@@ -22,7 +22,10 @@ use crate::mesh::Mesh;
 /// The header that says why the answer may be out of date.
 pub const STALE: &str = "weft-stale";
 /// The routes whose answers come from the records.
-const OF_RECORDS: [&str; 13] = [
+const OF_RECORDS: [&str; 16] = [
+    "/v1/artifacts",
+    "/v1/capacity",
+    "/v1/rollouts",
     "/v1/apps",
     "/v1/actors",
     "/v1/providers",

@@ -32,6 +32,9 @@ use crate::mesh::{Mesh, api_call, reach_soon};
 
 /// How long a change is retried after the leader stops responding. This covers several elections.
 const REPEAT_MAX: Duration = Duration::from_secs(15);
+/// How long the leader may take for a change that compiles and copies nothing. If a NATS server fails while it has the request
+/// or the response, only this timeout reveals that.
+const BRIEF_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between retries.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -53,6 +56,12 @@ pub fn is_deduplicated(method: &Method, path: &str) -> bool {
     ]
     .contains(&path);
     is_plain || *method == Method::DELETE && path.starts_with("/v1/apps/")
+}
+
+/// Whether the leader answers requests to this route without compiling a component or copying data.
+fn is_brief(method: &Method, path: &str) -> bool {
+    path == "/v1/providers/move"
+        || is_deduplicated(method, path) && !["/v1/deploy", "/v1/rollback"].contains(&path)
 }
 
 /// Whether a response with this body says that its host is starting or stopping, and has not begun the request.
@@ -124,7 +133,11 @@ pub(super) async fn to_leader(
     loop {
         if let Some(reach) = reach(leader.take()).await {
             let request = request_of(&head, &body).map(|body| body.map_err(|never| match never {}));
-            match send(&reach, api_call(HOST_TARGET, &caller), false, request).await {
+            let mut call = api_call(HOST_TARGET, &caller);
+            if is_brief(&head.method, head.uri.path()) {
+                call.deadline = call.deadline.min(Instant::now() + BRIEF_TIMEOUT);
+            }
+            match send(&reach, call, false, request).await {
                 Ok((response, _)) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
                     let (head, problem) = response.map(Body::new).into_parts();
                     let problem = body::read(problem, body::JSON_LEN_MAX).await.unwrap_or_default();

@@ -85,7 +85,25 @@ pub(super) async fn hosts(
         actors: texts(record.actors.iter()),
         drained: desired.cordons.get(name).is_some_and(|cordon| cordon.drain),
     });
+    // Only a leader records hosts as gone. While there may be none, this host adds the hosts that it has lost itself.
+    let leaderless = admin
+        .status
+        .mesh
+        .as_ref()
+        .filter(|mesh| mesh.staleness().is_some());
+    let silent = leaderless.into_iter().flat_map(|mesh| mesh.silent_hosts());
+    let silent =
+        silent.filter(|(member, _)| !desired.gone.keys().any(|name| name.as_str() == member.host.name));
+    let silent = silent.map(|(member, age)| api::GoneHost {
+        host: member.host.name,
+        version: member.details.version,
+        labels: member.details.labels,
+        since: crate::mesh::seconds_now().saturating_sub(age.as_secs()),
+        actors: Vec::new(),
+        drained: false,
+    });
     let gone = gone
+        .chain(silent)
         .filter(|gone| is_named(&gone.host) && !hosts.iter().any(|host| host.host == gone.host))
         .collect();
     Ok(Json(api::Hosts { hosts, gone }))

@@ -128,6 +128,11 @@ impl Homes<'_> {
     /// Returns a message that `host` is not in the lattice, with a list of the known hosts.
     pub(crate) fn unknown_host_message(self, host: &HostName) -> String {
         let members = self.mesh.members();
+        if members.iter().any(|member| member.host.name == host.as_str()) {
+            return format!(
+                "host `{host}` is stopping or does not answer: try again when `weft get hosts` lists it as ready"
+            );
+        }
         let names: BTreeSet<&str> = members.iter().map(|member| member.host.name.as_str()).collect();
         let names: Vec<&str> = names.into_iter().collect();
         format!(

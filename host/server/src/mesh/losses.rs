@@ -48,6 +48,19 @@ impl Losses {
         });
     }
 
+    /// The hosts that are unreachable, each with the time since the first loss in its region.
+    pub(super) fn unreachable(&self) -> Vec<(Member, Duration)> {
+        let of = |loss: &Loss| {
+            let lost = loss
+                .before
+                .iter()
+                .filter(|member| loss.unreachable.contains(&member.host.name));
+            lost.map(|member| (member.clone(), loss.since.elapsed()))
+                .collect::<Vec<_>>()
+        };
+        self.0.values().flat_map(of).collect()
+    }
+
     /// The hosts that the regions with a loss had before it. Hosts for which `is_expected` is true are no loss.
     pub(super) fn hosts_before(&self, is_expected: impl Fn(&str) -> bool) -> Vec<Member> {
         let losses = self

@@ -12,8 +12,8 @@ use crate::faults::testbed::Testbed;
 use crate::sh;
 
 pub(super) const CONTROLLERS: [&str; 3] = ["h1", "h2", "h3"];
-/// A command that waits longer than this has hung.
-const COMMAND_LIMIT: Duration = Duration::from_secs(180);
+/// A command that waits longer than this has hung. A host gives up on a lost reply to a deploy after three minutes.
+const COMMAND_LIMIT: Duration = Duration::from_mins(4);
 
 #[derive(Debug, Clone, Copy)]
 enum Failure {
@@ -122,6 +122,7 @@ impl Rounds {
                     self.last_deploy
                 };
             }
+            Err(error) if error.to_string().contains("was stopped after") => return Err(error.context(name)),
             Err(error) => eprintln!(
                 "{name}, which failed: {}",
                 error.to_string().lines().last().unwrap_or_default()

@@ -257,7 +257,8 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
                 ),
                 None => print_stderr(
                     "no majority of the controllers can be reached: changes are blocked until enough of them are \
-                     running and reachable; if they are permanently lost, see `weft controller recover --help`",
+                     running and reachable; `weft get conditions` says whether NATS is the cause; only if they are \
+                     permanently lost, see `weft controller recover --help`",
                 ),
             }
             list.controllers

@@ -81,6 +81,14 @@ async fn only_one_of_three_controllers_is_drained_even_by_simultaneous_commands(
         1,
         "{drained:?}"
     );
+    lattice.hosts[3]
+        .cli_until(&["get", "controllers"], "after its drain")
+        .await;
+
+    // Without a leader nothing is recorded, but the dead hosts must not vanish from the list.
+    lattice.hosts[..2].iter().for_each(|host| host.signal("-KILL"));
+    let gone = async || lattice.hosts[3].api("/v1/hosts")["gone"].as_array().map(Vec::len) == Some(2);
+    weft_servers::eventually("both hosts are listed as gone", gone).await;
 }
 
 #[tokio::test]
