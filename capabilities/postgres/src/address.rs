@@ -38,7 +38,7 @@ pub struct Address {
     pub(crate) is_pooler: bool,
 }
 
-/// What an address makes a host connect to or read.
+/// The servers and files that an address makes a host use.
 pub struct Reach {
     /// The names or addresses of servers, with their ports.
     pub servers: Vec<(String, u16)>,

@@ -304,6 +304,8 @@ const LOG_LINE_FIELDS: u64 = 272;
 thread_local! {
     /// Set when the guest that this thread is polling yields because it has computed for a long time.
     pub static COMPUTED_LONG: Cell<bool> = const { Cell::new(false) };
+    /// When this thread last read its processor time, and the result, in nanoseconds.
+    static LAST_CPU_READING: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
 }
 
 /// The action that a guest must take at an epoch tick.
@@ -330,7 +332,7 @@ pub struct CpuAccount {
     /// The time of this poll's last tick, and the thread's processor time at that tick.
     ticked_ns: AtomicU64,
     ticked_cpu_ns: AtomicU64,
-    /// The time during polls in which the thread was waiting for a processor, as measured at ticks.
+    /// The time during polls in which the thread was waiting for a processor, as measured at ticks and after long polls.
     waited_ns: AtomicU64,
     exhausted: AtomicBool,
 }
@@ -372,7 +374,7 @@ impl CpuAccount {
     /// Checks the account during a poll. Called at each epoch tick.
     pub fn check(&self) -> CpuCheck {
         let now = Instant::now();
-        let compared = self.note_wait(now);
+        let compared = self.note_wait(since_start_ns(now));
         let used = self.used_at(now);
         if used > self.budget + Duration::from_nanos(self.credit_ns.load(Ordering::Relaxed)) {
             self.exhausted.store(true, Ordering::Relaxed);
@@ -386,15 +388,24 @@ impl CpuAccount {
     }
 
     /// Records how long the thread has waited for a processor since the previous tick. Returns `false` at the first
-    /// tick of a poll, because there is no previous tick to compare with.
-    fn note_wait(&self, now: Instant) -> bool {
-        let now = since_start_ns(now);
+    /// tick of a poll, because the wait is then only estimated.
+    fn note_wait(&self, now: u64) -> bool {
         let cpu = u64::try_from(crate::clock::thread_cpu_time().as_nanos()).unwrap_or_default();
         let (then, cpu_then) = (
             self.ticked_ns.swap(now, Ordering::Relaxed),
             self.ticked_cpu_ns.swap(cpu, Ordering::Relaxed),
         );
+        let (read_at, cpu_read) = LAST_CPU_READING.replace((now, cpu));
         if then == NOT_TICKED {
+            // Reading the clock at each poll would be too slow. The poll has used at most what its thread has used since an
+            // earlier reading, and a thread that is often preempted takes readings often.
+            let started = self.poll_started_ns.load(Ordering::Relaxed);
+            if read_at <= started {
+                let waited = now
+                    .saturating_sub(started)
+                    .saturating_sub(cpu.saturating_sub(cpu_read));
+                self.waited_ns.fetch_add(waited, Ordering::Relaxed);
+            }
             return false;
         }
         let waited = now
@@ -417,9 +428,13 @@ impl CpuAccount {
 
     /// Stops charging this account.
     pub(crate) fn end_poll(&self) {
-        let started = self.poll_started_ns.swap(NOT_POLLED, Ordering::Relaxed);
-        self.used_ns
-            .fetch_add(now_ns().saturating_sub(started), Ordering::Relaxed);
+        let now = now_ns();
+        let elapsed = now.saturating_sub(self.poll_started_ns.load(Ordering::Relaxed));
+        if elapsed > nanos(2 * EPOCH_TICK) {
+            self.note_wait(now);
+        }
+        self.poll_started_ns.store(NOT_POLLED, Ordering::Relaxed);
+        self.used_ns.fetch_add(elapsed, Ordering::Relaxed);
     }
 }
 
@@ -499,6 +514,19 @@ mod tests {
             }
         }
         assert!(COMPUTED_LONG.get());
+    }
+
+    #[test]
+    fn short_polls_that_are_preempted_do_not_use_up_the_budget() {
+        let account = CpuAccount::new(Duration::from_millis(100));
+        for round in 0..10 {
+            account.start_poll();
+            std::thread::sleep(Duration::from_millis(40));
+            if round % 2 == 1 {
+                assert_ne!(account.check(), CpuCheck::Stop);
+            }
+            account.end_poll();
+        }
     }
 
     #[test]

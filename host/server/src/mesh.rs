@@ -291,9 +291,20 @@ impl Mesh {
         self.roster.losses.lock().hosts_before(is_drained)
     }
 
-    /// The hosts that fell silent in the last hour without leaving, each with the approximate time since then.
-    pub(crate) fn silent_hosts(&self) -> Vec<(Member, std::time::Duration)> {
-        self.roster.losses.lock().unreachable()
+    /// The hosts that fell silent in the last hour, each with the approximate time since then. Only a leader records hosts as
+    /// gone, so the list is empty unless there is probably no leader.
+    pub(crate) fn unrecorded_losses(&self) -> Vec<(Member, std::time::Duration)> {
+        let silent = self.roster.losses.lock().unreachable();
+        let lost = silent.iter().filter(|(member, _)| member.host.controller).count();
+        let members = self.members();
+        let running = members
+            .iter()
+            .filter(|member| member.host.controller && member.is_available());
+        if lost >= running.count() || self.staleness().is_some() {
+            silent
+        } else {
+            Vec::new()
+        }
     }
 
     /// Who can connect to this host's NATS server without a login. `None` while this host is not connected.

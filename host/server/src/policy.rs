@@ -322,7 +322,8 @@ fn routes_of<'d>(desired: &'d Desired, app: Option<&AppName>) -> Vec<&'d RouteRe
         .collect()
 }
 
-/// What a provider uses once its secrets are inserted, and whether it has any. Returns `None` if a sealed secret is missing.
+/// Returns the resources of a provider with its secrets inserted, and whether it has secrets.
+/// Returns `None` if a sealed secret is missing.
 pub(crate) fn reach_of(record: &ProviderRecord, reveal: Reveal<'_>) -> Option<(Reach, bool)> {
     let (app, mut values, mut record) = (record.name.app_name(), SecretValues::new(), record.clone());
     // Only an admin can write the secrets of the hosts. An option that consists of such a secret is therefore trusted.

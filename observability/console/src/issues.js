@@ -135,7 +135,7 @@ function* ofHosts(hosts, silent) {
       title: names.length > 1 ? `${names.length} hosts are gone` : `Host ${names[0]} is gone`,
       reason: `Heartbeats have stopped.${actors.size ? ` Actors placed there: ${some([...actors])}.` : ""}`,
       remedy:
-        "Restart the host. If it is lost for good, first check with `weft get controllers` and `weft get providers` " +
+        "Restart the host. If it is permanently lost, first check with `weft get controllers` and `weft get providers` " +
         "whether it was a controller or had data.",
       since: Math.min(...gone.map((host) => host.since)),
     };

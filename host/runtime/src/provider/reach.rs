@@ -10,7 +10,7 @@ const FILE_OPTIONS: [&str; 5] = ["caFile", "certFile", "certKeyFile", "creds", "
 /// The size limit for such a file. A bundle of all public certificate authorities has a quarter of a megabyte.
 const FILE_LEN_MAX: u64 = 4 << 20;
 
-/// What a provider uses outside of its own data.
+/// The servers, files and identities that a provider uses.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Reach {
     /// The names or addresses of servers, with their ports.

@@ -85,13 +85,7 @@ pub(super) async fn hosts(
         actors: texts(record.actors.iter()),
         drained: desired.cordons.get(name).is_some_and(|cordon| cordon.drain),
     });
-    // Only a leader records hosts as gone. While there may be none, this host adds the hosts that it has lost itself.
-    let leaderless = admin
-        .status
-        .mesh
-        .as_ref()
-        .filter(|mesh| mesh.staleness().is_some());
-    let silent = leaderless.into_iter().flat_map(|mesh| mesh.silent_hosts());
+    let silent = admin.status.mesh.iter().flat_map(|mesh| mesh.unrecorded_losses());
     let silent =
         silent.filter(|(member, _)| !desired.gone.keys().any(|name| name.as_str() == member.host.name));
     let silent = silent.map(|(member, age)| api::GoneHost {

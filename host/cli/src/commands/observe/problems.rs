@@ -59,7 +59,7 @@ pub(super) fn of_hosts(client: &AdminClient) -> Result<Vec<Problem>, Failure> {
             let reason = if host.drained {
                 "the host was drained and has stopped"
             } else {
-                "the host is gone: restart it; if it is lost for good, first check with `weft get controllers` and \
+                "the host is gone: restart it; if it is permanently lost, first check with `weft get controllers` and \
  `weft get providers` whether it was a controller or had data"
             };
             Problem { needs_person: !host.drained, ..Problem::new(format!("host {}", host.host), reason.to_owned()) }

@@ -174,7 +174,7 @@ async fn dead_message_is_listed_and_retried_only_for_the_actor_that_failed() {
     );
     let trace = lattice.cli(&["trace", dead["root_id"].as_str().unwrap()]);
     assert_eq!(trace.matches("refused-by-guest").count(), 2, "{trace}");
-    // What the handler returned is a payload.
+    // The handler's error text is a payload.
     let returned = dead["reason"].as_str().unwrap();
     assert_has(&trace, "the handler returned an error");
     assert_has(

@@ -5,10 +5,12 @@
 //! processes are the cause. All busy guests then use threads of normal priority for a while.
 
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinError;
@@ -67,10 +69,19 @@ impl Starvation {
             if let Some(output) = finished.await {
                 return output;
             }
-            match AbortOnDropHandle::new(self.normal.spawn(guest))
-                .await
-                .map_err(JoinError::try_into_panic)
-            {
+            // The caller looks for the head of a response after each poll of the guest, so each poll must wake the caller.
+            let caller = Arc::new(AtomicWaker::new());
+            let to_wake = caller.clone();
+            let mut moved = AbortOnDropHandle::new(self.normal.spawn(poll_fn(move |cx| {
+                let polled = guest.as_mut().poll(cx);
+                to_wake.wake();
+                polled
+            })));
+            let ended = poll_fn(|cx| {
+                caller.register(cx.waker());
+                Pin::new(&mut moved).poll(cx)
+            });
+            match ended.await.map_err(JoinError::try_into_panic) {
                 Ok(output) => output,
                 Err(Ok(panic)) => std::panic::resume_unwind(panic),
                 // The host is stopping, and drops this future too.
@@ -111,6 +122,25 @@ mod tests {
             false
         });
         assert!(busy.block_on(Starvation::new(normal.handle().clone()).watch(guest)));
+    }
+
+    #[test]
+    fn caller_notices_what_a_moved_guest_produces_before_its_end() {
+        let (normal, busy) = runtimes();
+        let starvation = Starvation::new(normal.handle().clone());
+        *starvation.noticed.lock() = Some(Instant::now());
+        let head = Arc::new(Mutex::new(None));
+        let produced = head.clone();
+        let mut guest = starvation.watch::<()>(Box::pin(async move {
+            std::thread::sleep(Duration::from_millis(50));
+            *produced.lock() = Some(200);
+            std::future::pending().await
+        }));
+        let until_head = poll_fn(|cx| {
+            assert!(guest.as_mut().poll(cx).is_pending());
+            head.lock().map_or(Poll::Pending, Poll::Ready)
+        });
+        assert_eq!(busy.block_on(until_head), 200);
     }
 
     #[test]
