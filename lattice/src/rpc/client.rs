@@ -417,6 +417,12 @@ impl Client {
                 let next = if pending.idempotent { Next::OtherForBudget } else { Next::Nothing };
                 return Err((failure, next));
             }
+            () = upkeep::until_lost(shared, &row.peer, request.id), if !long_poll => {
+                let failure = Failure::started(FailureKind::Unavailable, "the request or its reply was lost on the way, \
+                    probably because a NATS server failed");
+                let next = if pending.idempotent { Next::OtherForBudget } else { Next::Nothing };
+                return Err((failure, next));
+            }
         };
         if !matches!(replied, Err(TransportError::Timeout { .. })) || wait == left {
             cancel.peer = None;
@@ -553,7 +559,7 @@ impl Shared {
                 FailureKind::Unavailable if pending.idempotent => Next::OtherForBudget,
                 _ => Next::Nothing,
             },
-            (_, Some(stamp)) => Next::Same(stamp),
+            (FailureKind::Deadline | FailureKind::Unavailable, Some(stamp)) => Next::Same(stamp),
             _ if reply.leaving => Next::Other,
             (
                 FailureKind::Overloaded

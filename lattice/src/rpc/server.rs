@@ -562,6 +562,9 @@ impl Server {
                 return None;
             };
             drop(ends);
+            // A caller takes a timestamp on a call that did not start for a request to send the call again.
+            let clock_ms =
+                clock_ms.filter(|_| !matches!(&outcome, Err(failure) if !failure.may_have_started));
             Some(server.encode_reply(id, outcome, clock_ms))
         };
         REPORTS_FAILURE.scope(Cell::new(false), answer).boxed()
@@ -698,6 +701,9 @@ impl Handler for ControlHandler {
                 let reply = ControlReply {
                     load: self.0.0.service.load(),
                     leaving: self.0.is_draining(),
+                    running: control
+                        .ask
+                        .map(|id| self.0.0.call_table.lock().running.contains_key(&id)),
                 };
                 Some(reply.encode())
             }

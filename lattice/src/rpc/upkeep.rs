@@ -1,4 +1,5 @@
-//! The client's background task: sends cancels, and probes silent hosts.
+//! The client's messages on control subjects. A background task sends cancels and probes silent hosts, and a call that
+//! waits for long asks its host whether it is still running.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,6 +31,40 @@ const EJECTED_PROBE_INTERVAL_MS: u64 = 1_000;
 /// The most probes and cancels in flight at once.
 const IN_FLIGHT_MAX: usize = 1_024;
 
+/// The pause before each question about a call that has no reply yet.
+const ASK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a question may take. It is longer than a probe's timeout, because a late answer is still useful.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns when the host has said twice in a row that the call `id` is not running. A NATS server that fails takes the messages
+/// that it holds with it, and neither end learns of that. One answer is not enough, because the reply may be on its way.
+pub(super) async fn until_lost(shared: &Shared, peer: &Peer, id: InvocationId) {
+    let Some(control) = &peer.control else {
+        return std::future::pending().await;
+    };
+    let mut was_absent = false;
+    loop {
+        tokio::time::sleep(ASK_INTERVAL).await;
+        let question = Control {
+            cancel: None,
+            ask: Some(id),
+        };
+        let reply = shared
+            .transport
+            .request(control, question.encode(), ASK_TIMEOUT)
+            .await;
+        match reply
+            .ok()
+            .and_then(|reply| ControlReply::decode(&reply).ok()?.running)
+        {
+            Some(false) if was_absent => return,
+            Some(running) => was_absent = !running,
+            None => {}
+        }
+    }
+}
+
 pub(super) async fn run(shared: Arc<Shared>, mut cancels: mpsc::Receiver<(Arc<Peer>, InvocationId)>) {
     let mut in_flight = FuturesUnordered::new();
     let mut check = tokio::time::interval(CHECK_INTERVAL);
@@ -59,7 +94,7 @@ pub(super) async fn run(shared: Arc<Shared>, mut cancels: mpsc::Receiver<(Arc<Pe
 /// Probes a host, or sends it a cancel, which it answers in the same way.
 async fn probe(shared: Arc<Shared>, peer: Arc<Peer>, cancel: Option<InvocationId>) {
     let Some(control) = &peer.control else { return };
-    let request = Control { cancel }.encode();
+    let request = Control { cancel, ask: None }.encode();
     let reply = shared.transport.request(control, request, PROBE_TIMEOUT).await;
     match reply {
         Ok(reply) => {

@@ -20,7 +20,7 @@ use weft_lattice::transport::{Served, Transport};
 use weft_servers::eventually;
 
 /// Replies with the request's body. `sleep` takes as many ms as it says, `pause` 10 ms, `large` replies with as many
-/// bytes as it says, `copy` returns what arrives on the stream.
+/// bytes as it says, `copy` returns what arrives on the stream, and `refuse` fails without starting.
 #[derive(Default)]
 pub(crate) struct Echo {
     pub(crate) executed: AtomicU32,
@@ -81,6 +81,11 @@ impl Service for Shared {
                     self.0.late.fetch_add(1, Ordering::Relaxed);
                 }
                 async move { Ok(body) }.boxed()
+            }
+            "refuse" => {
+                let kind =
+                    [FailureKind::Overloaded, FailureKind::Unavailable][usize::from(number(&body) > 0)];
+                async move { Err(Failure::not_started(kind, "refused")) }.boxed()
             }
             "large" => async move { Ok(vec![0; usize::try_from(number(&body)).unwrap()].into()) }.boxed(),
             "copy" => copy(

@@ -8,6 +8,7 @@ mod codec;
 mod envelope;
 mod fuzz;
 mod hosts;
+mod lost_messages;
 mod messages;
 mod nats;
 mod simulation;

@@ -142,10 +142,12 @@ fn artifact_replies() -> [(&'static str, ArtifactReply); 3] {
 pub(crate) fn messages() -> Vec<(&'static str, Bytes)> {
     let cancel = Control {
         cancel: Some(InvocationId([0x11; 16])),
+        ask: None,
     };
     let control_reply = ControlReply {
         load: 250,
         leaving: true,
+        running: None,
     };
     let mut all = vec![
         ("host request", host_request().encode().unwrap()),

@@ -32,8 +32,8 @@ use crate::mesh::{Mesh, api_call, reach_soon};
 
 /// How long a change is retried after the leader stops responding. This covers several elections.
 const REPEAT_MAX: Duration = Duration::from_secs(15);
-/// How long the leader may take for a change that compiles and copies nothing. If a NATS server fails while it has the request
-/// or the response, only this timeout reveals that.
+/// How long the leader may take for a change that compiles and copies nothing. A leader from a released version cannot say
+/// whether it is still working on a request, so only this timeout reveals a request or response that NATS has lost.
 const BRIEF_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between retries.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
