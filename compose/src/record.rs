@@ -241,6 +241,12 @@ impl CommandRecord {
 }
 
 impl ProviderRecord {
+    /// Whether `other` names the same backend with the same configuration.
+    #[must_use]
+    pub fn has_backend_of(&self, other: &Self) -> bool {
+        (&self.backend, &self.config) == (&other.backend, &other.config)
+    }
+
     /// Whether an actor of `app` may be linked to it.
     pub fn allows(&self, app: &AppName) -> bool {
         allows((self.name.namespace(), self.name.app()), &self.allow_from, app)

@@ -80,9 +80,8 @@ pub fn is_testable(current: &CurrentApp, deploy: &Change) -> bool {
         let Some(Stored { record: before, .. }) = current.providers.get(key) else {
             return false;
         };
-        decode::<ProviderRecord>(key, value).is_ok_and(|new| {
-            is_server(&new.backend) && (&new.backend, &new.config) != (&before.backend, &before.config)
-        })
+        decode::<ProviderRecord>(key, value)
+            .is_ok_and(|new| is_server(&new.backend) && !new.has_backend_of(before))
     };
     let mut keys = deploy.puts.iter().map(|(key, _)| key).chain(&deploy.deletes);
     keys.any(|key| key.starts_with(key::ACTORS) || key.starts_with(key::LINKS))
@@ -129,7 +128,7 @@ pub fn begin(
             }
             Some(Key::Provider(name)) => change.warnings.push(format!(
                 "the change to the provider {name} takes effect only at the end of the rollout, because both revisions \
-                 use that provider. Until then, hosts only check that a new server responds. `--immediate` applies the change now, but skips the probes and the rollout"
+                 use that provider. Until then, only probes use a new server. `--immediate` applies the change now, but skips the probes and the rollout"
             )),
             _ => {}
         }

@@ -322,10 +322,10 @@ impl Reconciler {
         self.pool_slots.reserve(&asked.collect());
         self.load_actors(&desired, &mut found).await;
         self.load_canaries(&desired, &mut found).await;
-        let state = self.snapshot(&desired, &mut found);
+        let state = self.snapshot(&desired, &BTreeMap::new(), &mut found);
         let before = self.state.swap(Arc::new(state));
-        self.probe_canaries();
-        self.check_new_servers(&desired);
+        self.open_new_servers(&desired).await;
+        self.probe_canaries(&desired);
         self.run_triggers(&desired, &before, &mut found).await;
         let gone = self
             .providers

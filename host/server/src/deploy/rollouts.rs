@@ -2,18 +2,26 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use weft_api::{RolloutAction, describe_sender};
+use weft_compose::capability::is_server;
 use weft_compose::deploy::{Change, Claims, CurrentApp, rollout};
+use weft_compose::manifest::Provider;
 use weft_compose::migration::Step;
 use weft_compose::rollout::{Phase, RolloutRecord};
-use weft_compose::{AllowPattern, AppName, LinkTarget, Manifest, RouteRecord, TriggerKind};
+use weft_compose::{AllowPattern, AppName, LinkTarget, Manifest, ProviderRecord, RouteRecord, TriggerKind};
 use weft_runtime::artifact::lazy::LazyComponent;
 use weft_runtime::engine::Abi;
+use weft_runtime::provider::health::HealthState;
 
 use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
 use crate::desired::Desired;
 use crate::mesh::{KNOWS_BACKUPS, KNOWS_WASI_0_3};
+
+/// How long a deploy waits for a provider's new server. A slower server is checked in a rollout, which waits longer.
+const SERVER_WAIT: Duration = Duration::from_secs(3);
+const SERVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The next transition of a rollout.
 #[derive(Debug, PartialEq, Eq)]
@@ -86,6 +94,15 @@ impl Deployer {
         if is_asked_for || options.dry_run {
             return Ok(is_asked_for);
         }
+        for provider in manifest.providers.values().map(Provider::record) {
+            let current = desired.providers.get(&provider.name);
+            if is_server(&provider.backend)
+                && current.is_some_and(|current| !current.has_backend_of(&provider))
+                && self.is_unreachable(&provider, desired).await
+            {
+                return Ok(true);
+            }
+        }
         let mut tried = HashSet::new();
         for (actor, component) in manifest
             .actors
@@ -107,6 +124,25 @@ impl Deployer {
             }
         }
         Ok(false)
+    }
+
+    /// Whether the server of `record` fails to answer this host. A provider that cannot be opened, for example because a secret is
+    /// missing, becomes a condition instead.
+    async fn is_unreachable(&self, record: &ProviderRecord, desired: &Desired) -> bool {
+        let folder = self.databases.provider_folder.join("_deploys");
+        let Ok(provider) = self.open_in(record, desired, &folder).await else {
+            return false;
+        };
+        let health = &provider.guard.health;
+        let checked = async {
+            while matches!(health.state(), HealthState::Unknown) && health.failed_checks() == 0 {
+                tokio::time::sleep(SERVER_POLL_INTERVAL).await;
+            }
+        };
+        let _ = tokio::time::timeout(SERVER_WAIT, checked).await;
+        let is_up = matches!(health.state(), HealthState::Up(_));
+        provider.close().await;
+        !is_up
     }
 
     /// Applies an operator's action to the rollout in progress.

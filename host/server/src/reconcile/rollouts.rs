@@ -7,17 +7,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord, ProviderRecord};
 use weft_runtime::actor::Actor;
-use weft_runtime::provider::SecretValues;
+use weft_runtime::snapshot::Snapshot;
 
 use super::placing::Hosts;
 use super::probes::probe;
-use super::{NewCondition, Reconciler, servers};
+use super::servers::NewServers;
+use super::{NewCondition, Reconciler};
 use crate::desired::Desired;
+use crate::ingress::invoker::Invoker;
 use crate::progress::CanaryStatus;
 
 /// How long a revision that has ended stays beyond the longest timeout of its actors: by then all hosts know of its end.
@@ -41,8 +44,12 @@ pub(super) struct RunningCanary {
     /// Whether all its actors that are placed here are loaded.
     is_loaded: bool,
     probes: Option<AbortOnDropHandle<()>>,
-    /// The task that checks its new servers, with the secrets that it uses.
-    servers: Option<(Vec<SecretValues>, AbortOnDropHandle<()>)>,
+    /// `None` if it has no new servers, or if they cannot be opened.
+    servers: Option<NewServers>,
+    /// Whether it has new servers that cannot be opened. Its probes must not use the current servers instead.
+    lacks_servers: bool,
+    /// The snapshot for its probes, in which the new servers replace the current servers.
+    probed: Arc<ArcSwap<Snapshot>>,
 }
 
 /// A revision of an app that is not the current one.
@@ -156,6 +163,8 @@ impl Reconciler {
                     is_loaded: false,
                     probes: None,
                     servers: None,
+                    lacks_servers: false,
+                    probed: Arc::new(ArcSwap::new(self.state.load_full())),
                 });
         }
     }
@@ -214,69 +223,64 @@ impl Reconciler {
         self.rollouts.canaries = canaries;
     }
 
-    /// Starts to check the servers that new revisions use and the current ones do not.
-    pub(super) fn check_new_servers(&mut self, desired: &Desired) {
+    /// Connects to the servers that new revisions use and the current ones do not.
+    pub(super) async fn open_new_servers(&mut self, desired: &Desired) {
+        // Backends for objects clean their folder when they are opened, so they must not share the current one.
+        let folder = self.provider_folder.join("_rollouts");
         for (app, running) in &mut self.rollouts.canaries {
             let is_new = |new: &&ProviderRecord| {
-                let is_added = desired
-                    .rollouts
-                    .get(app)
-                    .is_some_and(|rollout| rollout.providers.contains(&new.name));
-                let current = desired.providers.get(&new.name);
-                is_added
-                    || current.is_none_or(|current| {
-                        (&current.backend, &current.config) != (&new.backend, &new.config)
-                    })
+                let rollout = desired.rollouts.get(app);
+                rollout.is_some_and(|rollout| rollout.providers.contains(&new.name))
+                    || desired
+                        .providers
+                        .get(&new.name)
+                        .is_none_or(|current| !current.has_backend_of(new))
             };
-            let new: Vec<_> = running.canary.servers.iter().filter(is_new).cloned().collect();
-            match new
-                .iter()
-                .map(|record| self.secrets.of_provider(record))
-                .collect::<Result<Vec<_>, _>>()
-            {
-                Ok(secrets)
-                    if new.is_empty()
-                        || running.servers.as_ref().is_some_and(|(used, _)| *used == secrets) => {}
-                Ok(secrets) => {
-                    running.status.lock().untried =
-                        Some("connecting to the new revision's servers".to_owned());
-                    // Backends for objects clean their folder when they are opened, so they must not share the current one.
-                    let folder = self.provider_folder.join("_rollouts");
-                    let check = servers::check(
-                        new.into_iter().zip(secrets.clone()).collect(),
-                        folder,
-                        running.status.clone(),
-                    );
-                    running.servers = Some((
-                        secrets,
-                        AbortOnDropHandle::new(self.invoker.tasks.shared.spawn(check)),
-                    ));
+            let new = running.canary.servers.iter().filter(is_new);
+            let new = new.map(|record| Ok((record.clone(), self.secrets.of_provider(record)?)));
+            let opened = match new.collect::<Result<Vec<_>, String>>() {
+                Ok(new) if new.is_empty() => continue,
+                Ok(new)
+                    if running
+                        .servers
+                        .as_ref()
+                        .is_some_and(|open| open.opened_with == new) =>
+                {
+                    continue;
                 }
+                Ok(new) => NewServers::open(new, &folder, running.status.clone(), &self.invoker.tasks.shared)
+                    .await
+                    .map_err(|reason| running.status.lock().failed = Some(reason)),
                 Err(reason) => {
-                    running.servers = None;
                     running.status.lock().untried = Some(reason);
+                    Err(())
                 }
-            }
+            };
+            running.probes = None;
+            running.lacks_servers = opened.is_err();
+            running.servers = opened.ok();
         }
     }
 
     /// Starts the probes of new revisions. The current snapshot must have them.
-    pub(super) fn probe_canaries(&mut self) {
-        for running in self
-            .rollouts
-            .canaries
-            .values_mut()
-            .filter(|running| running.is_loaded)
-        {
+    pub(super) fn probe_canaries(&mut self, desired: &Desired) {
+        for running in self.rollouts.canaries.values() {
+            running.probed.store(match &running.servers {
+                Some(servers) => Arc::new(self.snapshot(desired, &servers.providers, &mut Vec::new())),
+                None => self.state.load_full(),
+            });
+        }
+        let canaries = self.rollouts.canaries.values_mut();
+        for running in canaries.filter(|running| running.is_loaded && !running.lacks_servers) {
             running.probes.get_or_insert_with(|| {
                 running
                     .status
                     .set_waiting("the new revision's probes are running".to_owned());
-                let probes = probe(
-                    self.invoker.clone(),
-                    running.canary.clone(),
-                    running.status.clone(),
-                );
+                let invoker = Invoker {
+                    state: running.probed.clone(),
+                    ..self.invoker.clone()
+                };
+                let probes = probe(invoker, running.canary.clone(), running.status.clone());
                 AbortOnDropHandle::new(self.invoker.tasks.shared.spawn(probes))
             });
         }

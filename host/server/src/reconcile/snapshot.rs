@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http::{HeaderName, HeaderValue, Method};
 use weft_compose::rollout::Phase;
 use weft_compose::{
-    ActorName, ActorRecord, AppName, FaultKind, LinkRecord, LinkTarget, RouteRecord, Trigger,
+    ActorName, ActorRecord, AppName, FaultKind, LinkRecord, LinkTarget, ProviderName, RouteRecord, Trigger,
 };
 use weft_runtime::actor::Actor;
 use weft_runtime::actor_info::ActorInfo;
@@ -14,6 +14,7 @@ use weft_runtime::call::command;
 use weft_runtime::callee::Callee;
 use weft_runtime::group::RemoteActor;
 use weft_runtime::link::{LinkTable, Targets};
+use weft_runtime::provider::Provider;
 use weft_runtime::rollout::Split;
 use weft_runtime::routes::{Route, Routes};
 use weft_runtime::snapshot::{ActorState, Snapshot, indices, remote_indices};
@@ -25,7 +26,13 @@ use super::{NewCondition, Reconciler, link_subject, triggers};
 use crate::desired::Desired;
 
 impl Reconciler {
-    pub(super) fn snapshot(&self, desired: &Desired, found: &mut Vec<NewCondition>) -> Snapshot {
+    /// Links everything that is open and loaded. The providers in `replaced` take the place of those with the same names.
+    pub(super) fn snapshot(
+        &self,
+        desired: &Desired,
+        replaced: &BTreeMap<ProviderName, Arc<Provider>>,
+        found: &mut Vec<NewCondition>,
+    ) -> Snapshot {
         let remote = |record: &ActorRecord, here: Option<&Actor>| {
             let name = &record.name;
             self.remote(
@@ -56,6 +63,7 @@ impl Reconciler {
             .providers
             .iter()
             .map(|(name, (_, provider))| (name.clone(), provider.clone()))
+            .chain(replaced.clone())
             .collect();
         let targets = Targets {
             http: &self.http,

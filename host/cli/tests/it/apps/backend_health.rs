@@ -161,8 +161,12 @@ async fn unreachable_database_or_refused_login_is_a_condition_with_the_reason() 
     assert_eq!(query().await.status, 200);
 
     let wrong = server.url().replace(Postgres::PASSWORD, "wrong");
-    weft.cli(&["deploy", postgres_at(&wrong).path().to_str().unwrap()])
-        .await;
+    weft.cli(&[
+        "deploy",
+        postgres_at(&wrong).path().to_str().unwrap(),
+        "--immediate",
+    ])
+    .await;
     let provider = wait_for_state(&weft, "down").await;
     assert!(
         provider["reason"]
@@ -243,8 +247,12 @@ routes:
         assert_eq!(publish().await.status, 200, "{backend}: {}", weft.log());
         assert_eq!(first(&weft, "apps").await["conditions"], 0, "{backend}");
 
-        weft.cli(&["deploy", with_password("wrong").path().to_str().unwrap()])
-            .await;
+        weft.cli(&[
+            "deploy",
+            with_password("wrong").path().to_str().unwrap(),
+            "--immediate",
+        ])
+        .await;
         let provider = wait_for_state(&weft, "down").await;
         let reason = provider["reason"].as_str().unwrap();
         assert!(reason.contains("refuses the user"), "{backend}: {reason}");

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::slice::from_ref;
 
+use weft_servers::{Redis, free_port};
+
 use crate::support::guests::{CALLEE, CALLER, CONFIG, FAULT, KV, MESSENGER};
 use crate::support::{
     AppFile, Reply, Weft, assert_all_ok, assert_has, empty, guest, request, send, under_requests,
@@ -264,6 +266,45 @@ async fn a_new_provider_comes_and_goes_with_its_rollout_unless_another_app_uses_
         &host.cli_fails(3, &["rollback", "web"]).await,
         "default/user/kv uses",
     );
+}
+
+/// An app that keeps its values on the Redis at `url`. `actor` is added to its actor.
+fn values_at(url: &str, actor: &str) -> AppFile {
+    AppFile::new(&format!(
+        "apiVersion: weft/v1\nname: store\nactors:\n  kv: {{ component: {}, links: {{ wasi:keyvalue: {{ provider: values }} }}, {actor} }}\n\
+         providers: {{ values: {{ capability: key-value, backend: redis, config: {{ url: '{url}' }} }} }}\nroutes: [{{ actor: kv }}]",
+        guest(KV).display()
+    ))
+}
+
+#[tokio::test]
+async fn a_release_whose_new_store_is_dead_or_fails_the_probe_is_not_promoted() {
+    const PROBE: &str = "probe: /default/marker";
+    let (current, next) = (Redis::start(), Redis::start());
+    let host = Weft::app(&values_at(&current.url(), ""), &[]);
+    let put =
+        async |value: &'static str| assert_eq!(host.send("PUT", "/default/marker", value).await.status, 200);
+    put("current").await;
+    let dead = format!("redis://127.0.0.1:{}", free_port());
+    for (app, reason) in [
+        (
+            values_at(&dead, ""),
+            "server of the provider values does not answer",
+        ),
+        (
+            values_at(&next.url(), PROBE),
+            "kv failed its probe `GET /default/marker`: status 404",
+        ),
+    ] {
+        assert_has(&host.cli_fails(1, &["deploy", &app.arg()]).await, reason);
+        assert_eq!(host.get("/default/marker").await.text(), "current");
+    }
+
+    host.cli(&["deploy", &values_at(&next.url(), "").arg()]).await;
+    put("next").await;
+    host.cli(&["deploy", &values_at(&current.url(), PROBE).arg()])
+        .await;
+    assert_eq!(host.get("/default/marker").await.text(), "current");
 }
 
 #[tokio::test]
