@@ -291,7 +291,7 @@ pub enum FaultKind {
 
     // Subscriptions.
     #[error(
-        "`{text}` is not a valid subject: expected tokens separated by dots, such as orders.created, where `*` matches \
+        "`{text}` is not a valid subject: expected at most 100 bytes of tokens separated by dots, such as orders.created, where `*` matches \
          one token and a final `>` matches the rest; subjects that start with `_INBOX` or `$` are reserved"
     )]
     Subject { text: String },

@@ -5,22 +5,22 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The files of one cgroup version, and the line of `memory.stat` with the memory that the kernel can reclaim.
+/// The files of one cgroup version, and the lines of `memory.stat` with the memory that the kernel can reclaim.
 struct Files {
     limit: &'static str,
     used: &'static str,
-    cache: &'static str,
+    cache: [&'static str; 2],
 }
 
 const V1: Files = Files {
     limit: "memory.limit_in_bytes",
     used: "memory.usage_in_bytes",
-    cache: "total_inactive_file ",
+    cache: ["total_inactive_file ", "total_active_file "],
 };
 const V2: Files = Files {
     limit: "memory.max",
     used: "memory.current",
-    cache: "inactive_file ",
+    cache: ["inactive_file ", "active_file "],
 };
 
 /// A memory limit of a cgroup, for this process and all others in it together.
@@ -99,12 +99,14 @@ impl Cgroups {
             let limit = read_number(&folder.join(self.files.limit))?;
             let used = read_number(&folder.join(self.files.used)).unwrap_or(0);
             let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
-            let cache = stat
-                .lines()
-                .find_map(|line| line.strip_prefix(self.files.cache)?.trim().parse().ok());
+            let bytes = |name| {
+                stat.lines()
+                    .find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok())
+            };
+            let cache: u64 = self.files.cache.into_iter().filter_map(bytes).sum();
             Some(MemoryBound {
                 limit,
-                used: used.saturating_sub(cache.unwrap_or(0)),
+                used: used.saturating_sub(cache),
             })
         };
         self.folders.iter().filter_map(of).collect()
@@ -139,7 +141,11 @@ mod tests {
         for (folder, limit) in [(&pod, "104857600\n"), (&own, "max\n")] {
             write(folder, "memory.max", limit);
             write(folder, "memory.current", "52428800\n");
-            write(folder, "memory.stat", "anon 1\ninactive_file 10485760\n");
+            write(
+                folder,
+                "memory.stat",
+                "anon 1\ninactive_file 4194304\nactive_file 6291456\n",
+            );
         }
         write(&own, "memory.limit_in_bytes", "209715200\n");
         write(&own, "memory.usage_in_bytes", "31457280\n");

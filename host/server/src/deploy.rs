@@ -81,7 +81,7 @@ pub const BY_MANIFEST: &str = "weft up";
 pub struct Deployer {
     control: Arc<dyn ControlStore>,
     components: Arc<Components>,
-    metrics: HostMetrics,
+    pub(crate) metrics: HostMetrics,
     progress: watch::Receiver<Progress>,
     mesh: Option<Arc<Mesh>>,
     pub(crate) invoker: Invoker,

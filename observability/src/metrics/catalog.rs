@@ -157,6 +157,8 @@ catalog! {
              most 1,024 providers have series.";
         PROVIDER_PROCESS_ENDS: Counter, count("{process}"), "weft.provider.process.ends", [WEFT_PROVIDER],
             "Times that the process of an external provider ended since it was assigned to this host.";
+        POLICY_REFUSED: Counter, count("{change}"), "weft.policy.refused", [],
+            "Changes of deployers that this host rejected because of a namespace's policy. The host's log names the namespace.";
         QUOTA_REFUSED: Counter, count("{operation}"), "weft.quota.refused", [WEFT_NAMESPACE, WEFT_QUOTA],
             "Operations refused by the quota of their namespace, since it was set: `messages` published, `object-bytes` written. At most 1,024 namespaces have series.";
     }

@@ -101,6 +101,7 @@ struct Host {
     connections_refused: Counter,
     requests_rejected: Mutex<BTreeMap<&'static str, u64>>,
     panics: Counter,
+    policy_refusals: Counter,
     tls_reload: [Counter; FAILED_OR_OK.len()],
     reconcile_duration: [Histogram; FAILED_OR_OK.len()],
     commit_duration: [Histogram; FAILED_OR_OK.len()],
@@ -164,6 +165,7 @@ impl Default for HostMetrics {
             connections_refused: Counter::default(),
             requests_rejected: Mutex::default(),
             panics: Counter::default(),
+            policy_refusals: Counter::default(),
             tls_reload: Default::default(),
             reconcile_duration: [const { Histogram::new(RECONCILE_NANOS) }; FAILED_OR_OK.len()],
             commit_duration: [const { Histogram::new(CALL_NANOS) }; FAILED_OR_OK.len()],
@@ -252,6 +254,11 @@ impl HostMetrics {
     /// `head-too-large`.
     pub fn request_rejected(&self, reason: &'static str) {
         *self.0.requests_rejected.lock().entry(reason).or_default() += 1;
+    }
+
+    /// Counts a change of a deployer that was rejected because of its namespace's policy.
+    pub fn policy_refused(&self) {
+        self.0.policy_refusals.add(1);
     }
 
     /// Counts a panic of one of this host's threads or tasks. Each is a defect of the host, whatever its input was.
@@ -512,6 +519,10 @@ impl HostMetrics {
                 .iter()
                 .map(|(reason, count)| number(labelled(WEFT_REASON, reason), *count))
                 .collect(),
+        );
+        family(
+            &POLICY_REFUSED,
+            vec![number(vec![], host.policy_refusals.value())],
         );
         family(&PANICS, vec![number(vec![], host.panics.value())]);
         let mut certificates = vec![];

@@ -21,7 +21,7 @@ use super::ComponentBytes;
 use super::abi::rename_candidates;
 use super::rewrite::{reserved_export, rewrite};
 use super::shared::SharedCode;
-use crate::cgroup::Cgroups;
+use crate::cgroup::{Cgroups, MemoryBound};
 use crate::engine::{Abi, Profile, compile_engine};
 use crate::platform;
 
@@ -209,10 +209,11 @@ impl Compiler {
             }
             String::from_utf8_lossy(&words).trim().to_owned()
         };
+        let cgroups = Cgroups::of_this_process();
         let starved = until_starved(child.id().filter(|_| !is_urgent));
         let ((), words, status) = tokio::select! {
             ended = async { tokio::join!(send, listen, child.wait()) } => ended,
-            limit = until_memory_is_short() => {
+            limit = until_memory_is_short(|| cgroups.memory_bounds()) => {
                 child.kill().await.map_err(failed)?;
                 return Err(CompileError::Failed(format!(
                     "it was stopped because the host's container had almost reached its memory limit of {} MiB: raise that limit",
@@ -257,12 +258,11 @@ async fn until_starved(pid: Option<u32>) {
 
 /// Waits until a cgroup of the host has almost reached its memory limit, and returns the limit. The child must end before the
 /// kernel acts, because Kubernetes lets the kernel kill all processes of a container together.
-async fn until_memory_is_short() -> u64 {
-    let cgroups = Cgroups::of_this_process();
+async fn until_memory_is_short(bounds: impl Fn() -> Vec<MemoryBound>) -> u64 {
     loop {
         tokio::time::sleep(MEMORY_INTERVAL).await;
-        let mut bounds = cgroups.memory_bounds().into_iter();
-        if let Some(bound) = bounds
+        if let Some(bound) = bounds()
+            .into_iter()
             .find(|bound| bound.limit.saturating_sub(bound.used) < (bound.limit / 12).min(MEMORY_MARGIN_MAX))
         {
             return bound.limit;
@@ -325,10 +325,8 @@ fn bound_this_process() {
             current: Some(value),
             maximum: Some(value),
         };
-        if let Err(error) = setrlimit(resource, limit) {
-            // A lower limit is already in force, and stays so.
-            eprintln!("failed to set a resource limit on the compile process: {error}");
-        }
+        // This fails only if a lower limit is already in force. A warning would become part of a later error message.
+        let _ = setrlimit(resource, limit);
     };
     if platform::LIMITS_ADDRESS_SPACE {
         bound(Resource::As, ADDRESS_SPACE_MAX);
@@ -365,6 +363,26 @@ mod tests {
         compiler
             .compile(Profile::Fast, &component, &dir.path().join("out"))
             .await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn compile_is_stopped_only_close_to_a_memory_limit() {
+        let stops = async |limit_mib: u64, used_mib: u64| {
+            let roomy = MemoryBound {
+                limit: u64::MAX,
+                used: 0,
+            };
+            let tight = MemoryBound {
+                limit: limit_mib << 20,
+                used: used_mib << 20,
+            };
+            let short = until_memory_is_short(|| vec![roomy, tight]);
+            tokio::time::timeout(MEMORY_INTERVAL * 10, short).await.ok()
+        };
+        assert_eq!(stops(240, 219).await, None);
+        assert_eq!(stops(240, 221).await, Some(240 << 20));
+        assert_eq!(stops(240, 300).await, Some(240 << 20));
+        assert_eq!(stops(65_536, 64_000).await, None);
     }
 
     // With the clock paused, timers expire as soon as nothing else can run.

@@ -171,6 +171,9 @@ impl Admin {
             );
             return Ok(permit);
         }
+        if !check.breaches.is_empty() {
+            self.note_refusal(app.namespace());
+        }
         let mut faults = Collector::new(manifest.file.clone());
         for (at, message) in check.breaches {
             faults.push(at, || FaultKind::Found(message));
@@ -238,7 +241,7 @@ impl Admin {
         let (permit, desired) = self.take_turn(scope).await?;
         let mut check = Check::new(&desired, actor.namespace());
         check.link(actor.name(), target);
-        refuse_deployer(scope, check).map(|()| permit)
+        self.refuse_deployer(scope, check).map(|()| permit)
     }
 
     /// Checks the providers that would use the new value of a secret.
@@ -297,7 +300,7 @@ impl Admin {
         {
             check.breaches.clear();
         }
-        refuse_deployer(scope, after?.1).map(|()| permit)
+        self.refuse_deployer(scope, after?.1).map(|()| permit)
     }
 
     /// Opens the sealed secrets that `providers` refer to. `new` replaces the stored secret of its name.
@@ -326,12 +329,18 @@ impl Admin {
         }
         Ok(secrets)
     }
-}
 
-fn refuse_deployer(scope: &Scope, check: Check<'_>) -> Result<(), Problem> {
-    let messages: Vec<_> = check.breaches.into_iter().map(|(_, message)| message).collect();
-    if messages.is_empty() || scope.namespace().is_none() {
-        return Ok(());
+    fn note_refusal(&self, namespace: &str) {
+        tracing::info!(namespace, "rejected a change because of the namespace's policy");
+        self.services.deployer.metrics.policy_refused();
     }
-    Err(denied(messages.join("\n")))
+
+    fn refuse_deployer(&self, scope: &Scope, check: Check<'_>) -> Result<(), Problem> {
+        let messages: Vec<_> = check.breaches.into_iter().map(|(_, message)| message).collect();
+        let Some(namespace) = scope.namespace().filter(|_| !messages.is_empty()) else {
+            return Ok(());
+        };
+        self.note_refusal(namespace);
+        Err(denied(messages.join("\n")))
+    }
 }

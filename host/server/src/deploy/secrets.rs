@@ -5,7 +5,7 @@ use weft_compose::encoding::decode;
 use weft_compose::key::{self, Key};
 use weft_compose::record::SecretRecord;
 use weft_compose::{FaultKind, SecretName};
-use weft_lattice::control::{CommitError, Entry};
+use weft_lattice::control::{CommitError, Entry, VALUE_LEN_MAX};
 
 use super::{DeployError, Deployed, Deployer, TRIES_MAX, read_all};
 use crate::secret::Vault;
@@ -16,7 +16,16 @@ impl Deployer {
     /// # Errors
     /// [`DeployError`]; nothing was changed.
     pub(crate) async fn put_secret(&self, record: &SecretRecord) -> Result<Deployed, DeployError> {
-        let plan = |current: Option<&Stored<SecretRecord>>| Ok(deploy::put_secret(current, record)?);
+        let plan = |current: Option<&Stored<SecretRecord>>| {
+            let change = deploy::put_secret(current, record)?;
+            if change.puts.iter().any(|(_, value)| value.len() > VALUE_LEN_MAX) {
+                return Err(DeployError::refused(
+                    "the value is too long, because its encrypted form must fit into a record of 64 KiB, which leaves room \
+                     for a little more than 47 KiB: put a longer value into a file on each host, and name it as `file:NAME`",
+                ));
+            }
+            Ok(change)
+        };
         self.write_secret(&record.name, &record.by, plan).await
     }
 

@@ -122,6 +122,8 @@ async fn routes_and_totals_are_limited_and_deployed_apps_keep_running() {
     );
     lattice.cli(&["policy", "limit", "team", "apps", "1"]);
     assert_has(&deploy("second", "").unwrap_err(), "weft policy limit team apps");
+    let metrics = crate::support::get(lattice.hosts[0].monitor, "/metrics").await;
+    assert_has(metrics.text(), "weft_policy_refused_total 5\n");
 
     lattice.cli(&["policy", "revoke", "team", "route", "unclaimed"]);
     lattice.hosts[0]
