@@ -3,6 +3,8 @@
 //! The converter builds a JSON tree with the keys of a Weft manifest, and passes it to the normal manifest parser. Each
 //! omitted part produces a [`Note`].
 
+mod build;
+mod paths;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +30,8 @@ struct Converter {
     manifest: Value,
     /// The routes by path. If two routes have the same path, Spin uses the last.
     routes: BTreeMap<String, Value>,
+    /// The paths that a middleware may have guarded, each with its line.
+    guarded: Vec<(String, u32)>,
     /// The offsets at which lines end.
     line_ends: Vec<usize>,
     /// The line of what is being converted.
@@ -47,6 +51,7 @@ pub fn convert(file: &str, text: &str) -> Result<(Manifest, Vec<Note>), Faults> 
         variables: BTreeMap::new(),
         manifest: json!({ "apiVersion": "weft/v1" }),
         routes: BTreeMap::new(),
+        guarded: Vec::new(),
         line_ends: text.match_indices('\n').map(|(at, _)| at).collect(),
         line: 1,
         notes: BTreeMap::new(),
@@ -133,6 +138,7 @@ impl Converter {
                 }
             }
         }
+        self.close_guarded_paths();
         self.manifest["routes"] = self.routes.values().cloned().collect();
         self.go_to(0);
         match parse("app.yaml", &format!("{:#}", self.manifest)) {
@@ -141,6 +147,22 @@ impl Converter {
                 .listed
                 .iter()
                 .find_map(|fault| self.fault(format!("a value can't be converted: {}", fault.kind))),
+        }
+    }
+
+    /// Leaves out each route that would receive the requests of a guarded route that was left out.
+    fn close_guarded_paths(&mut self) {
+        for (guarded, line) in std::mem::take(&mut self.guarded) {
+            self.line = line;
+            let wider = self
+                .routes
+                .extract_if(.., |path, _| paths::takes_over(path, &guarded));
+            for (path, _) in wider.collect::<Vec<_>>() {
+                self.task(format!(
+                    "the route {path} is left out too, because it would serve {guarded} without its guard: add the route again \
+                     after its component checks those requests"
+                ));
+            }
         }
     }
 
@@ -163,12 +185,14 @@ impl Converter {
             ));
             return Some(());
         }
+        let path = format!("{}/{}", base.trim_end_matches('/'), route.trim_start_matches('/'));
         // An unknown key may be a middleware that protects the route, so the route is not served without it.
         if let Some(key) = trigger.others.keys().find(|key| *key != "id") {
             self.task(format!(
                 "the route {route} is left out, because `{key}` has no equivalent in Weft: implement that feature in a \
                  component"
             ));
+            self.guarded.push((path, self.line));
             return Some(());
         }
         let actor = match trigger.component {
@@ -182,7 +206,6 @@ impl Converter {
                 name
             }
         };
-        let path = format!("{}/{}", base.trim_end_matches('/'), route.trim_start_matches('/'));
         let exact = !path.ends_with("/...") && !path.ends_with("/*");
         self.routes.insert(
             path.clone(),
@@ -216,19 +239,13 @@ impl Converter {
             actor["env"][key] = value.replace("${", "$${").into();
         }
         if let Some(build) = component.build {
-            let commands = build
-                .command
-                .as_array()
-                .map_or(std::slice::from_ref(&build.command), Vec::as_slice);
-            let folder = build
-                .workdir
-                .map(|folder| format!("cd '{}'", folder.replace('\'', r"'\''")));
-            let steps: Vec<_> = folder
-                .as_deref()
-                .into_iter()
-                .chain(commands.iter().filter_map(toml::Value::as_str))
-                .collect();
-            actor["build"] = steps.join(" && ").into();
+            (actor["build"], actor["sources"]) = (build.script().into(), build.sources().into());
+            if build.watch.iter().any(|pattern| build::has_wildcard(pattern)) {
+                self.note(format!("{name} is built again when any file in its `sources` changes, because `sources` lists whole folders in place of the patterns of `watch`"));
+            }
+            for key in build.others.keys() {
+                self.task(format!("`build.{key}` of {name} is left out"));
+            }
         }
         for (key, template) in component.variables {
             match self.expanded(&template) {

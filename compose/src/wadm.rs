@@ -19,10 +19,14 @@ use crate::name::label_from;
 use crate::note::Note;
 use crate::yaml::tree;
 
+const STORE_SECRET: &str = "store the secret with `weft secret put";
+
 struct Converter<'a> {
     app: String,
     components: BTreeMap<&'a str, Item<'a>>,
     manifest: Value,
+    /// The key of each actor's link to keyvalue-nats.
+    nats_links: BTreeMap<String, String>,
     /// The notes, keyed by their message to remove duplicates.
     notes: BTreeMap<String, Note>,
     faults: Collector,
@@ -41,11 +45,28 @@ pub fn convert(file: &str, text: &str) -> Result<(Manifest, Vec<Note>), Faults> 
         app: String::new(),
         components: BTreeMap::new(),
         manifest: Value::Null,
+        nats_links: BTreeMap::new(),
         notes: BTreeMap::new(),
         faults,
     };
     let manifest = converter.application(Item::new(&root));
     let mut notes: Vec<_> = converter.notes.into_values().collect();
+    // A secret needs no value if the setting that named it was left out.
+    let (written, advice) = (
+        converter.manifest.to_string(),
+        format!("{STORE_SECRET} {}/", converter.app),
+    );
+    notes.retain(|note| {
+        let secret = note
+            .text
+            .strip_prefix(&advice)
+            .map(|rest| rest.trim_end_matches('`'));
+        secret.is_none_or(|name| {
+            ['}', '"']
+                .iter()
+                .any(|end| written.contains(&format!("secret:{name}{end}")))
+        })
+    });
     notes.sort();
     converter
         .faults
@@ -208,10 +229,7 @@ impl<'a> Converter<'a> {
     }
 
     fn secret(&mut self, at: Item<'_>, name: &str) -> String {
-        self.task(
-            at,
-            format!("store the secret with `weft secret put {}/{name}`", self.app),
-        );
+        self.task(at, format!("{STORE_SECRET} {}/{name}`", self.app));
         format!("secret:{name}")
     }
 

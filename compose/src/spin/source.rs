@@ -75,6 +75,11 @@ pub(super) struct Build {
     /// A single command or a list of commands.
     pub(super) command: Value,
     pub(super) workdir: Option<String>,
+    /// Patterns of the files that the build reads, relative to `workdir`.
+    #[serde(default)]
+    pub(super) watch: Vec<String>,
+    #[serde(flatten)]
+    pub(super) others: BTreeMap<String, IgnoredAny>,
 }
 
 #[derive(Deserialize)]

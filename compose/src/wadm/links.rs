@@ -31,6 +31,13 @@ fn shared_name(component: Item<'_>) -> Option<String> {
     Some(format!("default/{}/{}", app?, name?))
 }
 
+fn link_key(interface: &str, link: Item<'_>) -> String {
+    match link.get("name").text() {
+        None | Some("default") => interface.to_owned(),
+        Some(name) => format!("{interface}#{name}"),
+    }
+}
+
 impl<'a> Converter<'a> {
     pub(super) fn link(&mut self, source: Item<'a>, at: Item<'a>) -> Option<()> {
         let package = format!(
@@ -106,10 +113,7 @@ impl<'a> Converter<'a> {
     }
 
     fn put_link(&mut self, actor: &str, interface: &str, at: Item<'_>, target: Value) {
-        let key = match at.get("name").text() {
-            None | Some("default") => interface.to_owned(),
-            Some(name) => format!("{interface}#{name}"),
-        };
+        let key = link_key(interface, at);
         let before = std::mem::replace(&mut self.manifest["actors"][actor]["links"][&key], target.clone());
         if !before.is_null() && before != target {
             self.task(
@@ -183,7 +187,26 @@ impl<'a> Converter<'a> {
                 );
             }
             Ok(Need::Provider(capability)) => {
-                let mut target = json!({ "provider": self.provider(capability, link) });
+                let providers = self.manifest["providers"].clone();
+                let provider = self.provider(capability, link);
+                if capability == Capability::KeyValue
+                    && self.manifest["providers"][&provider]["backend"] == "nats"
+                {
+                    let is_joined = self.nats_links.contains_key(&link.actor)
+                        && self.manifest["actors"][&link.actor]["links"]
+                            .get(package)
+                            .is_some_and(|own| own.get("bucket").is_none());
+                    let first = self
+                        .nats_links
+                        .entry(link.actor.clone())
+                        .or_insert_with(|| link_key(package, at))
+                        .clone();
+                    if first != link_key(package, at) || is_joined {
+                        self.manifest["providers"] = providers;
+                        return self.join_nats_links(package, &first, link);
+                    }
+                }
+                let mut target = json!({ "provider": provider });
                 match capability {
                     // Sharing leaves the subjects unchanged, so that other programs can still use them.
                     Capability::Messaging => target["shared"] = true.into(),
@@ -208,6 +231,30 @@ impl<'a> Converter<'a> {
                 ),
             ),
         }
+    }
+
+    /// Gives an actor with several links to keyvalue-nats one link without a fixed bucket. In that provider, the name that an
+    /// actor opens selects the link. In Weft, the name selects a bucket, which also keeps the keys apart.
+    fn join_nats_links(&mut self, package: &str, first: &str, link: &Link<'a>) {
+        let links = &mut self.manifest["actors"][&link.actor]["links"];
+        if let Some(target) = links
+            .as_object_mut()
+            .filter(|links| first == package || !links.contains_key(package))
+            .and_then(|links| links.remove(first))
+        {
+            links[package] = json!({ "provider": target["provider"] });
+            self.nats_links.insert(link.actor.clone(), package.to_owned());
+        } else if let Some(target) = links[first].as_object_mut() {
+            target.remove("bucket");
+        }
+        self.task(
+            link.at,
+            format!(
+                "the links of {} to keyvalue-nats are joined into one link, which uses the server of the first link: each name that \
+                 the actor opens is a bucket of its own, so check that other actors use the same provider and the same names",
+                link.actor
+            ),
+        );
     }
 
     fn route(

@@ -25,6 +25,11 @@ pub(super) fn nearest(key: &str) -> (bool, &'static str) {
         "tls_ca" | "ssl_certs_file" => (true, "use `caFile`, or the system's certificates"),
         "tls_cert_file" | "tls_priv_key_file" => (true, "start the host with `--https` and `--tls`"),
         "readonly_mode" => (true, "give the route `methods: [GET, HEAD]`"),
+        "config_b64" | "config_json" => (
+            true,
+            "Weft cannot unpack settings that are in a secret, so the provider lacks them: put the endpoint and the region into its \
+             `config`, and store each key as a secret of its own",
+        ),
         "timeout_ms" => (false, "use `limits.timeout`"),
         "root" => (false, "Weft stores the objects in the host's data folder"),
         _ if key == "cache_control" || key.starts_with("cors") => {
@@ -116,17 +121,28 @@ impl<'a> Converter<'a> {
                 settings.take("enable_bucket_auto_create");
                 let mut config = nats(settings);
                 config["bucket"] = settings.take("bucket").into();
+                config["domain"] = settings.take("js_domain").into();
                 ("nats", config)
             }
-            Messaging | BlobStore if is("nats") => ("nats", nats(settings)),
+            Messaging if is("nats") => ("nats", nats(settings)),
+            BlobStore if is("nats") => {
+                let mut config = nats(settings);
+                config["domain"] = settings.take("js_domain").into();
+                ("nats", config)
+            }
             BlobStore if is("fs") => ("fs", json!({})),
             BlobStore if is("s3") => {
-                let [endpoint, region, id, key] =
-                    ["endpoint", "region", "access_key_id", "secret_access_key"]
-                        .map(|key| settings.take(key));
+                let [endpoint, region, id, key, token] = [
+                    "endpoint",
+                    "region",
+                    "access_key_id",
+                    "secret_access_key",
+                    "session_token",
+                ]
+                .map(|key| settings.take(key));
                 (
                     "s3",
-                    json!({ "bucket": self.app, "endpoint": endpoint, "region": region, "accessKeyId": id, "secretAccessKey": key }),
+                    json!({ "bucket": self.app, "endpoint": endpoint, "region": region, "accessKeyId": id, "secretAccessKey": key, "sessionToken": token }),
                 )
             }
             BlobStore if is("azure") => {

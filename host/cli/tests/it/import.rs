@@ -124,6 +124,29 @@ fn settings_of_wadm_are_converted_or_named() {
         ("blob-s3", ("\n", "\r\n"), "region: eu-north-1"),
         ("secrets", ("keeper", "Gate_Keeper"), "actor: gate-keeper"),
         ("named-links", ("", ""), "wasi:keyvalue#quick"),
+        (
+            "named-links",
+            ("keyvalue-redis", "keyvalue-nats"),
+            "wasi:keyvalue:\n        provider: shelf\n      wasmcloud",
+        ),
+        (
+            "named-links",
+            ("enable_bucket_auto_create: 'true'", "js_domain: hub"),
+            "domain: hub",
+        ),
+        (
+            "blob-s3",
+            (
+                "config_b64: ",
+                "session_token: brief\n                    config_b64: ",
+            ),
+            "sessionToken: brief",
+        ),
+        (
+            "postgres",
+            ("name: POSTGRES_PASSWORD", "name: config_b64"),
+            "Weft cannot unpack settings that are in a secret",
+        ),
         ("spread", ("", ""), "hosts: 2\n      spread: zone"),
         (
             "spread",

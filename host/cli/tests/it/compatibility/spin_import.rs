@@ -100,3 +100,33 @@ fn version_1_and_other_encodings_are_read() {
         "spin.toml:19",
     );
 }
+
+#[test]
+fn a_build_keeps_its_meaning_or_the_difference_is_listed() {
+    let build = r#"{ command = ["cd web; make", "true"], workdir = "./api/", watch = ["src/**/*.rs", "Cargo.toml"], cache = 1 }"#;
+    let text = import(VERSION_2.replace(r#"{ command = ["true", "true"], workdir = "." }"#, build))
+        .unwrap()
+        .1;
+    for part in [
+        "sh -c 'cd web; make' && true",
+        "- api/Cargo.toml\n",
+        "- api/src\n",
+        "patterns of `watch`",
+        "`build.cache` of web is left out",
+    ] {
+        assert_has(&text, part);
+    }
+}
+
+#[test]
+fn no_route_serves_a_path_that_a_middleware_guarded() {
+    let guarded = "[[trigger.http]]\nroute = '/admin/...'\ncomponent = 'web'\ndependencies = { middleware = [{ component = 'login' }] }\n\
+        [[trigger.http]]\nroute = '/shop/...'\ncomponent = 'web'\n[[trigger.redis]]";
+    let text = import(VERSION_2.replace("[[trigger.redis]]", guarded)).unwrap().1;
+    assert_has(
+        &text,
+        "the route /... is left out too, because it would serve /admin/... without its guard",
+    );
+    assert_eq!(text.matches("path: ").count(), 1, "{text}");
+    assert_has(&text, "path: /shop");
+}
