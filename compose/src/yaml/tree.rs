@@ -63,7 +63,7 @@ pub(crate) struct Entry {
 impl Node {
     /// Whether it is null: `~`, `null` or nothing at all.
     pub(crate) fn is_null(&self) -> bool {
-        matches!(&self.value, Value::Scalar { text, plain: true } if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL"))
+        matches!(&self.value, Value::Scalar { text, plain: true } if is_null(text))
     }
     /// Whether it is null, or a list or map without entries.
     pub(crate) fn is_empty(&self) -> bool {
@@ -174,8 +174,12 @@ impl Builder<'_> {
         match event {
             Event::DocumentStart(_) if self.root.is_some() => self.stop(span, FaultKind::SeveralDocuments),
             Event::Scalar(text, style, anchor, tag) => {
+                let plain = match tag.as_ref().map(|tag| tag.suffix.as_str()) {
+                    Some("bool" | "int" | "float" | "null") => true,
+                    Some(_) if is_null(&text) => false,
+                    _ => style == ScalarStyle::Plain,
+                };
                 self.check_tag(tag, span);
-                let plain = style == ScalarStyle::Plain;
                 let weight = 1 + text.len() / NODE_LEN;
                 let value = Value::Scalar {
                     text: text.into_owned(),
@@ -321,9 +325,11 @@ impl Builder<'_> {
         )
     }
 
-    /// Reports unsupported tags. YAML's core tags (`!!str`) are ignored, because the key determines the type.
+    /// Reports unsupported tags. YAML's core tags (`!!str`) and the non-specific tag `!` are accepted.
     fn check_tag(&mut self, tag: Option<Cow<'_, Tag>>, span: Span) {
-        if let Some(tag) = tag.filter(|tag| !tag.is_yaml_core_schema()) {
+        if let Some(tag) = tag.filter(|tag| {
+            !tag.is_yaml_core_schema() && !matches!((&*tag.handle, &*tag.suffix), ("", "!") | ("!", ""))
+        }) {
             self.faults
                 .push(span, || FaultKind::Tag(excerpt(&tag.to_string())));
         }
@@ -341,6 +347,10 @@ impl Builder<'_> {
         self.faults.push(span, || kind);
         Err(Stopped)
     }
+}
+
+fn is_null(plain: &str) -> bool {
+    matches!(plain, "" | "~" | "null" | "Null" | "NULL")
 }
 
 /// The position at which a list or map starts.

@@ -33,6 +33,28 @@ impl<'n> Fields<'n> {
 /// Joins namespace, app and name.
 type Join<T> = fn(&str, &str, &str) -> Result<T, NameError>;
 
+/// Reads an integer of YAML 1.2, such as `0x10`, or a float without a fraction, such as `1e3`.
+fn whole_number(text: &str) -> Option<u64> {
+    let in_base = |prefix, base| {
+        let digits = text
+            .strip_prefix(prefix)
+            .filter(|digits| !digits.starts_with('+'))?;
+        u64::from_str_radix(digits, base).ok()
+    };
+    let as_float = || {
+        // Every whole number below this bound is exact as a float.
+        let is_exact = |number: &f64| number.fract() == 0.0 && (0.0..9e15).contains(number);
+        format!("{:.0}", text.parse::<f64>().ok().filter(is_exact)?.abs())
+            .parse()
+            .ok()
+    };
+    text.parse()
+        .ok()
+        .or_else(|| in_base("0x", 16))
+        .or_else(|| in_base("0o", 8))
+        .or_else(as_float)
+}
+
 impl Reader {
     /// Reads a map with a fixed set of keys. Missing required ones are reported at `at`.
     pub(crate) fn object<'n>(
@@ -237,8 +259,12 @@ impl Reader {
 
     pub(crate) fn boolean(&mut self, entry: &Entry) -> Option<bool> {
         match &entry.node.value {
-            Value::Scalar { text, plain: true } if text == "true" => Some(true),
-            Value::Scalar { text, plain: true } if text == "false" => Some(false),
+            Value::Scalar { text, plain: true } if matches!(text.as_str(), "true" | "True" | "TRUE") => {
+                Some(true)
+            }
+            Value::Scalar { text, plain: true } if matches!(text.as_str(), "false" | "False" | "FALSE") => {
+                Some(false)
+            }
             _ => {
                 self.wrong_type(&entry.key, "true or false", &entry.node);
                 None
@@ -251,7 +277,7 @@ impl Reader {
             self.wrong_type(&entry.key, "a whole number", &entry.node);
             return None;
         };
-        let number = text.parse().ok();
+        let number = whole_number(text);
         if number.is_none() {
             let (what, text) = (entry.key.clone(), excerpt(text));
             self.faults
@@ -276,7 +302,8 @@ impl Reader {
 
     pub(crate) fn size(&mut self, entry: &Entry, range: &RangeInclusive<u64>) -> Option<u64> {
         let text = self.text(&entry.key, &entry.node)?;
-        let size = parse_size(text).map_err(|error| match error {
+        let size = parse_size(text).or_else(|error| whole_number(text).ok_or(error));
+        let size = size.map_err(|error| match error {
             SizeError::Milli(_) => FaultKind::Found(format!("`{}`: {error}", entry.key)),
             SizeError::Unknown => FaultKind::Size {
                 what: entry.key.clone(),

@@ -327,3 +327,45 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn each_spelling_of_a_value_in_yaml_1_2_gives_the_same_manifest() {
+    let actor = |keys: &str| {
+        let text = format!(
+            "%YAML 1.2\n---\napiVersion: weft/v1\nname: a\nactors: {{ b: {{ component: b.wasm, {keys} }} }}"
+        );
+        let actor = parse("app.yaml", &text).map(|manifest| manifest.actors["b"].clone());
+        actor.map(|actor| (actor.limits, actor.config)).ok()
+    };
+    for (key, plain, others, wrong) in [
+        (
+            "limits: { ignoreClientAbort: ? }",
+            "true",
+            &["True", "TRUE", "!!bool 'true'"][..],
+            &["yes", "tRUE"][..],
+        ),
+        (
+            "limits: { ignoreClientAbort: ? }",
+            "false",
+            &["False", "FALSE"],
+            &["no"],
+        ),
+        (
+            "limits: { queue: ? }",
+            "80",
+            &["+80", "080", "0x50", "0o120", "8e1", "80.0", "!!int \"80\""],
+            &["80.5", "0x", "0x+1", "-80", "inf"],
+        ),
+        ("limits: { memory: ? }", "1MiB", &["1048576", "0x100000"], &["0x"]),
+        ("config: { a: ? }", "'null'", &["!!str null", "! null"], &["null"]),
+    ] {
+        let expected = actor(&key.replace('?', plain));
+        assert!(expected.is_some(), "{key}");
+        for other in others {
+            assert_eq!(actor(&key.replace('?', other)), expected, "{other}");
+        }
+        for wrong in wrong {
+            assert_eq!(actor(&key.replace('?', wrong)), None, "{wrong}");
+        }
+    }
+}
