@@ -132,6 +132,7 @@ mod tests {
             .for_each(|dropped| actor.log_lines(1, dropped));
         actor.instance_reused();
         actor.instance_restored();
+        actor.reuse_refused(DiscardReason::Handles);
         DiscardReason::ALL
             .into_iter()
             .for_each(|reason| actor.instance_discarded(reason));

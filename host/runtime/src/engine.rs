@@ -250,6 +250,9 @@ impl Engine {
         };
         platform::prepare_page_scan();
         spawn_epoch_ticker(&wasmtime, abi)?;
+        // Restoring an instance provokes an error. With `RUST_BACKTRACE` set, capturing the host's stack for that error would
+        // take a fifth of the time of a request. Panics and the stacks of guests are not affected.
+        wasmtime::error::disable_backtrace();
         let fingerprint = fingerprint(&wasmtime);
         Ok(Arc::new(Self {
             wasmtime,
@@ -474,7 +477,7 @@ fn spawn_epoch_ticker(engine: &wasmtime::Engine, abi: Abi) -> Result<(), EngineE
         .map_err(|error| EngineError(error.into()))
 }
 
-fn fingerprint(engine: &wasmtime::Engine) -> String {
+pub(crate) fn fingerprint(engine: &wasmtime::Engine) -> String {
     struct Sha(sha2::Sha256);
     impl Hasher for Sha {
         fn write(&mut self, bytes: &[u8]) {

@@ -6,12 +6,14 @@
 //!
 //! An instance is reused only if its invocation succeeded and it has released all resources of that invocation (see
 //! [`InstanceState::end`]). The next invocation sees the data that the guest left in its memory, as `docs/serving.md`
-//! explains to authors.
+//! explains to authors. An instance that cannot be reused is restored instead, so that reuse never makes an actor slower.
 
 pub mod idle;
 
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures::FutureExt as _;
 use wasmtime::component::Instance;
@@ -68,9 +70,9 @@ impl LiveInstance {
         let Some(mut live) = idle.filter(|live| live.component == component.id) else {
             return Self::new(call, component);
         };
-        match live.restorer {
-            Some(_) => call.actor.metrics.instance_restored(),
-            None => call.actor.metrics.instance_reused(),
+        match live.served {
+            0 => call.actor.metrics.instance_restored(),
+            _ => call.actor.metrics.instance_reused(),
         }
         live.store.data_mut().begin(call.clone());
         live.store.set_epoch_deadline(1);
@@ -93,10 +95,10 @@ impl LiveInstance {
 
     /// Returns `new`, `restored` or `reused`, for the invocation's span. Call this before instantiating.
     pub fn origin(&self) -> &'static str {
-        match (self.instance, &self.restorer) {
+        match (self.instance, self.served) {
             (None, _) => "new",
-            (Some(_), Some(_)) => "restored",
-            (Some(_), None) => "reused",
+            (Some(_), 0) => "restored",
+            (Some(_), _) => "reused",
         }
     }
 
@@ -133,7 +135,7 @@ impl LiveInstance {
         };
         if let Some(restorable) = &component.restorable {
             let policy = &self.store.data().call().target().actor.idle.policy;
-            let is_wanted = matches!(policy, Policy::Restore);
+            let is_wanted = policy.restores();
             self.restorer = Restorer::new(restorable, &mut self.store, &instance, is_wanted)?;
         }
         Ok(*self.instance.insert(instance))
@@ -165,15 +167,32 @@ impl LiveInstance {
     /// `call`. Call this only after the invocation has succeeded.
     pub fn keep(mut self, call: &Invocation, ran_on: InvocationThread) -> u64 {
         let idle = &call.target().actor.idle;
-        let holds = match &idle.policy {
-            Policy::Drop => None,
-            Policy::Restore => self
-                .restore(ran_on)
+        // The page faults of this invocation say nothing about the pages that earlier invocations changed.
+        let ran_on = if self.served == 0 {
+            ran_on
+        } else {
+            InvocationThread::default()
+        };
+        let is_reused = match &idle.policy {
+            Policy::Reuse {
+                slots, is_explained, ..
+            } => {
+                let reusable = self.may_be_reused(call, slots);
+                reusable.unwrap_or_else(|reason| {
+                    report_refused_reuse(call, reason, is_explained);
+                    false
+                })
+            }
+            Policy::Drop | Policy::Restore => false,
+        };
+        let holds = if is_reused {
+            Some(Holds::LinksOf(call.state.id()))
+        } else if idle.policy.restores() {
+            self.restore(ran_on)
                 .inspect_err(|reason| call.actor.metrics.instance_discarded(*reason))
-                .ok(),
-            Policy::Reuse { slots, .. } => self
-                .may_be_reused(call, slots)
-                .then(|| Holds::LinksOf(call.state.id())),
+                .ok()
+        } else {
+            None
         };
         let peak_memory = self.store.data().memory.peak();
         if let Some(holds) = holds {
@@ -188,22 +207,34 @@ impl LiveInstance {
         let _slot = slot.ok_or(DiscardReason::Full)?;
         restorer.restore(&mut self.store, ran_on)?;
         self.store.data_mut().clear();
+        (self.served, self.slot) = (0, None);
         Ok(Holds::Nothing { _slot })
     }
 
-    fn may_be_reused(&mut self, call: &Invocation, slots: &ReusableSlots) -> bool {
+    /// Returns `false` if the instance has served as many invocations as its actor allows, and an error if it cannot be reused
+    /// for another reason.
+    fn may_be_reused(&mut self, call: &Invocation, slots: &ReusableSlots) -> Result<bool, DiscardReason> {
         self.served += 1;
+        if self.served >= call.actor.limits.reuse {
+            return Ok(false);
+        }
+        if self.has_tasks() {
+            return Err(DiscardReason::Tasks);
+        }
+        let state = self.store.data_mut();
+        if state.memory.used() > IDLE_MEMORY_MAX || state.memory.refused {
+            return Err(DiscardReason::Grown);
+        }
+        if !state.end() {
+            return Err(DiscardReason::Handles);
+        }
         if self.slot.is_none() {
             self.slot = slots.take();
         }
-        let has_tasks = self.has_tasks();
-        let state = self.store.data_mut();
-        !has_tasks
-            && self.served < call.actor.limits.reuse
-            && self.slot.is_some()
-            && state.memory.used() <= IDLE_MEMORY_MAX
-            && !guests::are_full()
-            && state.end()
+        if self.slot.is_none() || guests::are_full() {
+            return Err(DiscardReason::Full);
+        }
+        Ok(true)
     }
 
     /// Whether the guest still has running tasks after it has returned.
@@ -220,4 +251,25 @@ impl LiveInstance {
         });
         !matches!(asked.now_or_never(), Some(Ok(Some(()))))
     }
+}
+
+/// Counts an instance that could not be reused. Only the first instance of an actor is logged.
+fn report_refused_reuse(call: &Invocation, reason: DiscardReason, is_explained: &AtomicBool) {
+    call.actor.metrics.reuse_refused(reason);
+    if is_explained.load(Relaxed) || is_explained.swap(true, Relaxed) {
+        return;
+    }
+    let why = match reason {
+        DiscardReason::Tasks => "the guest still had running tasks",
+        DiscardReason::Grown => "the instance used too much memory",
+        DiscardReason::Full => "the host has no room for more reused instances",
+        _ => {
+            "the guest left a request, a body, a transaction or other handles open, as the JavaScript engine always does"
+        }
+    };
+    tracing::warn!(
+        actor = call.actor.name.as_str(),
+        reason = reason.as_str(),
+        "`limits.reuse` had no effect on an instance, because {why}: the host restores such instances if it can"
+    );
 }

@@ -117,6 +117,8 @@ struct Progress {
     written_len: usize,
     /// The number of handles that were dropped with their tables. The store still counts them against its limit.
     removed_handles: usize,
+    /// The number of handles that the last invocation left open. The next invocation probably leaves as many.
+    open_handles: usize,
     result: Result<(), DiscardReason>,
 }
 
@@ -146,6 +148,7 @@ impl Restorer {
                     dirty: DirtyPages::default(),
                     written_len: 0,
                     removed_handles: 0,
+                    open_handles: 0,
                     result: Ok(()),
                 }),
             }),
@@ -219,7 +222,11 @@ impl Shared {
         if progress.written_len > WRITTEN_LEN_MAX {
             return Err(DiscardReason::Age);
         }
-        let counted = count_handles(cx, resource, progress.removed_handles + self.own_handles)?;
+        let least = progress.removed_handles + self.own_handles;
+        let counted = count_handles(least, &mut progress.open_handles, |limit| {
+            cx.store.set_max_component_handles(limit);
+            cx.guest_resource_lower_own(resource, 0).is_ok()
+        })?;
         progress.removed_handles = counted - self.own_handles;
         cx.store
             .set_max_component_handles(HANDLES_MAX + progress.removed_handles);
@@ -232,20 +239,23 @@ impl Shared {
     }
 }
 
-/// Adds a handle and returns the number of handles that the store then counts, which is greater than `least`.
+/// Returns the number of handles that the store counts, which is at least `least`. `open` is a guess of how many more it counts,
+/// and is corrected.
 ///
-/// wasmtime does not expose the count, so this function searches for the lowest limit that lets it add a handle. It
-/// fails if the invocation left more than [`OPEN_HANDLES_MAX`] handles open.
-fn count_handles<T>(
-    cx: &mut LowerContext<'_, T>,
-    resource: TypeResourceTableIndex,
+/// wasmtime does not expose the count, so this function searches for the lowest limit under which `add` can add a handle. The
+/// result includes the handles that it adds. It fails if the invocation left more than [`OPEN_HANDLES_MAX`] handles open.
+fn count_handles(
     least: usize,
+    open: &mut usize,
+    mut add: impl FnMut(usize) -> bool,
 ) -> Result<usize, DiscardReason> {
-    let counted = (least + 1..=least + 1 + OPEN_HANDLES_MAX).find(|limit| {
-        cx.store.set_max_component_handles(*limit);
-        cx.guest_resource_lower_own(resource, 0).is_ok()
-    });
-    counted.ok_or(DiscardReason::Handles)
+    // Each failure allocates an error, so one attempt rules out all counts below the guess.
+    let is_fewer = *open > 0 && add(least + *open);
+    let first = if is_fewer { 1 } else { *open };
+    let found = (first..=OPEN_HANDLES_MAX).find(|open| add(least + open + 1));
+    let found = found.ok_or(DiscardReason::Handles)?;
+    *open = found - usize::from(is_fewer);
+    Ok(least + found + 1)
 }
 
 /// The argument of the added function. Lowering it restores the memory and the handle tables as a side effect.
@@ -321,5 +331,30 @@ unsafe impl Lower for Argument {
         _: usize,
     ) -> wasmtime::Result<()> {
         wasmtime::bail!("a single argument is not passed in memory")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn handles_are_counted_exactly_after_any_guess_and_with_one_failure_after_a_right_guess() {
+        for (open, guess) in
+            (0..=OPEN_HANDLES_MAX + 1).flat_map(|open| (0..=OPEN_HANDLES_MAX).map(move |guess| (open, guess)))
+        {
+            let (mut in_store, mut failures, mut corrected) = (100 + open, 0, guess);
+            let counted = count_handles(100, &mut corrected, |limit| {
+                let has_room = in_store < limit;
+                *(if has_room { &mut in_store } else { &mut failures }) += 1;
+                has_room
+            });
+            if open > OPEN_HANDLES_MAX {
+                assert_eq!(counted, Err(DiscardReason::Handles));
+            } else {
+                assert_eq!((counted, corrected), (Ok(in_store), open), "guessed {guess}");
+                assert!(open != guess || failures <= 1);
+            }
+        }
     }
 }

@@ -62,6 +62,7 @@ pub struct ActorMetrics {
     reused: Counter,
     restored: Counter,
     discarded: [Counter; DiscardReason::ALL.len()],
+    reuse_refused: [Counter; DiscardReason::ALL.len()],
     object_bytes: [Counter; ObjectBytes::ALL.len()],
     messages: [Counter; MessageOutcome::ALL.len()],
     changes: [Counter; MessageOutcome::ALL.len()],
@@ -115,6 +116,7 @@ impl ActorMetrics {
             reused: Default::default(),
             restored: Default::default(),
             discarded: Default::default(),
+            reuse_refused: Default::default(),
             object_bytes: Default::default(),
             messages: Default::default(),
             changes: Default::default(),
@@ -257,6 +259,25 @@ impl ActorMetrics {
     /// Counts an instance that was not restored after an invocation that succeeded.
     pub fn instance_discarded(&self, reason: DiscardReason) {
         self.discarded[reason as usize].add(1);
+    }
+
+    /// Counts an instance that was not reused, although its actor enables reuse.
+    pub fn reuse_refused(&self, reason: DiscardReason) {
+        self.reuse_refused[reason as usize].add(1);
+    }
+
+    /// The points of `counts`, which has a counter for each [`DiscardReason`]. Counters that are 0 have no point.
+    fn reason_points(&self, counts: &[Counter]) -> Vec<Point> {
+        let counts = DiscardReason::ALL
+            .into_iter()
+            .zip(counts.iter().map(Counter::value));
+        let point = |(reason, count): (DiscardReason, u64)| {
+            self.point(
+                vec![(WEFT_REASON, Value::Static(reason.as_str()))],
+                PointValue::Number(count),
+            )
+        };
+        counts.filter(|(_, count)| *count > 0).map(point).collect()
     }
 
     /// Counts bytes of objects that this actor read or wrote.
@@ -574,16 +595,10 @@ pub(super) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> {
             restored => vec![actor.point(vec![], PointValue::Number(restored))],
         }),
         family(&INSTANCE_DISCARDED, &|actor| {
-            let counts = DiscardReason::ALL
-                .into_iter()
-                .zip(actor.discarded.iter().map(Counter::value));
-            let point = |(reason, count): (DiscardReason, u64)| {
-                actor.point(
-                    vec![(WEFT_REASON, Value::Static(reason.as_str()))],
-                    PointValue::Number(count),
-                )
-            };
-            counts.filter(|(_, count)| *count > 0).map(point).collect()
+            actor.reason_points(&actor.discarded)
+        }),
+        family(&INSTANCE_REUSE_REFUSED, &|actor| {
+            actor.reason_points(&actor.reuse_refused)
         }),
         family(&CAPABILITY_IO, &|actor| {
             let moved = ObjectBytes::ALL.into_iter().zip(&actor.object_bytes);

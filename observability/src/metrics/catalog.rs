@@ -178,6 +178,8 @@ catalog! {
             "Invocations served by a restored instance instead of a new one.";
         INSTANCE_DISCARDED: Counter, count("{instance}"), "weft.instance.discarded", [WEFT_ACTOR, WEFT_REASON],
             "Instances that were not restored after an invocation that succeeded: `component`, `grown`, `dirty`, `handles`, `tasks`, `age`, `full` or `failed`.";
+        INSTANCE_REUSE_REFUSED: Counter, count("{instance}"), "weft.instance.reuse_refused", [WEFT_ACTOR, WEFT_REASON],
+            "Instances that could not be reused, although their actor sets `limits.reuse`: `handles`, `tasks`, `grown` or `full`.";
         MEMORIES_WARM: Gauge, count("{memory}"), "weft.pool.memories.warm", [],
             "Linear memories that stay resident for the next instance.";
         MEMORIES_WARM_SIZE: Gauge, Unit::Bytes, "weft.pool.memories.warm.size", [],

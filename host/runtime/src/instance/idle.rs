@@ -4,7 +4,7 @@
 //! memory of those instances is probably still in its processor's cache.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -50,7 +50,7 @@ impl ReusableSlots {
         }
     }
 
-    /// Sets whether instances are restored for actors without reuse. Restored instances need none of these slots,
+    /// Sets whether instances that are not reused are restored. Restored instances need none of these slots,
     /// because they are evicted to make room for new instances.
     pub fn restoring(self, restores: bool) -> Self {
         Self { restores, ..self }
@@ -81,7 +81,20 @@ pub(super) enum Policy {
     Reuse {
         slots: ReusableSlots,
         idle_max: Duration,
+        /// Whether the log has said why an instance could not be reused.
+        is_explained: AtomicBool,
     },
+}
+
+impl Policy {
+    /// Whether instances are restored. With reuse, that applies to the instances that cannot be reused.
+    pub(super) fn restores(&self) -> bool {
+        match self {
+            Self::Drop => false,
+            Self::Restore => true,
+            Self::Reuse { slots, .. } => slots.restores,
+        }
+    }
 }
 
 /// The idle instances of one actor.
@@ -108,6 +121,12 @@ struct Idle {
     holds: Holds,
 }
 
+impl Idle {
+    fn is_restored(&self) -> bool {
+        matches!(self.holds, Holds::Nothing { .. })
+    }
+}
+
 /// The state that an idle instance still holds.
 pub(super) enum Holds {
     /// The instance was restored, and holds nothing of an invocation.
@@ -123,6 +142,7 @@ impl IdleInstances {
             (true, _) => Policy::Reuse {
                 slots,
                 idle_max: limits.reuse_idle,
+                is_explained: AtomicBool::new(false),
             },
             (false, true) => Policy::Restore,
             (false, false) => Policy::Drop,
@@ -143,7 +163,8 @@ impl IdleInstances {
 
     /// The number of idle instances that are waiting to be reused.
     pub(crate) fn reused_count(&self) -> usize {
-        self.reused().iter().map(|shard| shard.lock().len()).sum()
+        let count = |shard: &Shard| shard.lock().iter().filter(|idle| !idle.is_restored()).count();
+        self.reused().iter().map(count).sum()
     }
 
     /// Takes the most recently idle instance of this thread, or else an instance of another thread.
@@ -165,7 +186,7 @@ impl IdleInstances {
     pub(super) fn put(&self, live: LiveInstance, holds: Holds) {
         let shards = self.shards.get_or_init(|| {
             let shards: Arc<[Shard]> = (0..restored::shards()).map(|_| Shard::default()).collect();
-            if matches!(self.policy, Policy::Restore) {
+            if self.policy.restores() {
                 restored::DROP_ALL.get_or_init(|| || retain_restored(|_| false));
                 restoring().push(Arc::downgrade(&shards));
             }
@@ -209,7 +230,8 @@ fn retain_restored(wanted: impl Fn(&Idle) -> bool) {
         all.retain(|shards| shards.strong_count() > 0);
         all.iter().filter_map(Weak::upgrade).collect()
     };
-    all.iter().for_each(|shards| retain(shards, &wanted));
+    all.iter()
+        .for_each(|shards| retain(shards, |idle| !idle.is_restored() || wanted(idle)));
 }
 
 /// Drops the restored instances of all actors that have waited for too long.
