@@ -182,6 +182,7 @@ pub const INTERFACES: &[Interface] = &[
     exact("wasmcloud:postgres/types", &["0.1.1-draft"], POSTGRES),
     exact("wasmcloud:secrets/store", SECRETS, Service::BuiltIn),
     exact("wasmcloud:secrets/reveal", SECRETS, Service::BuiltIn),
+    exact("weft:passwords/hashing", &["0.1.0"], Service::BuiltIn),
     exact("weft:sql/database", &["0.1.0"], SQL),
     exact("weft:sql/types", &["0.1.0"], SQL),
 ];

@@ -16,6 +16,7 @@ pub mod logging;
 pub mod messaging;
 pub mod operation;
 pub(crate) mod otel;
+mod passwords;
 pub mod postgres;
 pub mod secrets;
 mod sockets;
@@ -89,6 +90,7 @@ pub(crate) fn add_imported(
             _ if matches!(provision(name), Provision::Actor | Provision::Missing) => {}
             "wasi:keyvalue" if interface == "batch" => key_value::add_batch_of_spin(linker, name, ty)?,
             "wasi:otel" => otel::add(&mut linker.instance(name)?, interface)?,
+            "weft:passwords" => passwords::add(&mut linker.instance(name)?)?,
             "wasmcloud:secrets" => secrets::add(&mut linker.instance(name)?, interface, version)?,
             "wasmcloud:messaging" if version == "0.3.0" => {
                 messaging::add(&mut linker.instance(name)?, interface)?

@@ -2,6 +2,8 @@
 //!
 //! - [`aot`] caches machine code, and [`shared`] shares it between the hosts of one user.
 //! - [`compile`] generates machine code in a child process, after [`rewrite`] has made the component restorable.
+//! - `template` reuses the machine code of a component that differs only in its data.
+//! - [`preinitialize`] is the exception that runs a component: it loads an app into an interpreter during a build.
 //! - [`description`] stores the imports and exports of a component that is not loaded.
 //! - [`inspect`] produces the output of `weft inspect`.
 //!
@@ -14,9 +16,11 @@ pub mod description;
 mod functions;
 pub mod imports;
 pub mod inspect;
+pub mod preinitialize;
 pub mod rewrite;
 pub mod shared;
 pub mod signature;
+mod template;
 mod wit;
 
 use std::io::Read as _;

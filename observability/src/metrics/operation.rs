@@ -95,6 +95,9 @@ operations! {
     SecretsReveal => ("secrets", "reveal"),
     MessagingPublish => ("messaging", "publish"),
     MessagingRequest => ("messaging", "request"),
+    PasswordsHash => ("passwords", "hash"),
+    PasswordsVerify => ("passwords", "verify"),
+    PasswordsDerive => ("passwords", "derive"),
 }
 
 /// Whether an actor read or wrote the bytes of an object.

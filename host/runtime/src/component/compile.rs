@@ -21,8 +21,9 @@ use super::ComponentBytes;
 use super::abi::rename_candidates;
 use super::rewrite::{reserved_export, rewrite};
 use super::shared::SharedCode;
+use super::template::machine_code;
 use crate::cgroup::{Cgroups, MemoryBound};
-use crate::engine::{Abi, Profile, compile_engine};
+use crate::engine::{Abi, Profile, compile_engine, fingerprint};
 use crate::platform;
 
 /// The time after which a child is given up, although it has not used its processor time. The machine is then overloaded, or
@@ -297,14 +298,17 @@ pub fn run_child(
             "the component's export `{name}` uses a name that is reserved for the host; rename the export"
         )));
     }
-    let shared = is_incremental.then(SharedCode::of_user).flatten();
-    let functions = shared.map(|shared| Arc::new(shared.functions()));
+    let shared = SharedCode::of_user();
+    let functions = shared.as_ref().filter(|_| is_incremental);
+    let functions = functions.map(|shared| Arc::new(shared.functions()));
     let engine = compile_engine(profile, abi, functions.clone().map(|cache| cache as _))?;
-    // Fall back to the original, because the additions may exceed a limit, and errors must describe the original.
-    let rewritten = rewrite(&component).ok();
-    let compiled = rewritten
-        .and_then(|rewritten| engine.precompile_component(&rewritten).ok())
-        .map_or_else(|| engine.precompile_component(&component), Ok);
+    let compiled = machine_code(&component, shared.as_ref(), &fingerprint(&engine), |component| {
+        // Fall back to the original, because the additions may exceed a limit, and errors must describe the original.
+        let rewritten = rewrite(component).ok();
+        rewritten
+            .and_then(|rewritten| engine.precompile_component(&rewritten).ok())
+            .map_or_else(|| engine.precompile_component(component), Ok)
+    });
     if let Some(functions) = functions {
         functions.trim();
     }

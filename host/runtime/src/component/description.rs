@@ -214,6 +214,13 @@ impl Description {
             .any(|import| weft_compose::platform::is_for_spin(&import.name))
     }
 
+    /// Whether it imports an interface of `package`, which has the form `namespace:name`.
+    pub fn imports_package(&self, package: &str) -> bool {
+        self.imports
+            .iter()
+            .any(|import| import.name.split('/').next() == Some(package))
+    }
+
     /// Whether it can select links by name.
     pub fn selects_links(&self) -> bool {
         let choice = |name: &str| name.split('@').next() == Some(LINK_CHOICE);

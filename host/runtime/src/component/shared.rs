@@ -96,15 +96,43 @@ impl SharedCode {
         FunctionCache::new(self.folder.join("functions"), self.key)
     }
 
+    /// Returns the machine code that [`Self::write`] has stored under `key`, if it is intact.
+    pub(super) fn read(&self, fingerprint: &str, key: Digest) -> Option<Vec<u8>> {
+        let path = self.path(fingerprint, key);
+        let (stored, code) = (fs::read_to_string(mac_path(&path)).ok()?, fs::read(&path).ok()?);
+        // For `trim`. If this fails, the file only looks older than it is.
+        let _ = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
+        (hex(&authenticate(&self.key, &path, &mut &code[..]).ok()?) == stored.trim()).then_some(code)
+    }
+
+    /// Stores machine code without a lock. Two processes that store it at once write the same bytes.
+    pub(super) fn write(&self, fingerprint: &str, key: Digest, code: &[u8]) -> io::Result<()> {
+        let path = self.path(fingerprint, key);
+        make_folder(&self.folder.join(fingerprint))?;
+        let beside = path.with_extension(format!("{}.new", std::process::id()));
+        let mac = hex(&authenticate(&self.key, &path, &mut &*code)?);
+        let written = fs::write(&beside, code)
+            .and_then(|()| fs::write(mac_path(&path), mac))
+            .and_then(|()| fs::rename(&beside, &path));
+        let _ = fs::remove_file(&beside);
+        trim(&self.folder, CACHE_BYTES_MAX, &path);
+        written
+    }
+
+    fn path(&self, fingerprint: &str, key: Digest) -> PathBuf {
+        self.folder
+            .join(fingerprint)
+            .join(format!("{}.cwasm", key.to_hex()))
+    }
+
     /// Locks the files of a component for the engine `fingerprint`. While another host compiles it, this waits, for at
     /// most as long as a compilation may take.
     ///
     /// # Errors
     /// If the folder can't be written, or the wait times out.
     pub async fn entry(&self, fingerprint: &str, digest: Digest) -> io::Result<Entry<'_>> {
-        let folder = self.folder.join(fingerprint);
-        make_folder(&folder)?;
-        let path = folder.join(format!("{}.cwasm", digest.to_hex()));
+        make_folder(&self.folder.join(fingerprint))?;
+        let path = self.path(fingerprint, digest);
         let lock = lock_file(&path.with_extension("lock"))?;
         let began = Instant::now();
         let mut is_told = false;

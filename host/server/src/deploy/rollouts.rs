@@ -17,7 +17,7 @@ use weft_runtime::provider::health::HealthState;
 
 use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
 use crate::desired::Desired;
-use crate::mesh::{KNOWS_BACKUPS, KNOWS_WASI_0_3};
+use crate::mesh::{KNOWS_BACKUPS, KNOWS_PASSWORDS, KNOWS_WASI_0_3};
 
 /// How long a deploy waits for a provider's new server. A slower server is checked in a rollout, which waits longer.
 const SERVER_WAIT: Duration = Duration::from_secs(3);
@@ -80,6 +80,13 @@ impl Deployer {
                 .any(|provider| provider.backup.is_some())
             {
                 mesh.check_level_from(KNOWS_BACKUPS, "the provider setting `backup`")
+                    .map_err(DeployError::refused)?;
+            }
+            if components
+                .values()
+                .any(|component| component.description.imports_package("weft:passwords"))
+            {
+                mesh.check_level_from(KNOWS_PASSWORDS, "the interface weft:passwords")
                     .map_err(DeployError::refused)?;
             }
             match mesh.check_level("rollouts, probes, placements or schedules") {

@@ -19,8 +19,10 @@ pub(crate) const KNOWS_WASI_0_3: u32 = 5;
 pub(crate) const KNOWS_BACKUPS: u32 = 6;
 /// The feature level that added the policies of namespaces, and tokens that expire.
 pub(crate) const KNOWS_POLICIES: u32 = 7;
+/// The feature level that added the interface `weft:passwords`.
+pub(crate) const KNOWS_PASSWORDS: u32 = 8;
 /// The level of this version.
-pub(crate) const LEVEL: u32 = KNOWS_POLICIES;
+pub(crate) const LEVEL: u32 = KNOWS_PASSWORDS;
 
 /// The details of one host, as JSON. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
