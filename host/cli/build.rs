@@ -1,15 +1,51 @@
-//! Tells the binary from which commit it is built. Without a git repository, `WEFT_COMMIT` names the commit.
+//! Tells the binary from which commit it is built, and lists the files of the SDKs that it contains. Without a git repository,
+//! `WEFT_COMMIT` names the commit.
 
 use std::path::Path;
 use std::process::Command;
 
-fn main() {
+fn main() -> std::io::Result<()> {
     println!("cargo::rerun-if-env-changed=WEFT_COMMIT");
     let commit = std::env::var("WEFT_COMMIT").ok().or_else(checked_out);
     println!(
         "cargo::rustc-env=WEFT_COMMIT={}",
         commit.as_deref().unwrap_or("unknown")
     );
+    let variable = |name| std::env::var(name).map_err(std::io::Error::other);
+    let sdk = Path::new(&variable("CARGO_MANIFEST_DIR")?).join("../../actors/sdk");
+    let mut files = Vec::new();
+    for folder in ["js/", "python/"] {
+        list(&sdk, folder, &mut files)?;
+    }
+    files.sort();
+    let entry = |file: &String| {
+        format!(
+            "({file:?}, include_str!({:?})),",
+            sdk.join(file).display().to_string()
+        )
+    };
+    let table = format!("&[{}]", files.iter().map(entry).collect::<String>());
+    std::fs::write(Path::new(&variable("OUT_DIR")?).join("sdk.rs"), table)
+}
+
+/// Adds the paths of the files in `folder`, except for the output of tools.
+fn list(sdk: &Path, folder: &str, files: &mut Vec<String>) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(sdk.join(folder))? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if ["node_modules", "__pycache__"].contains(&name.as_str())
+            || name.starts_with('.') && name != ".npmrc"
+        {
+            continue;
+        }
+        let path = format!("{folder}{name}");
+        if sdk.join(&path).is_dir() {
+            list(sdk, &format!("{path}/"), files)?;
+        } else {
+            files.push(path);
+        }
+    }
+    println!("cargo::rerun-if-changed={}", sdk.join(folder).display());
+    Ok(())
 }
 
 fn checked_out() -> Option<String> {

@@ -16,6 +16,7 @@ mod hostile;
 mod http;
 mod in_process;
 mod instructions;
+mod interpreters;
 mod lattice;
 mod placement;
 mod probe;
@@ -79,6 +80,8 @@ enum Part {
     Wasi0_3,
     /// A handler with JSON, key-value reads and a call of another actor
     Handler,
+    /// The templates for JavaScript and Python against workerd, Node and uvicorn, and the time from a save to its answer
+    Interpreters,
     /// Thumbnails and text classification, compared with native code
     Compute,
     /// Where the instructions and the time of an HTTP hello go
@@ -219,6 +222,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Http => http::measure(&subjects, &mut rows),
             Part::Wasi0_3 => wasi_0_3::measure(&subjects, &mut rows),
             Part::Handler => handler::measure(&subjects, &mut rows),
+            Part::Interpreters => interpreters::measure(project, &subjects, &mut rows),
             Part::Compute => compute::measure(project, &subjects, &mut rows),
             Part::Instructions => instructions::measure(&subjects, &mut rows),
             Part::Growth => growth::measure(&subjects, &mut rows),

@@ -63,6 +63,8 @@ enum Part {
     Simulation,
     /// A new project in each language, from an empty folder to two actors and a test; the example for Next.js
     Templates,
+    /// The SDKs for JavaScript and Python, and 45 packages; writes the table of packages in the docs
+    Sdk,
     /// Components built with the SDKs of Spin, wasmCloud and others; writes their table in the docs
     Foreign,
     /// A call of over two minutes in a secured lattice, and signatures; needs cosign 2.6 or later
@@ -106,6 +108,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         Some(Part::Foreign) => return Ok(ExitCode::from(u8::from(!foreign::run(project)?.met))),
+        Some(Part::Sdk) => return test::sdk(project),
         Some(Part::Access) => return test::access(project),
         Some(Part::Simulation) => return test::simulations(project, args.seeds),
         Some(Part::Overload | Part::Mixed | Part::Memory | Part::Templates) | None => {}
@@ -124,6 +127,10 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
                 vec![Finding::new("memory", format!("{error:#}"), "run as root", false)]
             }),
             Part::Templates => templates::run(project, &subjects)?,
+            Part::Sdk => {
+                let passed = test::sdk(project)? == ExitCode::SUCCESS;
+                vec![Finding::new("SDKs and packages", "1 test", "it passes", passed)]
+            }
             Part::Foreign => vec![foreign::run(project)?],
             Part::Access => {
                 let passed = test::access(project)? == ExitCode::SUCCESS;

@@ -78,6 +78,11 @@ pub(crate) fn access(project: &Project) -> anyhow::Result<ExitCode> {
     )
 }
 
+/// Runs the long test of the SDKs for JavaScript and Python.
+pub(crate) fn sdk(project: &Project) -> anyhow::Result<ExitCode> {
+    run(project, &["--", "--ignored", "project::sdk::"].map(str::to_owned))
+}
+
 /// Runs only the simulations, which need no server.
 pub(crate) fn simulations(project: &Project, seeds: u64) -> anyhow::Result<ExitCode> {
     lattice_tests(project, seeds, "simulation::", &[])
@@ -127,8 +132,13 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
         // The guests are checked for the native target instead of Wasm. Their Wasm standard library may come from
         // another compiler (setup/wasm.rs), which clippy cannot read, and their bindings also compile natively.
         guest_clippy(project),
-        console_check(project)?,
+        npm_check(&setup::console::packages(project)?),
+        npm_check(&setup::js::locked_packages(
+            "the tools that check the SDK",
+            project.actors().join("sdk"),
+        )?),
     ];
+    checks.extend(python_checks(project)?);
     match sh::which("cargo-deny") {
         // Without advisories: they come from a server, and a new one would fail a commit that changed nothing.
         Some(_) => checks.push(check_of(
@@ -209,11 +219,27 @@ pub(crate) fn check_macos(project: &Project) -> anyhow::Result<ExitCode> {
     Ok(sh::exit_code(sh::foreground(LIMIT, &mut cargo)?))
 }
 
-fn console_check(project: &Project) -> anyhow::Result<Command> {
+fn npm_check(folder: &Path) -> Command {
     let mut npm = Command::new("npm");
-    npm.args(["run", "--silent", "check"])
-        .current_dir(setup::console::packages(project)?);
-    Ok(npm)
+    npm.args(["run", "--silent", "check", "--prefix"]).arg(folder);
+    npm
+}
+
+/// The linter, the formatter and the type checker for the Python SDK.
+fn python_checks(project: &Project) -> anyhow::Result<[Command; 3]> {
+    let python = setup::venv::ensure(&Cache::open()?, &setup::venv::SDK_CHECKS, project)?;
+    let ruff = |verb: &str| format!("ruff {verb} --quiet --no-cache --config pyproject.toml . ../tests");
+    Ok(
+        [ruff("check"), ruff("format --check"), "mypy .".to_owned()].map(|args| {
+            let mut check = Command::new(&python);
+            check
+                .arg("-m")
+                .args(args.split(' '))
+                .current_dir(project.actors().join("sdk/python"));
+            check.env("MYPY_CACHE_DIR", project.root().join("target/mypy"));
+            check
+        }),
+    )
 }
 
 fn guest_clippy(project: &Project) -> Command {

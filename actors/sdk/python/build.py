@@ -1,14 +1,30 @@
-"""python3 build.py ACTOR: makes build/ACTOR.wasm of ACTOR/app.py, and what it imports."""
+"""Usage: `python3 .weft-sdk/python/build.py ACTOR`, in the project's folder.
 
+Builds build/ACTOR.wasm from ACTOR/app.py in two steps. componentize-py first builds an interpreter with the actor's
+packages, which is slow, so the interpreter is kept in build/.cache. `weft preinitialize` then loads the actor's own
+files into that interpreter.
+"""
+
+import ast
+import hashlib
 import os
+import pickle
+import re
 import shutil
 import subprocess
 import sys
 from pathlib import Path
+from typing import NamedTuple, NoReturn
 
-PYTHON = ".venv/bin/python"
-# The modules in wit_world.imports. By default, a name changes when another package has an interface of that name.
-MODULES = {
+SDK = Path(__file__).resolve().parent
+VENV = Path(".venv").resolve()
+PYTHON = str(VENV / "bin/python")
+WORLD = "weft-actor"
+# Larger data belongs in the actor's `files`, which a host reads from disk.
+FILES_LEN_MAX = 32 << 20
+
+# The names in wit_world.imports. By default, a name changes when another package has an interface of that name.
+NAMES = {
     "wasi:blobstore/types@0.2.0-draft": "blobstore_types",
     "wasi:config/store@0.2.0-rc.1": "config",
     "wasi:http/types@0.2.10": "http_types",
@@ -18,6 +34,34 @@ MODULES = {
     "wasmcloud:secrets/store@0.1.0-draft": "secrets",
     "weft:sql/types@0.1.0": "sql_types",
 }
+# The interfaces that each module of the SDK adds to the actor's world.
+INTERFACES = {
+    "": ["wasi:cli/environment@0.2.10", "wasi:http/outgoing-handler@0.2.10"],
+    "blobs": ["wasi:blobstore/blobstore@0.2.0-draft"],
+    "config": ["wasi:config/store@0.2.0-rc.1"],
+    "dbapi": ["weft:sql/database@0.1.0"],
+    "kv": ["wasi:keyvalue/store@0.2.0-draft", "wasi:keyvalue/atomics@0.2.0-draft"],
+    "links": ["wasmcloud:bus/lattice@2.0.1"],
+    "messages": ["wasmcloud:messaging/consumer@0.2.0"],
+    "passwords": ["weft:passwords/hashing@0.1.0"],
+    "secrets": ["wasmcloud:secrets/store@0.1.0-draft", "wasmcloud:secrets/reveal@0.1.0-draft"],
+    "sql": ["weft:sql/database@0.1.0"],
+    "sqlalchemy": ["weft:sql/database@0.1.0"],
+}
+# Code with these words needs the host's password hashes, which hashlib then uses.
+HASHES_PASSWORDS = re.compile(rb"pbkdf2|scrypt|password_hash|passlib")
+
+
+class Import(NamedTuple):
+    module: str
+    place: str
+    # A name after `from MODULE import`, which is a module or an attribute.
+    is_guess: bool
+    is_in_function: bool
+
+
+def fail(text: str) -> NoReturn:
+    sys.exit(f"error: {text}")
 
 
 def run(*command: str) -> None:
@@ -25,25 +69,155 @@ def run(*command: str) -> None:
         sys.exit(1)
 
 
-actor, venv = sys.argv[1], Path(".venv").resolve()
-os.environ["VIRTUAL_ENV"] = str(venv)
+def install() -> bytes:
+    """Installs the packages into .venv, and returns their list."""
+    lists = [file for file in [Path("requirements.txt"), SDK / "requirements.txt"] if file.exists()]
+    wanted, stamp = b"".join(file.read_bytes() for file in lists), VENV / ".installed"
+    if not stamp.exists() or stamp.read_bytes() != wanted:
+        print("installing the packages of requirements.txt into .venv", file=sys.stderr)
+        if not VENV.exists():
+            run(sys.executable, "-m", "venv", str(VENV))
+        if not (VENV / "bin/pip3").exists():
+            run(PYTHON, "-m", "ensurepip")
+        pip = [PYTHON, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
+        run(*pip, *(f"--requirement={file}" for file in lists))
+        stamp.write_bytes(wanted)
+    # The names of these folders contain the installed versions.
+    return wanted + str(sorted(folder.name for folder in site_packages().glob("*.dist-info"))).encode()
 
-wanted, installed = Path("requirements.txt").read_bytes(), venv / ".installed"
-if not installed.exists() or installed.read_bytes() != wanted:
-    print("installing the packages of requirements.txt into .venv", file=sys.stderr)
-    if not venv.exists():
-        run(sys.executable, "-m", "venv", ".venv")
-    if not (venv / "bin/pip3").exists():
-        run(PYTHON, "-m", "ensurepip")
-    run(PYTHON, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r", "requirements.txt")
-    installed.write_bytes(wanted)
 
-tool = [PYTHON, ".venv/bin/componentize-py", "--quiet", "--wit-path", "wit", "--world", f"{actor}-actor"]
-tool += [f"--import-interface-name={interface}={name}" for interface, name in MODULES.items()]
+def site_packages() -> Path:
+    return next(VENV.glob("lib/*/site-packages"))
 
-# The types of the actor's imports, for editors.
-shutil.rmtree(f"types/{actor}", ignore_errors=True)
-run(*tool, "bindings", f"types/{actor}")
 
-Path("build").mkdir(exist_ok=True)
-run(*tool, "componentize", "-p", actor, "-p", "lib", "app", "--output", f"build/{actor}.wasm")
+def files_in(*folders: Path) -> dict[Path, bytes]:
+    """Reads the files in `folders`, except for hidden files and folders, caches and the backups of editors."""
+
+    def is_wanted(name: str) -> bool:
+        return name not in ("__pycache__", "node_modules") and not name.startswith(".") and not name.endswith("~")
+
+    files: dict[Path, bytes] = {}
+    for folder in folders:
+        for parent, inner, names in os.walk(folder, followlinks=True):
+            inner[:] = sorted(filter(is_wanted, inner))
+            found = (Path(parent, name) for name in sorted(filter(is_wanted, names)))
+            files |= {file: file.read_bytes() for file in found if file.is_file()}
+    return files
+
+
+def imports_of(file: Path, source: bytes) -> list[Import]:
+    try:
+        tree = ast.parse(source)
+    except (SyntaxError, ValueError):
+        # The actor's Python may be newer than this one, and reports the error if the file has one.
+        lines = re.finditer(rb"^(?:import|from) [\w. ,]+(?:\([^)]*\))?", source, re.MULTILINE)
+        return [found for line in lines if line[0] != source for found in imports_of(file, line[0])]
+    functions = (node for node in ast.walk(tree) if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)))
+    late = {node for function in functions for node in ast.walk(function)}
+    found = []
+    for node in ast.walk(tree):
+        names = []
+        if isinstance(node, ast.Import):
+            names = [(alias.name, False) for alias in node.names]
+        elif isinstance(node, ast.ImportFrom) and node.module and node.level == 0:
+            names = [(node.module, False), *((f"{node.module}.{alias.name}", True) for alias in node.names)]
+        found += [Import(name, f"{file}:{getattr(node, 'lineno', 1)}", guess, node in late) for name, guess in names]
+    return found
+
+
+def world_files(actor: str, modules: list[str]) -> dict[str, bytes]:
+    """Returns the project's WIT files, the SDK's files for other packages, and a world for both."""
+
+    def package_of(text: bytes) -> bytes:
+        found = re.search(rb"^\s*package\s+([^\s;{]+)\s*;", text, re.MULTILINE)
+        return found[1] if found else b""
+
+    own = {str(file.relative_to("wit")): text for file, text in files_in(Path("wit")).items()}
+    if not any(f"world {actor}-actor".encode() in text for text in own.values()):
+        fail(f"no file in wit/ defines `world {actor}-actor`: add that world to wit/{actor}.wit")
+    packages = set(map(package_of, own.values()))
+    added = files_in(SDK / "wit/deps").items()
+    used = {name for module, names in INTERFACES.items() for name in names if f"weft_sdk.{module}" in modules}
+    imports = "".join(f"import {name}; " for name in sorted(used | set(INTERFACES[""])))
+    load = "export weft-boot: func(input: list<u8>) -> result<string, string>;"
+    return {
+        **own,
+        **{f"deps/weft-sdk-{file.name}": text for file, text in added if package_of(text) not in packages},
+        "weft-sdk.wit": f"world {WORLD} {{ include {actor}-actor; {imports}{load} }}".encode(),
+    }
+
+
+def files_of_packages(names: set[str]) -> list[str]:
+    """Returns the files and folders in site-packages that the packages with these modules, or their needs, install."""
+    from importlib.metadata import distributions
+
+    def plain(name: str) -> str:
+        return re.split(r"[^\w.-]", name)[0].lower().replace("-", "_").replace(".", "_")
+
+    installed = {plain(found.name): found for found in distributions(path=[str(site_packages())])}
+    roots = {name: {file.parts[0] for file in found.files or []} - {".."} for name, found in installed.items()}
+    needed = [name for name in installed if any(root.removesuffix(".py") in names for root in roots[name])]
+    for name in needed:
+        # The extras for development would pull in pytest.
+        needs = (need for need in installed[name].requires or [] if not re.search(r"extra *== *.(dev|test|doc)", need))
+        needed += {plain(need) for need in needs} & set(installed) - set(needed)
+    return sorted({root for name in needed for root in roots[name]} - {"__pycache__"})
+
+
+def build_interpreter(actor: str, cache: Path, wit: dict[str, bytes], modules: list[str]) -> None:
+    print(f"preparing the interpreter with the packages of {actor}; later builds reuse it", file=sys.stderr)
+    shutil.rmtree(cache, ignore_errors=True)
+    packages = files_of_packages({module.split(".")[0] for module in modules} | {"tzdata"})
+    config = f"MODULES = {modules!r}\nPACKAGES = {packages!r}\n".encode()
+    for name, text in {**{f"wit/{name}": text for name, text in wit.items()}, "config/weft_config.py": config}.items():
+        (cache / name).parent.mkdir(parents=True, exist_ok=True)
+        (cache / name).write_bytes(text)
+    os.environ["VIRTUAL_ENV"] = str(VENV)
+    tool = [PYTHON, str(VENV / "bin/componentize-py"), "--quiet", "--wit-path", str(cache / "wit"), "--world", WORLD]
+    tool += [f"--import-interface-name={interface}={name}" for interface, name in NAMES.items()]
+    # Editors and type checkers find the SDK and the types of the actor's imports.
+    (site_packages() / "weft-sdk.pth").write_text(f"{SDK}\n")
+    shutil.rmtree(f"types/{actor}", ignore_errors=True)
+    run(*tool, "bindings", f"types/{actor}")
+    paths = ["-p", str(cache / "config"), "-p", str(SDK)]
+    run(*tool, "componentize", *paths, "weft_boot", "--output", str(cache / "interpreter.wasm"))
+    # Wizer removes every export with the name of the function that it calls, but the core module's export must stay.
+    # Only the component's export therefore gets that name.
+    before, _, after = (cache / "interpreter.wasm").read_bytes().rpartition(b"\x00\x09weft-boot\x01")
+    (cache / "interpreter.wasm").write_bytes(before + b"\x00\x09weft-load\x01" + after)
+
+
+def build(actor: str) -> None:
+    program = os.environ.get("WEFT_PROGRAM") or shutil.which("weft") or fail("`weft` is missing: run `weft build`")
+    if not Path(actor, "app.py").exists():
+        fail(f"{actor}/app.py is missing")
+    installed, files = install(), files_in(Path(actor), Path("lib"))
+    if sum(map(len, files.values())) > FILES_LEN_MAX:
+        fail(f"{actor}/ and lib/ have more than {FILES_LEN_MAX >> 20} MiB: list large data in the actor's `files`")
+    sources = {file: text for file, text in files.items() if file.suffix == ".py"}
+    own = {file.parts[1].removesuffix(".py") for file in sources}
+    imports = [found for file, text in sources.items() for found in imports_of(file, text)]
+    imports = [found for found in imports if found.module.split(".")[0] not in own]
+    modules = sorted({found.module for found in imports if found.module.split(".")[0] not in sys.stdlib_module_names})
+    if any(map(HASHES_PASSWORDS.search, sources.values())):
+        modules.append("weft_sdk.passwords")
+
+    wit, cache = world_files(actor, modules), Path("build/.cache", actor)
+    # The second step can import any module of these packages, so a new module needs no new interpreter.
+    packages = sorted({module.split(".")[0] for module in modules})
+    sdk = list(files_in(SDK / "weft_sdk", SDK / "weft_boot").values())
+    key = hashlib.sha256(repr([installed, wit, packages, sdk, Path(__file__).read_bytes()]).encode()).hexdigest()
+    if not (cache / key).exists():
+        build_interpreter(actor, cache, wit, modules)
+        (cache / key).touch()
+    late = [(found.module, found.place, found.is_guess) for found in imports if found.is_in_function]
+    late += [(module, "", True) for module in modules if module.startswith("weft_sdk.")]
+    app = {"actor": actor, "files": {f"/{file}": text for file, text in files.items()}, "late": late}
+    (cache / "app.pickle").write_bytes(pickle.dumps(app, protocol=4))
+    run(program, "preinitialize", str(cache / "interpreter.wasm"), str(cache / "app.pickle"), f"build/{actor}.wasm")
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        fail("name the actor to build, as in `python3 .weft-sdk/python/build.py api`")
+    build(sys.argv[1])

@@ -24,7 +24,7 @@ use weft_runtime::component::compile::{CHILD_REFUSES, run_child};
 
 use self::args::ProfileArg;
 use self::commands::deploy::{artifacts, delete, link, plan, push, revision, rollout, secret};
-use self::commands::develop::{call, completions, import, inspect, project, validate};
+use self::commands::develop::{call, completions, import, inspect, preinitialize, project, validate};
 use self::commands::observe::{console, doctor, events, get, logs, profile, spy, top, trace};
 use self::commands::operate::{
     actor, controller, cordon, drain, lattice, messages, policy, provider, quota, schedule, stores, token,
@@ -195,6 +195,9 @@ enum Command {
         #[arg(required = true, last = true)]
         command: Vec<String>,
     },
+    /// Load an app into an interpreter. Only the build script of the Python SDK runs this command.
+    #[command(hide = true)]
+    Preinitialize(preinitialize::Preinitialize),
     /// Compile stdin to machine code. Only `weft` itself runs this command.
     #[command(hide = true)]
     CompileChild {
@@ -277,6 +280,7 @@ fn main() -> ExitCode {
         Command::Messages(messages) => messages::run(&messages, output),
         Command::Doctor(doctor) => doctor::run(&doctor, output),
         Command::Completions(completions) => completions::run::<Cli>(&completions),
+        Command::Preinitialize(args) => preinitialize::run(&args),
         Command::Supervise { command } => return supervise(&command),
         Command::CompileChild {
             profile,

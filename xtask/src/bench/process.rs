@@ -40,6 +40,8 @@ pub(super) enum Kind {
     Shop,
     Arena,
     Echo,
+    /// A server with this name, whose command the caller provides.
+    Other(&'static str),
 }
 
 impl Kind {
@@ -55,6 +57,7 @@ impl Kind {
             Self::WeftBefore => "weft before",
             Self::Shop => "weft with the shop",
             Self::Arena => "weft with an attacker",
+            Self::Other(name) => name,
         }
     }
 
@@ -102,6 +105,7 @@ impl Kind {
                 command.args(subjects.up(&hello, address, "before-data").get_args());
                 command
             }
+            Self::Other(name) => bail!("{name} has no standard command"),
             Self::Shop => subjects.up(&subjects.shop.join("app.yaml"), address, "shop-data"),
             Self::Arena => subjects.up(&subjects.arena(), address, "arena-data"),
             Self::Echo => subjects.up(&subjects.guest("echo"), address, "echo-data"),
@@ -162,6 +166,13 @@ impl Server {
         }
         server.start = started.elapsed();
         Ok(server)
+    }
+
+    /// Stops the server with SIGTERM, so that it also stops its children.
+    pub(super) fn terminate(mut self) -> anyhow::Result<()> {
+        Command::new("kill").arg(self.id().to_string()).status()?;
+        self.child.wait()?;
+        Ok(())
     }
 
     pub(super) fn id(&self) -> u32 {

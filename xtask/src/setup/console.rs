@@ -1,27 +1,20 @@
 //! Installs the tools that check and test the console: packages from npm, and Chromium.
 
-use std::fs;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
 
 use super::{debian, js};
-use crate::actors::stamp::Stamp;
 use crate::cache::Cache;
 use crate::project::Project;
 use crate::sh;
 
 /// Installs the packages of the lock file, and returns the console's folder.
 pub(crate) fn packages(project: &Project) -> anyhow::Result<PathBuf> {
-    js::check_node()?;
-    let folder = project.root().join("observability/console");
-    let (mut stamp, installed) = (Stamp::new(), folder.join("node_modules/.stamp"));
-    stamp.file(&folder.join("package-lock.json"))?;
-    if fs::read_to_string(&installed).ok() != Some(stamp.to_string()) {
-        js::install("the console's tools", &folder, &[])?;
-        fs::write(installed, stamp.to_string())?;
-    }
-    Ok(folder)
+    js::locked_packages(
+        "the console's tools",
+        project.root().join("observability/console"),
+    )
 }
 
 pub(super) fn chromium(cache: &Cache) -> anyhow::Result<PathBuf> {

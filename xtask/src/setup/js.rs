@@ -51,6 +51,18 @@ pub(crate) fn ensure(project: &Project, cache: &Cache) -> anyhow::Result<JsTools
     })
 }
 
+/// Installs the packages of the lock file in `folder` unless they are current, and returns the folder.
+pub(crate) fn locked_packages(what: &str, folder: PathBuf) -> anyhow::Result<PathBuf> {
+    check_node()?;
+    let (mut stamp, installed) = (Stamp::new(), folder.join("node_modules/.stamp"));
+    stamp.file(&folder.join("package-lock.json"))?;
+    if fs::read_to_string(&installed).ok() != Some(stamp.to_string()) {
+        install(what, &folder, &[])?;
+        fs::write(installed, stamp.to_string())?;
+    }
+    Ok(folder)
+}
+
 /// Installs the packages from the lock file in `folder`.
 pub(super) fn install(what: &str, folder: &Path, args: &[&str]) -> anyhow::Result<()> {
     let mut npm = Command::new("npm");

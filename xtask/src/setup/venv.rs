@@ -42,6 +42,20 @@ pub(crate) const PROVIDER: Environment = Environment {
     requirements: "capabilities/provider/examples/requirements.txt",
     modules: "cbor2, nats",
 };
+/// Checks the Python SDK.
+pub(crate) const SDK_CHECKS: Environment = Environment {
+    name: "sdk-checks",
+    what: "ruff and mypy",
+    requirements: "actors/sdk/requirements.txt",
+    modules: "mypy, ruff",
+};
+/// The baseline for Python actors.
+pub(crate) const FASTAPI: Environment = Environment {
+    name: "fastapi",
+    what: "FastAPI and uvicorn",
+    requirements: "xtask/bench/interpreters/requirements.txt",
+    modules: "fastapi, uvicorn",
+};
 /// Writes the wheel, and tries it.
 pub(crate) const PACKAGING: Environment = Environment {
     name: "packaging",

@@ -30,13 +30,13 @@ rust)
     ;;
 js | ts)
     source=api/app.$1
-    call='1a import { greet } from "app:actors/short-codes"; import { get } from "wasmcloud:secrets/store@0.1.0-draft"; import { reveal } from "wasmcloud:secrets/reveal@0.1.0-draft";
-        /const text =/c const text = greet(path + reveal(get("word")).val);'
+    call='1a import { greet } from "app:actors/short-codes"; import * as secrets from "@weft/sdk/secrets";
+        /const text =/c const text = greet(path + secrets.get("word"));'
     ;;
 python)
     source=api/app.py
-    call='1a from wit_world.imports import reveal, secrets, short_codes
-        s/text = .*/text = short_codes.greet(path + reveal.reveal(secrets.get("word")).value)/'
+    call='1a from weft_sdk import secrets; from wit_world.imports import short_codes
+        s/text = .*/text = short_codes.greet(path + secrets.get("word"))/'
     ;;
 esac
 

@@ -29,6 +29,8 @@ struct Packer {
     /// entry.
     files: BTreeMap<String, Vec<u8>>,
     len: u64,
+    /// The local files that were found, if they are only listed and not read.
+    listed: Option<Vec<PathBuf>>,
 }
 
 /// The files of an actor can't be packed.
@@ -91,12 +93,25 @@ pub(crate) fn pack(
     })
 }
 
-/// The file or folder below which an entry finds its files.
-pub(crate) fn root(folder: &Path, mount: &Mount) -> Option<PathBuf> {
-    match mount {
-        Mount::Source { source, .. } if !is_reference(source) => Some(folder.join(split(folder, source).0)),
-        _ => None,
+/// Lists the local files that [`pack`] would read. Errors are ignored, because `pack` reports them.
+pub(crate) fn local_files(folder: &Path, mounts: &[Spanned<Mount>]) -> Vec<PathBuf> {
+    let excluded = mounts.iter().filter_map(|mount| match &mount.value {
+        Mount::Exclude(pattern) => matcher(&joined([pattern])).ok(),
+        Mount::Source { .. } | Mount::Stored(_) => None,
+    });
+    let mut packer = Packer {
+        excluded: excluded.collect(),
+        listed: Some(Vec::new()),
+        ..Packer::default()
+    };
+    for mount in mounts {
+        if let Mount::Source { source, path } = &mount.value
+            && !is_reference(source)
+        {
+            let _ = packer.add_local(&Path::new(".").join(folder), source, path.as_deref());
+        }
     }
+    packer.listed.unwrap_or_default()
 }
 
 /// Splits a source into its leading path without wildcards and the pattern below that path.
@@ -162,6 +177,10 @@ impl Packer {
                 continue;
             }
             has_found = true;
+            if let Some(listed) = self.listed.as_mut().filter(|listed| listed.len() < FILES_MAX) {
+                listed.push(file.to_owned());
+                continue;
+            }
             if !real(file).map(|real| allowed.iter().any(|folder| real.starts_with(folder)))? {
                 return Err(format!(
                     "a symbolic link leads from {shown} out of the app's folder: list its target in `files`, or \
@@ -203,7 +222,7 @@ impl Packer {
 
     fn make_room(&mut self, len: u64) -> Result<(), String> {
         self.len += len;
-        if self.len <= COMPONENT_LEN_MAX && self.files.len() < FILES_MAX {
+        if self.len <= COMPONENT_LEN_MAX && self.files.len() < FILES_MAX && self.listed.is_none() {
             Ok(())
         } else {
             Err(format!(

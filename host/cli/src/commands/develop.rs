@@ -4,5 +4,6 @@ pub(crate) mod call;
 pub(crate) mod completions;
 pub(crate) mod import;
 pub(crate) mod inspect;
+pub(crate) mod preinitialize;
 pub(crate) mod project;
 pub(crate) mod validate;

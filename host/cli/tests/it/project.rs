@@ -1,8 +1,9 @@
-//! The commands for projects. Builds copy finished guests here; the README's test compiles a project in Rust, and
-//! `cargo xtask soak --only templates` one in each language.
+//! The commands for projects. Builds copy finished guests here; the README's test compiles a project in Rust, `sdk.rs`
+//! compiles a project in TypeScript, and `cargo xtask soak --only templates` compiles a project in each language.
 
 mod dev;
 mod files;
+mod sdk;
 mod test;
 
 use std::fs;

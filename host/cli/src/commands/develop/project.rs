@@ -1,7 +1,7 @@
 //! The commands for a project: a folder with a manifest and the sources of its actors.
 //!
 //! `new`, `add` and `wit` write the project's files through a [`draft`]. `build` runs the manifest's build commands.
-//! `dev` and `test` also start a [`host`], and use it through the admin API like any other client.
+//! It also keeps the project's copy of the [`sdk`] current. `dev` and `test` also start a [`host`], and use it through the admin API like any other client.
 
 mod add;
 mod answers;
@@ -16,6 +16,7 @@ mod log;
 mod new;
 mod process;
 mod requests;
+mod sdk;
 mod sources;
 mod test;
 mod wit;

@@ -150,3 +150,28 @@ fn saved_migrations_run_at_once_in_sqlite_and_not_on_a_server() {
         );
     }
 }
+
+#[test]
+fn a_change_of_each_packed_file_is_served() {
+    let project = Folder::of(HELLO);
+    let files = [
+        "public/ignored.css",
+        "public/.well-known/hidden.txt",
+        "public/page.wasm",
+        "public/node_modules/a.js",
+    ];
+    for file in files {
+        project.write(file, "1");
+    }
+    project.write(".gitignore", "*.css");
+    project.write(
+        "app.yaml",
+        &APP.replace("sources:", "files: [public]\n    sources:"),
+    );
+    let mut dev = project.open("weft dev");
+    dev.served();
+    for file in files.into_iter().chain(["public/new.log"]) {
+        project.write(file, "2");
+        dev.served();
+    }
+}

@@ -74,33 +74,71 @@ fn a_missing_tool_is_named_with_its_installation() {
     }
 }
 
-/// The pinned JavaScript engine turns an uploaded file into decimal digits, so the template parses forms itself. Node's
-/// own parser is the reference here. `cargo xtask soak --only templates` uploads a file to the real engine.
 #[test]
-fn javascript_template_parses_forms_as_node_does() {
+fn exports_and_single_interfaces_are_added_with_the_files_that_they_use() {
     let folder = Folder::empty();
-    folder.run("weft new . --lang js");
-    folder.write(
-        "check.mjs",
-        r#"
-        import assert from 'node:assert/strict';
-        const read = async (form) => Promise.all([...form].map(async ([name, value]) =>
-          [name, value.name, value.type, value.name === undefined ? value : Buffer.from(await value.arrayBuffer())]));
-        const form = new FormData();
-        form.append('text "é"', 'a\r\n--b é');
-        form.append('file', new File([Uint8Array.from({ length: 70_000 }, (_, i) => i % 256)], 'a;b "é".bin', { type: 'image/png' }));
-        form.append('file', new File([], 'empty', { type: 'text/csv' }));
-        const sent = new Response(form);
-        const [headers, body] = [sent.headers, await sent.arrayBuffer()];
-        const expected = await read(await new Response(body, { headers }).formData());
-        const ofNode = Response.prototype.formData;
-        await import('./lib/form-data.js');
-        assert.notEqual(Response.prototype.formData, ofNode);
-        assert.deepEqual(await read(await new Response(body, { headers }).formData()), expected);
-        assert.deepEqual(await read(await new Request('http://a', { method: 'POST', body, headers }).formData()), expected);
-        await assert.rejects(new Response(body.slice(0, 1000), { headers }).formData(), TypeError);
-        assert.equal((await new Response(new URLSearchParams('a=1')).formData()).get('a'), '1');
-        "#,
+    folder.run("weft new . --lang rust");
+    let told = folder.run("weft wit add wasmcloud:messaging/handler");
+    assert_has(&told, "subscriptions: [{ provider: ");
+    folder.run("weft wit add wasi:otel; weft wit add wasi:keyvalue/watcher; weft wit add wasi:cli/stdout@0.2.3; weft wit add fermyon:spin/sqlite");
+    let mut resolve = wit_parser::Resolve::new();
+    let (package, _) = resolve.push_dir(folder.0.path().join("wit")).unwrap();
+    let world = &resolve.worlds[resolve.select_world(&[package], Some("api-actor")).unwrap()];
+    let mut exports: Vec<_> = world
+        .exports
+        .keys()
+        .map(|key| resolve.name_world_key(key))
+        .collect();
+    exports.sort();
+    assert_eq!(
+        exports,
+        [
+            "wasi:keyvalue/watcher@0.2.0-draft",
+            "wasmcloud:messaging/handler@0.2.0"
+        ]
     );
-    folder.run("node check.mjs");
+    assert!(
+        world
+            .imports
+            .keys()
+            .any(|key| resolve.name_world_key(key) == "wasi:cli/stdout@0.2.10")
+    );
+    assert_has(
+        &folder.fails("weft wit add wasi:http/client"),
+        "take them from the SDK",
+    );
+}
+
+#[test]
+fn bash_completes_names_with_a_colon() {
+    let folder = Folder::empty();
+    folder.write(
+        "complete.sh",
+        r#"eval "$(weft completions bash)"; COMP_WORDBREAKS=' :'; COMP_WORDS=(weft "$@"); COMP_CWORD=$#
+        $(complete -p weft | grep -o '_weft[a-z_]*') weft "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[*]}""#,
+    );
+    for (words, expected) in [
+        ("wit add weft : s", "sql"),
+        ("wit add weft :", "sql passwords"),
+        ("wit li", "list"),
+    ] {
+        assert_eq!(
+            folder.run(&format!("bash complete.sh {words}")).trim(),
+            expected,
+            "{words}"
+        );
+    }
+}
+
+#[test]
+fn a_build_updates_the_copy_of_the_sdk_and_no_other_file() {
+    let project = Folder::of(crate::support::guests::HELLO);
+    project.write(
+        "app.yaml",
+        &super::APP.replace("build: ", "build: test -f .weft-sdk/js/build.js; "),
+    );
+    project.write("build.mjs", "of a released template");
+    project.run("weft build; echo edited > .weft-sdk/js/src/kv.ts; touch .weft-sdk/js/old.js; echo old.js >> .weft-sdk/js/.files");
+    assert!(!project.run("weft build").contains("building"));
+    project.run("grep -q Bucket .weft-sdk/js/src/kv.ts; test ! -e .weft-sdk/js/old.js -a ! -e .weft-sdk/python; grep -q released build.mjs");
 }

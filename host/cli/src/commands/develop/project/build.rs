@@ -16,7 +16,7 @@ use weft_runtime::digest::Digest;
 use super::language::Language;
 use super::process::{Process, catch_signals};
 use super::sources::Scanner;
-use super::{Project, ProjectArgs};
+use super::{Project, ProjectArgs, sdk};
 use crate::app::files;
 use crate::commands::develop::validate;
 use crate::failure::{Exit, Failure};
@@ -60,11 +60,14 @@ pub(super) fn build_all(
         };
         let component = project.path(file);
         let stamp_file = component.with_added_extension("stamp");
-        let inputs = inputs_digest(project, actor, scanner)?;
+        let (sdk, inputs) = (
+            sdk::update(project, command)?,
+            inputs_digest(project, actor, scanner)?,
+        );
         let stamp = |scanner: &mut Scanner<'_>| {
             scanner
                 .digest(&component)
-                .map(|built| format!("{inputs} {built}\n"))
+                .map(|built| format!("{inputs}{sdk} {built}\n"))
         };
         if !force && fs::read_to_string(&stamp_file).is_ok_and(|last| Some(last) == stamp(scanner)) {
             continue;
@@ -103,6 +106,8 @@ fn run_command(project: &Project, actor: &str, command: &str) -> Result<(), Fail
     let (folder, started) = (project.path("."), Instant::now());
     let mut shell = Command::new("/bin/sh");
     shell.args(["-ec", command]).current_dir(&folder);
+    // The build of a Python actor runs this program, which need not be on the `PATH`.
+    shell.envs(std::env::current_exe().map(|program| ("WEFT_PROGRAM", program)));
     let status = Process::start(
         shell
             .stdin(Stdio::null())

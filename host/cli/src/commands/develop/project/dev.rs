@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use weft_api::Apps;
 use weft_compose::capability::is_single_host;
+use weft_compose::fault::Spanned;
+use weft_compose::mount::Mount;
 use weft_host::config::{Deployment, SchemaFiles};
 use weft_host::data::DataDir;
 
@@ -22,9 +24,9 @@ use super::host::{ENV_FILE, LocalHost};
 use super::process::{catch_signals, is_stopping};
 use super::sources::{Files, Scanner};
 use super::{Project, ProjectArgs, requests};
-use crate::app::files;
 use crate::app::overrides::Overrides;
 use crate::app::source::RegistryArgs;
+use crate::app::{files, packing};
 use crate::args::address;
 use crate::commands::observe::console::open_browser;
 use crate::failure::{Exit, Failure};
@@ -76,6 +78,7 @@ pub(super) fn run(dev: &Dev, output: Output) -> Result<(), Failure> {
         host: LocalHost::start(&project, "development", &data, dev.http)?,
         scanner: Scanner::new(&project),
         roots: Vec::new(),
+        mounts: Vec::new(),
         seen: Files::new(),
         is_stale: false,
         first_migrations: SchemaFiles::new(),
@@ -100,6 +103,8 @@ struct Watcher<'a> {
     scanner: Scanner<'a>,
     /// The watched paths. `seen` contains their files as of the start of the last build.
     roots: Vec<PathBuf>,
+    /// The `files` of each actor. Unlike sources, they are watched even if they are hidden or ignored by git.
+    mounts: Vec<Vec<Spanned<Mount>>>,
     seen: Files,
     /// Whether the last build may have read an edit that was reverted since.
     is_stale: bool,
@@ -174,9 +179,11 @@ impl Watcher<'_> {
                 .values()
                 .flat_map(|actor| self.scanner.inputs(actor)),
         );
-        let mounts = manifest.actors.values().flat_map(|actor| &actor.files);
-        self.roots
-            .extend(mounts.filter_map(|mount| crate::app::packing::root(&project.path("."), &mount.value)));
+        self.mounts = manifest
+            .actors
+            .values()
+            .map(|actor| actor.files.clone())
+            .collect();
         let migrations = manifest
             .providers
             .values()
@@ -185,7 +192,7 @@ impl Watcher<'_> {
             .extend(migrations.map(|folder| project.path(&folder.value)));
         self.roots.sort();
         self.roots.dedup();
-        let first = std::mem::replace(&mut self.seen, self.scanner.scan(&self.roots)?);
+        let first = self.scan()?;
         self.seen.extend(first);
 
         self.is_stale = !build_all(project, &manifest, &mut self.scanner, false)?;
@@ -234,9 +241,23 @@ impl Watcher<'_> {
         }
     }
 
+    /// Scans all watched files, and returns the result of the previous scan.
+    fn scan(&mut self) -> Result<Files, Failure> {
+        let (mut files, folder) = (self.scanner.scan(&self.roots)?, self.project.path("."));
+        for file in self
+            .mounts
+            .iter()
+            .flat_map(|mounts| packing::local_files(&folder, mounts))
+        {
+            let file: PathBuf = file.strip_prefix(".").unwrap_or(&file).components().collect();
+            files.extend(self.scanner.digest(&file).map(|digest| (file, digest)));
+        }
+        Ok(std::mem::replace(&mut self.seen, files))
+    }
+
     /// The files that have changed since the last scan.
     fn changed(&mut self) -> Result<BTreeSet<PathBuf>, Failure> {
-        let before = std::mem::replace(&mut self.seen, self.scanner.scan(&self.roots)?);
+        let before = self.scan()?;
         let files = before.keys().chain(self.seen.keys());
         Ok(files
             .filter(|file| before.get(*file) != self.seen.get(*file))

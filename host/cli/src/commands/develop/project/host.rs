@@ -65,7 +65,8 @@ impl LocalHost {
             "--instances=1000",
             "--drain-timeout=1s",
             "--shutdown-delay=0s",
-            "--artifact-bytes=64MiB",
+            // A component counts as unused between its upload and its deploy, so this must fit all components of an app.
+            "--artifact-bytes=1GiB",
         ]);
         up.envs(
             read_env(project)?

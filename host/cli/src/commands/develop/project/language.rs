@@ -19,13 +19,6 @@ macro_rules! template {
 }
 pub(super) use template;
 
-/// A library or build script from `actors/sdk`, which projects get as it is.
-macro_rules! sdk {
-    ($name:literal) => {
-        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../actors/sdk/", $name))
-    };
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Language {
     #[value(alias = "rs")]
@@ -131,16 +124,8 @@ impl Language {
     pub(super) fn shared_files(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Self::Rust => &[("Cargo.toml", template!("rust/workspace.toml"))],
-            Self::Js | Self::Ts => &[
-                ("package.json", template!("js/package.json")),
-                ("build.mjs", sdk!("js/build.mjs")),
-                ("lib/form-data.js", sdk!("js/form-data.js")),
-            ],
-            Self::Python => &[
-                ("requirements.txt", template!("python/requirements.txt")),
-                ("build.py", sdk!("python/build.py")),
-                ("lib/weft_http.py", sdk!("python/weft_http.py")),
-            ],
+            Self::Js | Self::Ts => &[("package.json", template!("js/package.json"))],
+            Self::Python => &[("requirements.txt", template!("python/requirements.txt"))],
         }
     }
 

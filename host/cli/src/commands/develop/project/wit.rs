@@ -1,10 +1,16 @@
 //! `weft wit`: the WIT packages in this binary, and adding one to an actor.
 
+mod packages;
+
+use std::ffi::OsStr;
+
+use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use serde_json::json;
+use weft_compose::Capability;
 use weft_compose::capability::BACKENDS;
 use weft_compose::platform::{self, Service};
-use weft_compose::{Capability, Manifest};
 
+use self::packages::{EXPORTS, Export, Files, HTTP, OTHER_PACKAGES, PACKAGES, Package, WASI, WASI_IN_FILES};
 use super::ProjectArgs;
 use super::add::check_actor;
 use super::draft::Draft;
@@ -20,10 +26,14 @@ pub(crate) enum Command {
     /// Add a WIT package to an actor.
     ///
     /// Adds the package's WIT files and the import. If the package needs them, also adds a link and a provider (a store
-    /// or message broker) to the manifest.
-    #[command(after_help = "Examples:\n  weft wit add weft:sql\n  weft wit add wasi:keyvalue --to codes")]
+    /// or message broker) to the manifest. An interface that the host calls, such as wasmcloud:messaging/handler, is added
+    /// as an export.
+    #[command(
+        after_help = "Examples:\n  weft wit add weft:sql\n  weft wit add wasi:keyvalue --to codes\n  weft wit add wasmcloud:messaging/handler"
+    )]
     Add {
-        /// Package from `weft wit list`, or the name of a capability, such as key-value.
+        /// Package from `weft wit list`, one of its interfaces, or the name of a capability, such as key-value.
+        #[arg(value_parser = PackageName, hide_possible_values = true)]
         package: String,
         /// Actor to add the package to. Required if the app has several actors.
         #[arg(long, value_name = "ACTOR")]
@@ -33,108 +43,43 @@ pub(crate) enum Command {
     },
 }
 
-type Files = &'static [(&'static str, &'static str)];
+/// Accepts any string, and offers the listed names for completion.
+#[derive(Clone)]
+struct PackageName;
 
-macro_rules! files {
-    ($($name:literal),+) => {
-        &[$((concat!("wit/deps/", $name, ".wit"), include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../wit/deps/", $name, ".wit")))),+]
-    };
+impl TypedValueParser for PackageName {
+    type Value = String;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        arg: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<String, clap::Error> {
+        StringValueParser::new().parse_ref(command, arg, value)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        let names = PACKAGES
+            .iter()
+            .map(|package| package.name)
+            .chain(EXPORTS.iter().map(|export| export.name));
+        Some(Box::new(names.map(PossibleValue::new)))
+    }
 }
 
-pub(super) struct Package {
-    name: &'static str,
-    version: &'static str,
-    interfaces: &'static [&'static str],
-    /// The package's own file, followed by the files of the packages that it uses.
-    files: Files,
-    about: &'static str,
+/// A package, or one of its interfaces.
+pub(super) struct Choice {
+    package: &'static Package,
+    /// `None` for the interfaces that the package lists.
+    interface: Option<String>,
 }
-
-/// The WASI version that projects use. componentize-js exports its handler only for this version.
-const WASI: &str = "0.2.10";
-const WASI_IN_FILES: &str = "0.2.12";
-
-const HTTP: Files = files!("http", "cli", "clocks", "filesystem", "io", "random", "sockets");
-
-/// The packages that actors can import. If several offer one capability, the first is the default.
-const PACKAGES: &[Package] = &[
-    Package {
-        name: "wasi:keyvalue",
-        version: "0.2.0-draft",
-        interfaces: &["store", "atomics", "batch"],
-        files: files!("keyvalue"),
-        about: "keys and values",
-    },
-    Package {
-        name: "weft:sql",
-        version: "0.1.0",
-        interfaces: &["database"],
-        files: files!("weft-sql"),
-        about: "a SQL database",
-    },
-    Package {
-        name: "wasi:blobstore",
-        version: "0.2.0-draft",
-        interfaces: &["blobstore"],
-        files: files!("blobstore", "io"),
-        about: "objects in containers",
-    },
-    Package {
-        name: "wasmcloud:messaging",
-        version: "0.2.0",
-        interfaces: &["consumer"],
-        files: files!("wasmcloud-messaging"),
-        about: "a message broker",
-    },
-    Package {
-        name: "wasmcloud:postgres",
-        version: "0.1.1-draft",
-        interfaces: &["query", "prepared"],
-        files: files!("wasmcloud-postgres"),
-        about: "a database, with the types of Postgres",
-    },
-    Package {
-        name: "wasi:http",
-        version: WASI,
-        interfaces: &["outgoing-handler"],
-        files: HTTP,
-        about: "the HTTP servers in its link's `allow`",
-    },
-    Package {
-        name: "wasi:config",
-        version: "0.2.0-rc.1",
-        interfaces: &["store"],
-        files: files!("config-rc1"),
-        about: "its `config: { KEY: VALUE }` in the manifest",
-    },
-    Package {
-        name: "wasmcloud:secrets",
-        version: "0.1.0-draft",
-        interfaces: &["store", "reveal"],
-        files: files!("wasmcloud-secrets"),
-        about: "its `secrets: { KEY: secret:NAME }`, locally from .env",
-    },
-    Package {
-        name: "wasi:logging",
-        version: "0.1.0-draft",
-        interfaces: &["logging"],
-        files: files!("logging"),
-        about: "the host's log, with levels",
-    },
-    Package {
-        name: "wasmcloud:bus",
-        version: "2.0.1",
-        interfaces: &["lattice"],
-        files: files!("wasmcloud-bus-2"),
-        about: "named links, selected at run time",
-    },
-];
 
 pub(super) fn run(command: &Command, output: Output) -> Result<(), Failure> {
     let Command::Add { package, to, project } = command else {
         return list(output);
     };
-    let (package, mut draft) = (find(package)?, Draft::new(project.find()?));
+    let (choice, mut draft) = (find(package)?, Draft::new(project.find()?));
     let manifest = draft.manifest()?;
     let only = manifest
         .actors
@@ -146,11 +91,27 @@ pub(super) fn run(command: &Command, output: Output) -> Result<(), Failure> {
         .or(only)
         .ok_or_else(|| Failure::text(Exit::Usage, "choose the actor with --to"))?;
     check_actor(&manifest, actor)?;
-    package.add(&mut draft, actor)?;
-    draft.hints.push(format!(
-        "{actor} can now use {}; see {} for the functions",
-        package.about, package.files[0].0
-    ));
+    choice.add(&mut draft, actor)?;
+    let Package { about, files, .. } = choice.package;
+    let hint = match choice.export() {
+        None => format!(
+            "{actor} can now use {about}; see {} for the functions",
+            files[0].0
+        ),
+        Some(export) => {
+            let provider = choice.provider(&mut draft)?.unwrap_or_default();
+            let trigger = export
+                .trigger
+                .replace("ACTOR", actor)
+                .replace("PROVIDER", &provider);
+            format!(
+                "{actor} now exports {}: implement its functions, which are in {}\n\
+                 the host calls them after you have added a trigger to the manifest, such as:\n    {trigger}",
+                export.name, files[0].0
+            )
+        }
+    };
+    draft.hints.push(hint);
     draft.save(output)
 }
 
@@ -160,10 +121,11 @@ fn list(output: Output) -> Result<(), Failure> {
         ("VERSION", |package| package.version.to_owned()),
         ("LEADS TO", |package| package.about.to_owned()),
         ("BACKENDS", |package| package.backends().join(", ")),
+        ("EXPORTS", |package| package.exports().join(", ")),
     ];
     let listed = PACKAGES.iter().map(|package| {
         let (Package { name, version, about, .. }, backends) = (package, package.backends());
-        json!({ "name": name, "version": version, "about": about, "capability": package.capability(), "backends": backends })
+        json!({ "name": name, "version": version, "about": about, "capability": package.capability(), "backends": backends, "exports": package.exports() })
     });
     match output {
         Output::Json => print_json(&json!({ "packages": listed.collect::<Vec<_>>() })),
@@ -172,27 +134,49 @@ fn list(output: Output) -> Result<(), Failure> {
 }
 
 /// Finds a package by its name, by one of its interfaces, or by its capability.
-pub(super) fn find(text: &str) -> Result<&'static Package, Failure> {
-    let (name, version) = text
+pub(super) fn find(text: &str) -> Result<Choice, Failure> {
+    let lower = text.to_lowercase();
+    let (name, version) = lower
         .split_once('@')
-        .map_or((text, None), |(name, version)| (name, Some(version)));
-    let name = name.split('/').next().unwrap_or_default().to_lowercase();
-    let is_named = |package: &&Package| {
-        package.name == name
+        .map_or((&*lower, None), |(name, version)| (name, Some(version)));
+    let (name, interface) = name
+        .split_once('/')
+        .map_or((name, None), |(name, interface)| (name, Some(interface)));
+    let fits = |package: &&Package| {
+        let is_named = package.name == name
             || package
                 .capability()
-                .is_some_and(|capability| capability.to_string() == name)
+                .is_some_and(|capability| capability.to_string() == name);
+        let is_wasi =
+            |version: &str| package.version == WASI && version.starts_with("0.2.") && !version.contains('-');
+        is_named
+            && version.is_none_or(|version| version == package.version || is_wasi(version))
+            && interface.is_none_or(|interface| package.has(interface))
     };
-    let found = PACKAGES
-        .iter()
-        .find(is_named)
-        .filter(|package| version.is_none_or(|version| version == package.version));
-    found.ok_or_else(|| {
+    let package = PACKAGES.iter().chain(OTHER_PACKAGES).find(fits).ok_or_else(|| {
+        let is_served = platform::interface(&format!("{name}/{}", interface.unwrap_or_default()))
+            .is_some_and(|served| version.is_none_or(|version| served.versions.contain(version)));
         Failure::text(
             Exit::Input,
-            format!("`{text}` is not among the packages of `weft wit list`"),
+            if is_served {
+                format!("hosts accept `{text}`, but this command has no WIT files for it: take them from the SDK that uses it")
+            } else {
+                format!("`{text}` is not among the packages of `weft wit list`")
+            },
         )
+    })?;
+    let interface =
+        interface.filter(|interface| !package.interfaces.contains(interface) && *interface != "types");
+    Ok(Choice {
+        package,
+        interface: interface.map(str::to_owned),
     })
+}
+
+/// The WIT files of the interfaces that the SDKs import, with their paths.
+pub(super) fn files_for_sdk() -> impl Iterator<Item = (&'static str, String)> {
+    let own = PACKAGES.iter().map(|package| package.files[0]);
+    own.map(|(file, text)| (file, text.replace(WASI_IN_FILES, WASI)))
 }
 
 /// Adds the packages for a world that exports a handler of requests.
@@ -230,48 +214,102 @@ impl Package {
         }
     }
 
-    /// Adds the WIT files, imports, link and provider that `actor` still needs to use this package.
+    /// Whether the package defines this interface, and hosts serve or call it.
+    fn has(&self, interface: &str) -> bool {
+        let name = format!("{}/{interface}", self.name);
+        self.files[0].1.contains(&format!("interface {interface} {{"))
+            && (platform::interface(&name).is_some() || EXPORTS.iter().any(|export| export.name == name))
+    }
+
+    fn exports(&self) -> Vec<&'static str> {
+        let own = EXPORTS
+            .iter()
+            .filter_map(|export| export.name.strip_prefix(self.name)?.strip_prefix('/'));
+        own.filter(|interface| self.has(interface)).collect()
+    }
+}
+
+impl Choice {
+    fn interfaces(&self) -> Vec<String> {
+        let names = self
+            .interface
+            .as_deref()
+            .map_or_else(|| self.package.interfaces.to_vec(), |interface| vec![interface]);
+        names
+            .iter()
+            .map(|interface| format!("{}/{interface}", self.package.name))
+            .collect()
+    }
+
+    fn export(&self) -> Option<&'static Export> {
+        EXPORTS.iter().find(|export| self.interfaces()[0] == export.name)
+    }
+
+    /// How hosts serve the import. For an export, this is the service of the package, whose provider causes the calls.
+    fn service(&self) -> Option<Service> {
+        platform::interface(&self.interfaces()[0])
+            .map_or_else(|| self.package.service(), |served| Some(served.service))
+    }
+
+    /// Adds the WIT files, imports or export, link and provider that `actor` still needs.
     pub(super) fn add(&self, draft: &mut Draft, actor: &str) -> Result<(), Failure> {
-        provide(draft, self.files);
-        let import = |interface: &str| format!("{}/{interface}@{}", self.name, self.version);
-        for interface in self.interfaces.iter().rev() {
-            draft.add_to_world(actor, &format!("import {};", import(interface)));
+        let Package {
+            name, version, files, ..
+        } = self.package;
+        provide(draft, files);
+        // The packages of WASI use each other, and some other packages use them too.
+        if files.len() == 1 && files[0].1.contains(WASI_IN_FILES) {
+            provide(draft, HTTP);
+        }
+        let (interfaces, verb) = (
+            self.interfaces(),
+            if self.export().is_some() {
+                "export"
+            } else {
+                "import"
+            },
+        );
+        for interface in interfaces.iter().rev() {
+            draft.add_to_world(actor, &format!("{verb} {interface}@{version};"));
         }
         let manifest = draft.manifest()?;
-        let is_linked = manifest
-            .actors
-            .get(actor)
-            .is_some_and(|actor| actor.link(&import(self.interfaces[0])).is_some());
-        let link = match self.capability() {
-            _ if is_linked => return Ok(()),
-            Some(capability) => format!(
-                "{}: {{ provider: {} }}",
-                self.name,
-                self.provider(draft, &manifest, capability)?
-            ),
-            None if self.service() == Some(Service::Http) => {
-                "wasi:http/outgoing-handler: { allow: [] }".to_owned()
-            }
-            None => return Ok(()),
+        let own = manifest.actors.get(actor);
+        if verb == "export"
+            || own.is_some_and(|own| own.link(&format!("{}@{version}", interfaces[0])).is_some())
+        {
+            return Ok(());
+        }
+        // The interfaces of Spin 2 need different providers, so each has its own link.
+        let key = if *name == "fermyon:spin" {
+            &interfaces[0]
+        } else {
+            *name
+        };
+        let link = match (self.provider(draft)?, self.service()) {
+            (Some(provider), _) => format!("{key}: {{ provider: {provider} }}"),
+            (None, Some(Service::Http)) => "wasi:http/outgoing-handler: { allow: [] }".to_owned(),
+            (None, Some(Service::Network)) => format!("{key}: {{ allow: [] }}"),
+            (None, _) => return Ok(()),
         };
         draft.declare(&["actors", actor, "links"], &link)
     }
 
-    /// Returns the name of a provider that serves this package, and adds a provider if the app has none.
-    fn provider(
-        &self,
-        draft: &mut Draft,
-        manifest: &Manifest,
-        capability: Capability,
-    ) -> Result<String, Failure> {
-        let mut providers = manifest.providers.iter();
-        if let Some((name, _)) = providers.find(|(_, provider)| {
-            provider.capability == capability && self.backends().contains(&provider.backend.value.as_str())
+    /// Returns the name of a provider that serves the package, and adds a provider if the app has none. Returns `None` if the
+    /// package needs no provider.
+    fn provider(&self, draft: &mut Draft) -> Result<Option<String>, Failure> {
+        let (capability, only) = match self.service() {
+            Some(Service::Provider(capability)) => (capability, None),
+            Some(Service::ProviderOn(capability, backend)) => (capability, Some(backend)),
+            _ => return Ok(None),
+        };
+        let manifest = draft.manifest()?;
+        if let Some((name, _)) = manifest.providers.iter().find(|(_, provider)| {
+            provider.capability == capability && only.is_none_or(|backend| backend == provider.backend.value)
         }) {
-            return Ok(name.clone());
+            return Ok(Some(name.clone()));
         }
-        let (name, backend, more) = match (self.service(), generate::embedded(capability)) {
-            (Some(Service::ProviderOn(_, backend)), _) => {
+        let (name, backend, more) = match (only, generate::embedded(capability)) {
+            (Some(backend), (_, embedded)) if backend != embedded => {
                 (backend, backend, r#", config: { url: "${secret:database-url}" }"#)
             }
             (_, (name, backend)) if capability == Capability::Sql => {
@@ -286,7 +324,7 @@ impl Package {
             &["providers"],
             &format!("{name}: {{ capability: {capability}, backend: {backend}{more} }}"),
         )?;
-        Ok(name.to_owned())
+        Ok(Some(name.to_owned()))
     }
 }
 
@@ -295,25 +333,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn listed_packages_are_served_and_include_all_that_can_be_linked() {
-        for package in PACKAGES {
+    fn each_package_is_served_and_each_served_interface_can_be_added() {
+        for package in PACKAGES.iter().chain(OTHER_PACKAGES) {
             for interface in package.interfaces {
                 let served = platform::interface(&format!("{}/{interface}", package.name)).unwrap();
-                assert!(served.versions.contain(package.version), "{}", served.name);
+                assert!(
+                    served.versions.contain(package.version) && package.has(interface),
+                    "{}",
+                    served.name
+                );
             }
         }
-        // Components that were built for other platforms bring their own WIT, and standard libraries bring the WIT for
-        // sockets.
-        let is_for_others = |interface: &platform::Interface| {
-            platform::is_for_spin(interface.name)
-                || interface.service == Service::Network
-                || interface.versions.contain("0.3.0") && !interface.versions.contain("0.2.0")
+        // The WIT of WASI 0.3 comes with its SDKs. Two packages of Spin are only ever denied.
+        let has_no_files = |interface: &&platform::Interface| {
+            interface.service == Service::Denied
+                || interface.versions.contain("0.3.0")
+                    && interface.name.starts_with("wasi:")
+                    && !interface.versions.contain("0.2.0")
         };
-        for interface in platform::INTERFACES
+        let served = platform::INTERFACES
             .iter()
-            .filter(|interface| interface.is_linked() && !is_for_others(interface))
+            .filter(|interface| !has_no_files(interface));
+        for name in served
+            .map(|interface| interface.name)
+            .chain(EXPORTS.iter().map(|export| export.name))
         {
-            find(interface.name).unwrap();
+            let interfaces = find(name).unwrap().interfaces();
+            assert!(
+                interfaces.contains(&name.to_owned()) || name.ends_with("/types"),
+                "{name}"
+            );
         }
     }
 }

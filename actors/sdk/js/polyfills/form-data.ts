@@ -1,49 +1,51 @@
-// Fixes `formData()` on requests and responses. build.mjs adds this file to every actor.
+// Corrects `formData()` of requests and responses.
 //
 // The JavaScript engine of componentize-js 0.23 turns each uploaded file into the decimal digits of its bytes. This
 // file parses multipart bodies itself, and leaves other bodies to the engine.
 
 const encoder = new TextEncoder();
-const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
-const invalid = () => new TypeError('the body is not valid multipart/form-data');
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+const invalid = () => new TypeError("the body is not valid multipart/form-data");
 
-function startsWith(bytes, part, at) {
+function startsWith(bytes: Uint8Array, part: Uint8Array, at: number): boolean {
   for (let i = 0; i < part.length; i++) if (bytes[at + i] !== part[i]) return false;
   return true;
 }
 
-function find(bytes, part, from) {
+function find(bytes: Uint8Array, part: Uint8Array, from: number): number {
   let at = bytes.indexOf(part[0], from);
   while (at >= 0 && !startsWith(bytes, part, at)) at = bytes.indexOf(part[0], at + 1);
   return at;
 }
 
 // Returns the parameters of a header such as `form-data; name="file"`, keyed by lowercase name.
-function parameters(header) {
-  const found = new Map();
-  for (const [, name, quoted, plain] of header.matchAll(/;\s*([\w*-]+)\s*=\s*(?:"((?:\\"(?!\s*(?:;|$))|[^"])*)"|([^;\s]*))/g)) {
+function parameters(header: string): Map<string, string> {
+  const found = new Map<string, string>();
+  for (const [, name, quoted, plain] of header.matchAll(
+    /;\s*([\w*-]+)\s*=\s*(?:"((?:\\"(?!\s*(?:;|$))|[^"])*)"|([^;\s]*))/g,
+  )) {
     found.set(name.toLowerCase(), quoted?.replaceAll('\\"', '"') ?? plain);
   }
   return found;
 }
 
 // Browsers percent-encode line feeds, carriage returns and double quotes in field names and file names.
-const unescaped = (name) => name.replace(/%(0A|0D|22)/g, decodeURIComponent);
+const unescaped = (name: string) => name.replace(/%(0A|0D|22)/g, decodeURIComponent);
 
-function append(form, head, content) {
-  const header = (name) => head.match(new RegExp(`^${name}:(.*)$`, 'im'))?.[1].trim();
-  const names = parameters(header('content-disposition') ?? '');
-  if (!names.has('name')) throw invalid();
-  const encoded = names.get('filename*')?.match(/^utf-8'[^']*'(.*)$/i)?.[1];
-  const filename = encoded === undefined ? names.get('filename') : decodeURIComponent(encoded);
-  const type = header('content-type') ?? 'text/plain';
+function append(form: FormData, head: string, content: Uint8Array<ArrayBuffer>): void {
+  const header = (name: string) => head.match(new RegExp(`^${name}:(.*)$`, "im"))?.[1].trim();
+  const names = parameters(header("content-disposition") ?? "");
+  if (!names.has("name")) throw invalid();
+  const encoded = names.get("filename*")?.match(/^utf-8'[^']*'(.*)$/i)?.[1];
+  const filename = encoded === undefined ? names.get("filename") : decodeURIComponent(encoded);
+  const type = header("content-type") ?? "text/plain";
   const value = filename === undefined ? decoder.decode(content) : new File([content], unescaped(filename), { type });
-  form.append(unescaped(names.get('name')), value);
+  form.append(unescaped(names.get("name")!), value);
 }
 
-function parse(bytes, boundary) {
+function parse(bytes: Uint8Array<ArrayBuffer>, boundary?: string): FormData {
   if (!boundary) throw invalid();
-  const [delimiter, blankLine, dashes] = [`\r\n--${boundary}`, '\r\n\r\n', '--'].map((text) => encoder.encode(text));
+  const [delimiter, blankLine, dashes] = [`\r\n--${boundary}`, "\r\n\r\n", "--"].map((text) => encoder.encode(text));
   const form = new FormData();
   // The first delimiter needs no line break before it.
   let at = startsWith(bytes, delimiter.subarray(2), 0) ? -2 : find(bytes, delimiter, 0);
@@ -60,8 +62,10 @@ function parse(bytes, boundary) {
 for (const { prototype } of [Request, Response]) {
   const ofEngine = prototype.formData;
   prototype.formData = async function formData() {
-    const type = this.headers.get('content-type') ?? '';
+    const type = this.headers.get("content-type") ?? "";
     if (!/^\s*multipart\/form-data\s*(;|$)/i.test(type)) return ofEngine.call(this);
-    return parse(new Uint8Array(await this.arrayBuffer()), parameters(type).get('boundary'));
+    return parse(new Uint8Array(await this.arrayBuffer()), parameters(type).get("boundary"));
   };
 }
+
+export {};

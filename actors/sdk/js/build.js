@@ -1,0 +1,41 @@
+#!/usr/bin/env node
+// Usage: `node .weft-sdk/js/build.js ACTOR`, in the project's folder.
+//
+// Builds build/ACTOR.wasm from ACTOR/app.js or ACTOR/app.ts. The slow steps depend only on the actor's WIT world, so
+// they produce an engine that is kept in build/.cache. Each later build runs the top-level code in that engine, and
+// stores the resulting memory in the component.
+import { mkdirSync, renameSync, writeFileSync } from "node:fs";
+import { BuildError, installPackages } from "./tools/project.js";
+
+/** @param {string} actor */
+async function build(actor) {
+  installPackages();
+  // These modules need the packages that were just installed.
+  const { bundle } = await import("./tools/bundle.js");
+  const { engineFor } = await import("./tools/engine.js");
+  const { initialize } = await import("./tools/initialize.js");
+  const { checkTypes } = await import("./tools/world.js");
+  const { withMemory } = await import("./tools/wasm.js");
+
+  mkdirSync(`build/.cache/${actor}`, { recursive: true });
+  const typeCheck = checkTypes(actor);
+  try {
+    const script = await bundle(actor);
+    const engine = await engineFor(actor, script);
+    const component = withMemory(engine.component, initialize(engine, script));
+    if (!(await typeCheck)) throw new BuildError(`${actor} has type errors`);
+    writeFileSync(`build/${actor}.wasm.tmp`, component);
+    renameSync(`build/${actor}.wasm.tmp`, `build/${actor}.wasm`);
+  } finally {
+    await typeCheck;
+  }
+}
+
+try {
+  const [, , actor] = process.argv;
+  if (!actor) throw new BuildError("name the actor to build, as in `node .weft-sdk/js/build.js api`");
+  await build(actor);
+} catch (error) {
+  console.error(error instanceof BuildError ? `error: ${error.message}` : error);
+  process.exitCode = 1;
+}

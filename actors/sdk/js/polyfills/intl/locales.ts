@@ -1,0 +1,49 @@
+// Connects the polyfills of Intl, which tools/intl.js has imported before this file.
+import { define } from "../../runtime/hooks.ts";
+
+type Locales = Intl.LocalesArgument;
+type Format = { new (locales?: Locales, options?: object): object };
+
+/**
+ * The polyfills would silently use another locale in place of one that the build has not included. This function makes
+ * that an error. `included` maps each locale that the app may use to the locale whose data it needs.
+ */
+export function requireLocales(included: Record<string, string>): void {
+  function checked(locales: Locales): string[] {
+    const wanted = [locales ?? []].flat().map(String);
+    const find = (locale: string) => {
+      const [base, extension] = locale.toLowerCase().split("-u-");
+      return included[base] && included[base] + (extension ? `-u-${extension}` : "");
+    };
+    const found = (wanted.length > 0 ? wanted : ["en"]).map(find).filter(Boolean);
+    if (found.length > 0) return found;
+    throw new RangeError(
+      `the build has not included the locale ${wanted[0]}: add it to "weft": { "locales": [] } in package.json`,
+    );
+  }
+  const formats = Intl as unknown as Record<string, Format | undefined>;
+  for (const name of ["DateTimeFormat", "ListFormat", "NumberFormat", "PluralRules", "RelativeTimeFormat"]) {
+    const format = formats[name];
+    if (!format) continue;
+    const create = (locales: Locales, options?: object) => new format(checked(locales), options);
+    const proxy = new Proxy(format, {
+      construct: (_, [locales, options]) => create(locales, options),
+      apply: (_, __, [locales, options]) => create(locales, options),
+    });
+    define(Intl, name, proxy);
+  }
+  const methods: [object, string, string][] = [
+    [Number.prototype, "toLocaleString", "NumberFormat"],
+    [BigInt.prototype, "toLocaleString", "NumberFormat"],
+    [Date.prototype, "toLocaleString", "DateTimeFormat"],
+    [Date.prototype, "toLocaleDateString", "DateTimeFormat"],
+    [Date.prototype, "toLocaleTimeString", "DateTimeFormat"],
+  ];
+  for (const [owner, name] of methods.filter(([, , format]) => formats[format])) {
+    const method = Reflect.get(owner, name);
+    define(owner, name, function (this: unknown, locales: Locales, options?: object) {
+      if (typeof this === "bigint") return new Intl.NumberFormat(locales, options).format(this);
+      return method.call(this, checked(locales), options);
+    });
+  }
+}

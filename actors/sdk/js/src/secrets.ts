@@ -1,0 +1,24 @@
+import { reveal } from "wasmcloud:secrets/reveal@0.1.0-draft";
+import * as store from "wasmcloud:secrets/store@0.1.0-draft";
+import { StoreError } from "./errors.ts";
+import { call, toBytes, toText } from "./host.ts";
+
+function value(key: string): string | Uint8Array {
+  try {
+    return call(() => reveal(store.get(key))).val;
+  } catch (error) {
+    if (!(error instanceof StoreError && error.code === "not-found")) throw error;
+    throw new StoreError(
+      `the actor has no secret \`${key}\`: add that key to its \`secrets\` in the manifest`,
+      error.code,
+    );
+  }
+}
+
+/** Returns a value of the actor's `secrets` as text. Throws a `StoreError` if the secret is missing. */
+export function get(key: string): string {
+  const found = value(key);
+  return typeof found === "string" ? found : toText(found);
+}
+
+export const getBytes = (key: string): Uint8Array<ArrayBuffer> => toBytes(value(key)) as Uint8Array<ArrayBuffer>;

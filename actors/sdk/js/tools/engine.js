@@ -1,0 +1,109 @@
+// Prepares the JavaScript engine for an actor's world, and keeps it in build/.cache.
+//
+// These are the steps of componentize-js, except for running the top-level code, which initialize.js does. They use
+// internals of that package, so its version is pinned.
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { BuildError, SDK, digest, read } from "./project.js";
+import { withMemory, withoutExports } from "./wasm.js";
+import { WORLD, worldFiles, writeWorld } from "./world.js";
+
+/**
+ * @typedef {object} Engine
+ * @property {Uint8Array} module The core module that runs the top-level code.
+ * @property {Uint8Array} component The same module as a component, without its memory.
+ * @property {string} bindings The script that implements the imports and exports of the world.
+ * @property {Record<string, string>} environment The variables from which the engine learns the world.
+ */
+
+/**
+ * @param {string} actor
+ * @param {import("./bundle.js").Script} script
+ * @returns {Promise<Engine>}
+ */
+export async function engineFor(actor, script) {
+  const folder = `build/.cache/${actor}`;
+  const files = worldFiles(actor, script.imports);
+  // An actor that exports the handler of wasi:http itself does not get fetch events.
+  const events = script.exports.includes("incomingHandler") ? [] : ["fetch-event"];
+  const features = ["stdio", "random", "clocks", "http", ...events];
+  const own = ["package.json", "tools/engine.js", "tools/wasm.js"].map((file) => read(SDK + file));
+  const key = digest(files, features, own);
+  if (read(`${folder}/key`) !== key) {
+    console.error(`preparing the engine for the imports and exports of ${actor}; later builds reuse it`);
+    rmSync(`${folder}/key`, { force: true });
+    const { module, component, ...texts } = await splice(writeWorld(`${folder}/wit`, files), features);
+    writeFileSync(`${folder}/module.wasm`, module);
+    writeFileSync(`${folder}/component.wasm`, component);
+    writeFileSync(`${folder}/engine.json`, JSON.stringify(texts));
+    writeFileSync(`${folder}/key`, key);
+  }
+  return {
+    module: readFileSync(`${folder}/module.wasm`),
+    component: readFileSync(`${folder}/component.wasm`),
+    ...JSON.parse(read(`${folder}/engine.json`)),
+  };
+}
+
+/**
+ * Renames an import. Both names must have the same length.
+ * @type {(module: Uint8Array, from: string, to: string) => Uint8Array}
+ */
+function renamed(module, from, to) {
+  const copy = Buffer.from(module);
+  copy.write(to, copy.indexOf(from));
+  return copy;
+}
+
+/** @type {(wit: string, features: string[]) => Promise<Engine>} */
+async function splice(wit, features) {
+  const lib = new URL("../lib/", import.meta.resolve("@bytecodealliance/componentize-js"));
+  const { splicer } = await import(new URL("spidermonkey-embedding-splicer.js", lib).href);
+  const { componentNew, metadataAdd, preview1AdapterReactorPath } = await import("@bytecodealliance/jco");
+  try {
+    const bare = readFileSync(new URL("starlingmonkey_embedding.wasm", lib));
+    const { wasm, jsBindings, exports, imports } = splicer.spliceBindings(bare, features, undefined, wit, WORLD, false);
+    // The component starts from the initialized memory, so nothing may initialize it again.
+    const initialized = withoutExports(wasm, ["_initialize", "componentize.wizer"]);
+    // This step would make `random_get` trap, although the engine's signatures need it. Another name hides it.
+    const hidden = renamed(initialized, "random_get", "random-get");
+    const stubbed = renamed(splicer.stubWasi(hidden, features, undefined, wit, WORLD), "random-get", "random_get");
+    const adapter = readFileSync(preview1AdapterReactorPath());
+    const component = await componentNew(stubbed, [["wasi_snapshot_preview1", adapter]]);
+    const labelled = await metadataAdd(component, [["language", [["JavaScript", ""]]]]);
+    return {
+      module: wasm,
+      component: withMemory(labelled, new ArrayBuffer(0)),
+      bindings: jsBindings,
+      environment: environmentOf(exports, imports),
+    };
+  } catch (error) {
+    throw new BuildError(
+      `componentize-js rejects the actor's world: ${error instanceof Error ? error.message : error}`,
+    );
+  }
+}
+
+/**
+ * @param {[string, { params: string[], paramptr: boolean, ret?: string, retptr: boolean, retsize: number }][]} exports
+ * @param {[string, string, number][]} imports
+ * @returns {Record<string, string>}
+ */
+function environmentOf(exports, imports) {
+  return Object.fromEntries([
+    ["DEBUG", ""],
+    ["FEATURE_CLOCKS", "1"],
+    ["SOURCE_NAME", "app.js"],
+    ["EXPORT_CNT", `${exports.length}`],
+    ["IMPORT_CNT", `${imports.length}`],
+    ...exports.flatMap(([name, type], at) => [
+      [`EXPORT${at}_NAME`, name],
+      [`EXPORT${at}_ARGS`, (type.paramptr ? "*" : "") + type.params.join(",")],
+      [`EXPORT${at}_RET`, (type.retptr ? "*" : "") + (type.ret ?? "")],
+      [`EXPORT${at}_RETSIZE`, `${type.retsize}`],
+    ]),
+    ...imports.flatMap(([, name, count], at) => [
+      [`IMPORT${at}_NAME`, name],
+      [`IMPORT${at}_ARGCNT`, `${count}`],
+    ]),
+  ]);
+}

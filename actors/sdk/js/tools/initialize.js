@@ -1,0 +1,144 @@
+// Runs an actor's top-level code in the engine, inside Node, and returns the engine's memory.
+//
+// The engine reads its two scripts through WASI. This file implements just enough of WASI for that.
+import { setFlagsFromString } from "node:v8";
+import { corrected } from "./bindings.js";
+import { BuildError } from "./project.js";
+
+const [BAD_FILE, NOT_FOUND] = [8, 44];
+const [CHARACTER_DEVICE, DIRECTORY, REGULAR_FILE] = [2, 3, 4];
+const ROOT = 3;
+
+/**
+ * @param {import("./engine.js").Engine} engine
+ * @param {import("./bundle.js").Script} script
+ * @returns {ArrayBuffer}
+ */
+export function initialize(engine, script) {
+  const files = new Map([
+    ["app.js", Buffer.from(script.code)],
+    ["bindings.js", Buffer.from(corrected(engine.bindings, script.lines))],
+  ]);
+  /** @type {Buffer[]} */
+  const output = [];
+  const wasi = wasiFor(() => memory.buffer, engine.environment, files, output);
+  // V8 would spend longer on optimizing the engine than most apps spend on their top-level code.
+  setFlagsFromString("--wasm-tiering-budget=300000000");
+  const module = new WebAssembly.Module(/** @type {BufferSource} */ (engine.module));
+  /** @type {Record<string, Record<string, Function>>} */
+  const imports = {};
+  for (const { module: from, name } of WebAssembly.Module.imports(module)) {
+    (imports[from] ??= {})[name] = wasi[name] ?? (() => refuse(`${from} ${name}`));
+  }
+  const exports = /** @type {Record<string, any>} */ (new WebAssembly.Instance(module, imports).exports);
+  /** @type {WebAssembly.Memory} */
+  const memory = exports.memory;
+  let failure;
+  try {
+    exports._initialize();
+    exports["componentize.wizer"]();
+    // The check runs on a copy, so that it leaves no trace in the memory.
+    const initialized = memory.buffer.slice(0);
+    if (exports.check_init() === 0) return initialized;
+    failure = "the actor does not export everything that its WIT world lists";
+  } catch (error) {
+    failure = error instanceof BuildError ? error.message : "the top-level code of the actor failed";
+    if (!(error instanceof BuildError) && output.length === 0) failure += `: ${error}`;
+  } finally {
+    process.stderr.write(script.withSourceLines(Buffer.concat(output).toString()));
+  }
+  throw new BuildError(failure);
+}
+
+/** @type {(name: string) => never} */
+function refuse(name) {
+  throw new BuildError(
+    `the top-level code calls ${name}, which is not available while the actor is built: move that code into a handler`,
+  );
+}
+
+/**
+ * @param {() => ArrayBuffer} memory
+ * @param {Record<string, string>} environment
+ * @param {Map<string, Buffer>} files
+ * @param {Buffer[]} output
+ * @returns {Record<string, (...args: any[]) => number | bigint>}
+ */
+function wasiFor(memory, environment, files, output) {
+  const bytes = () => Buffer.from(memory());
+  const variables = Object.entries(environment).map(([name, value]) => Buffer.from(`${name}=${value}\0`));
+  /** @type {Map<number, { content: Buffer, at: number }>} */
+  const open = new Map([[0, { content: Buffer.from("--initializer-script-path /bindings.js app.js"), at: 0 }]]);
+  /** @type {(at: number, len: number) => Buffer | undefined} */
+  const fileAt = (at, len) =>
+    files.get(
+      bytes()
+        .toString("utf8", at, at + len)
+        .replace(/^\.?\//, ""),
+    );
+  /** @type {(value: number, at: number) => 0} */
+  const put = (value, at) => (bytes().writeUInt32LE(value, at), 0);
+  /** @type {(value: bigint, at: number) => 0} */
+  const putLong = (value, at) => (bytes().writeBigUInt64LE(value, at), 0);
+  /** @type {(list: number, count: number) => Buffer[]} */
+  const buffers = (list, count) =>
+    Array.from({ length: count }, (_, i) =>
+      Buffer.from(memory(), bytes().readUInt32LE(list + 8 * i), bytes().readUInt32LE(list + 8 * i + 4)),
+    );
+  return {
+    args_get: () => 0,
+    args_sizes_get: (count, len) => put(0, count) + put(0, len),
+    environ_sizes_get: (count, len) => put(variables.length, count) + put(Buffer.concat(variables).length, len),
+    environ_get(list, at) {
+      variables.forEach((variable, i) => {
+        put(at, list + 4 * i);
+        at += variable.copy(bytes(), at);
+      });
+      return 0;
+    },
+    clock_time_get: (clock, _, at) => putLong(clock === 0 ? BigInt(Date.now()) * 1_000_000n : 0n, at),
+    // This is the monotonic clock. A later time would be in the future for a host that has just started.
+    now: () => 0n,
+    random_get: (at, len) => (crypto.getRandomValues(new Uint8Array(memory(), at, len)), 0),
+    fd_prestat_get: (fd, at) => (fd === ROOT ? put(0, at) + put(1, at + 4) : BAD_FILE),
+    fd_prestat_dir_name: (_, at) => (bytes().write("/", at), 0),
+    fd_fdstat_get(fd, at) {
+      bytes().fill(0, at, at + 8);
+      bytes().fill(255, at + 8, at + 24)[at] = fd < ROOT ? CHARACTER_DEVICE : fd === ROOT ? DIRECTORY : REGULAR_FILE;
+      return 0;
+    },
+    path_filestat_get(_, __, path, len, at) {
+      const file = fileAt(path, len);
+      bytes().fill(0, at, at + 64)[at + 16] = REGULAR_FILE;
+      return file ? putLong(BigInt(file.length), at + 32) : NOT_FOUND;
+    },
+    path_open(_, __, path, len, ...rest) {
+      const [content, fd] = [fileAt(path, len), ROOT + open.size];
+      if (!content) return NOT_FOUND;
+      open.set(fd, { content, at: 0 });
+      return put(fd, rest[4]);
+    },
+    fd_close: () => 0,
+    fd_seek(fd, offset, whence, at) {
+      const file = open.get(fd);
+      if (!file) return BAD_FILE;
+      file.at = Number(offset) + [0, file.at, file.content.length][whence];
+      return putLong(BigInt(file.at), at);
+    },
+    fd_read(fd, list, count, at) {
+      const file = open.get(fd);
+      if (!file) return BAD_FILE;
+      const start = file.at;
+      for (const buffer of buffers(list, count)) file.at += file.content.copy(buffer, 0, file.at);
+      return put(file.at - start, at);
+    },
+    fd_write(_, list, count, at) {
+      const written = Buffer.concat(buffers(list, count));
+      output.push(written);
+      return put(written.length, at);
+    },
+    proc_exit() {
+      throw new Error("the engine has exited");
+    },
+  };
+}

@@ -1,0 +1,105 @@
+// Extends an actor's WIT world by the interfaces that the SDK imports, and checks TypeScript against that world.
+import { spawn, spawnSync } from "node:child_process";
+import { existsSync, mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import { dirname, join, resolve } from "node:path";
+import { fileURLToPath } from "node:url";
+import { BuildError, SDK, digest, read } from "./project.js";
+
+export const WORLD = "weft-actor";
+
+/** The interfaces that the SDK's modules import. A build adds those that the bundle uses to the actor's world. */
+const INTERFACES = [
+  "wasi:blobstore/blobstore@0.2.0-draft",
+  "wasi:blobstore/types@0.2.0-draft",
+  "wasi:cli/environment@0.2.10",
+  "wasi:config/store@0.2.0-rc.1",
+  "wasi:filesystem/preopens@0.2.10",
+  "wasi:keyvalue/atomics@0.2.0-draft",
+  "wasi:keyvalue/store@0.2.0-draft",
+  "wasmcloud:bus/lattice@2.0.1",
+  "wasmcloud:messaging/consumer@0.2.0",
+  "wasmcloud:secrets/reveal@0.1.0-draft",
+  "wasmcloud:secrets/store@0.1.0-draft",
+  "weft:passwords/hashing@0.1.0",
+  "weft:sql/database@0.1.0",
+];
+
+/** @type {(folder: string) => [string, string][]} */
+const witFiles = (folder) =>
+  (existsSync(folder) ? readdirSync(folder, { recursive: true, encoding: "utf8" }) : [])
+    .filter((file) => file.endsWith(".wit") && statSync(join(folder, file)).isFile())
+    .sort()
+    .map((file) => [file, read(join(folder, file))]);
+
+/** @type {(text: string) => string | undefined} */
+const packageOf = (text) => text.match(/^\s*package\s+([^\s;{]+)\s*;/m)?.[1];
+
+/**
+ * Returns the project's WIT files, the SDK's files for packages that the project lacks, and a world that also imports
+ * the SDK's interfaces among `imports`.
+ * @param {string} actor
+ * @param {string[]} imports
+ * @returns {[string, string][]}
+ */
+export function worldFiles(actor, imports) {
+  const own = witFiles("wit");
+  if (!own.some(([, text]) => text.includes(`world ${actor}-actor`))) {
+    throw new BuildError(`no file in wit/ defines \`world ${actor}-actor\`: add that world to wit/${actor}.wit`);
+  }
+  const packages = new Set(own.map(([, text]) => packageOf(text)));
+  const added = witFiles(join(SDK, "wit/deps")).filter(([, text]) => !packages.has(packageOf(text)));
+  const lines = INTERFACES.filter((name) => imports.includes(name)).map((name) => `import ${name};`);
+  return [
+    ...own,
+    ...added.map(([file, text]) => /** @type {[string, string]} */ ([`deps/weft-sdk-${file}`, text])),
+    ["weft-sdk.wit", `world ${WORLD} { include ${actor}-actor; ${lines.join(" ")} }`],
+  ];
+}
+
+/**
+ * Replaces the contents of `folder`, and returns its absolute path.
+ * @param {string} folder
+ * @param {[string, string][]} files
+ */
+export function writeWorld(folder, files) {
+  rmSync(folder, { recursive: true, force: true });
+  for (const [file, text] of files) {
+    mkdirSync(dirname(join(folder, file)), { recursive: true });
+    writeFileSync(join(folder, file), text);
+  }
+  return resolve(folder);
+}
+
+/**
+ * Writes the declarations of the actor's imports to types/ACTOR, for editors and tsc.
+ * @param {string} actor
+ */
+function writeTypes(actor) {
+  const [files, types] = [worldFiles(actor, INTERFACES), `types/${actor}`];
+  if (read(`${types}/.digest`) === digest(files)) return;
+  rmSync(types, { recursive: true, force: true });
+  const wit = writeWorld(`build/.cache/${actor}/all-wit`, files);
+  const jco = fileURLToPath(new URL("jco.js", import.meta.resolve("@bytecodealliance/jco")));
+  const args = [jco, "guest-types", wit, "-n", WORLD, "-o", types, "--all-features", "--quiet"];
+  const { status, stderr } = spawnSync(process.execPath, args, { encoding: "utf8" });
+  if (status !== 0) {
+    const reason = stderr.replaceAll(wit, "wit").replace(/^\s+at .*\n/gm, "");
+    throw new BuildError(`the WIT of ${actor} is invalid:\n${reason.trim()}`);
+  }
+  writeFileSync(`${types}/.digest`, digest(files));
+}
+
+/**
+ * Starts tsc if the actor has a tsconfig.json. The result says whether the types are right.
+ * @param {string} actor
+ * @returns {Promise<boolean>}
+ */
+export function checkTypes(actor) {
+  writeTypes(actor);
+  if (!existsSync(`${actor}/tsconfig.json`)) return Promise.resolve(true);
+  const tsc = join(dirname(createRequire(import.meta.url).resolve("typescript/package.json")), "bin/tsc");
+  const cache = ["--incremental", "--tsBuildInfoFile", `build/.cache/${actor}/tsbuildinfo`];
+  const child = spawn(process.execPath, [tsc, "--project", actor, ...cache], { stdio: "inherit" });
+  return new Promise((resolve) => child.on("close", (code) => resolve(code === 0)));
+}

@@ -1,0 +1,20 @@
+"""The module that componentize-py builds into an interpreter. Apps do not import it.
+
+Importing this module is the first step of a build: it loads the actor's packages. `load` in `loading.py` is the second
+step, and loads the actor's own files. Every call then starts from the state that the two steps left.
+"""
+
+import functools
+from collections.abc import Callable
+
+from . import loading
+from .exports import Export
+
+loading.prepare()
+
+
+def __getattr__(name: str) -> Callable[[], Export]:
+    """componentize-py asks for the class of each exported interface."""
+    if not name[0].isupper():
+        raise AttributeError(name)
+    return functools.partial(Export, name, loading.load)

@@ -1,0 +1,160 @@
+"""Adapts the standard library and popular packages to an actor, which has no threads, sockets or OpenSSL."""
+
+import contextlib
+import importlib
+import io
+import sys
+import types
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from . import image
+
+
+@contextlib.contextmanager
+def types_of_ssl() -> Iterator[None]:
+    """Lets a package import the names that it needs for annotations. Other packages must see that `ssl` is missing."""
+
+    class SSLContext:
+        def __init__(self, *_: object, **options: object) -> None:
+            raise NotImplementedError("an actor has no TLS of its own: the host encrypts its requests")
+
+    sys.modules["ssl"] = module = types.ModuleType("ssl")
+    vars(module).update(SSLContext=SSLContext, SSLError=type("SSLError", (OSError,), {}))
+    try:
+        yield
+    finally:
+        del sys.modules["ssl"]
+
+
+def _passwords() -> Any:
+    if "wit_world.imports.hashing" not in sys.modules:
+        raise RuntimeError("hashing a password needs the host: add `import weft_sdk.passwords` to app.py")
+    return importlib.import_module("weft_sdk.passwords")
+
+
+def _hashlib(hashlib: Any) -> None:
+    def pbkdf2_hmac(hash_name: str, password: bytes, salt: bytes, iterations: int, dklen: int | None = None) -> bytes:
+        passwords, digest = _passwords(), hash_name.lower().replace("-", "")
+        length = hashlib.new(digest).digest_size if dklen is None else dklen
+        return passwords.derive(password, salt, length, passwords.Pbkdf2(iterations, digest))
+
+    def scrypt(password: bytes, *, salt: bytes, n: int, r: int, p: int, maxmem: int = 0, dklen: int = 64) -> bytes:
+        if n < 2 or n & (n - 1):
+            raise ValueError("n must be a power of 2")
+        passwords = _passwords()
+        return passwords.derive(password, salt, dklen, passwords.Scrypt(n.bit_length() - 1, r, p))
+
+    hashlib.pbkdf2_hmac, hashlib.scrypt = pbkdf2_hmac, scrypt
+
+
+def _asyncio(asyncio: Any) -> None:
+    from weft_sdk._loop import Loop
+
+    asyncio.new_event_loop = asyncio.events.new_event_loop = Loop
+
+
+def _anyio(to_thread: Any) -> None:
+    async def run_sync(function: Callable[..., Any], *args: Any, **options: Any) -> Any:
+        return function(*args)
+
+    to_thread.run_sync = run_sync
+
+
+def _send(method: str, url: str, headers: Any, body: Any, timeout: Any) -> Any:
+    from weft_sdk.http import send
+
+    if hasattr(body, "read"):
+        body = body.read()
+    elif body is not None and not isinstance(body, str | bytes | bytearray | memoryview):
+        body = b"".join(body)
+    return send(method, url, headers, body, timeout if isinstance(timeout, int | float) else None)
+
+
+def _urllib(request: Any) -> None:
+    def http_open(_: object, outgoing: Any) -> Any:
+        try:
+            answer = _send(
+                outgoing.get_method(), outgoing.full_url, outgoing.header_items(), outgoing.data, outgoing.timeout
+            )
+        except OSError as error:
+            raise request.URLError(error) from error
+        headers = request.http.client.HTTPMessage()
+        for name, value in answer.headers.multi_items():
+            headers[name] = value
+        response = request.addinfourl(io.BytesIO(answer.body), headers, outgoing.full_url, answer.status)
+        response.msg = response.reason = request.http.client.responses.get(answer.status, "")
+        response.getheader, response.getheaders = headers.get, headers.items
+        return response
+
+    request.HTTPHandler.http_open = request.HTTPHandler.https_open = http_open
+    request.HTTPHandler.https_request = request.HTTPHandler.http_request
+
+
+def _requests(adapters: Any) -> None:
+    def send(adapter: Any, outgoing: Any, stream: bool = False, timeout: Any = None, *_: Any, **options: Any) -> Any:
+        import http.client
+
+        import urllib3
+
+        try:
+            timeout = timeout[1] if isinstance(timeout, tuple) else timeout
+            answer = _send(outgoing.method, outgoing.url, outgoing.headers, outgoing.body, timeout)
+        except OSError as error:
+            kind = adapters.ReadTimeout if isinstance(error, TimeoutError) else adapters.ConnectionError
+            raise kind(error, request=outgoing) from error
+        # requests reads cookies from the message of http.client.
+        message = http.client.HTTPMessage()
+        for name, value in answer.headers.multi_items():
+            message[name] = value
+        original: Any = types.SimpleNamespace(msg=message, isclosed=lambda: True, close=lambda: None)
+        response = urllib3.HTTPResponse(
+            io.BytesIO(answer.body),
+            urllib3.HTTPHeaderDict(answer.headers.multi_items()),
+            answer.status,
+            reason=http.client.responses.get(answer.status),
+            preload_content=False,
+            original_response=original,
+            request_method=outgoing.method,
+        )
+        return adapter.build_response(outgoing, response)
+
+    adapters.HTTPAdapter.send = send
+
+
+def _httpx(httpx: Any) -> None:
+    def handle(_: object, outgoing: Any) -> Any:
+        timeout = outgoing.extensions.get("timeout", {}).get("read")
+        try:
+            answer = _send(
+                outgoing.method, str(outgoing.url), outgoing.headers.multi_items(), outgoing.read() or None, timeout
+            )
+        except OSError as error:
+            raise (httpx.ReadTimeout if isinstance(error, TimeoutError) else httpx.ConnectError)(str(error)) from error
+        return httpx.Response(answer.status, headers=answer.headers.multi_items(), stream=httpx.ByteStream(answer.body))
+
+    async def handle_async(transport: object, outgoing: Any) -> Any:
+        await outgoing.aread()
+        return handle(transport, outgoing)
+
+    common = {"__init__": lambda *_, **options: None}
+    blocking = type("HTTPTransport", (httpx.BaseTransport,), {**common, "handle_request": handle})
+    awaited = type("AsyncHTTPTransport", (httpx.AsyncBaseTransport,), {**common, "handle_async_request": handle_async})
+    for module in (httpx, httpx._client):
+        module.HTTPTransport, module.AsyncHTTPTransport = blocking, awaited
+
+
+def install() -> None:
+    image.patches.update(
+        {
+            "anyio.to_thread": _anyio,
+            "asyncio": _asyncio,
+            "hashlib": _hashlib,
+            "httpx": _httpx,
+            "requests.adapters": _requests,
+            "urllib.request": _urllib,
+        }
+    )
+    for name, patch in image.patches.items():
+        if name in sys.modules:
+            patch(sys.modules[name])

@@ -1,0 +1,96 @@
+"""Does work during the build that every request would repeat, because each request is the app's first request.
+
+Python specializes the code that runs often, and frameworks import modules and fill caches at their first request. The
+requests here go to separate apps, with a stand-in for the host. None of the user's handlers run.
+"""
+
+import logging
+import sys
+from collections.abc import Callable
+from types import ModuleType
+from typing import Any
+
+import componentize_py_runtime
+from componentize_py_types import Err, Ok
+from wit_world.imports import http_types as http
+from wit_world.imports import streams
+
+from weft_sdk import _server
+from weft_sdk.http import Request, Response
+
+from . import exports
+
+# Python specializes an instruction after it has run a few times, but waits longer after a failed attempt.
+ROUNDS = 60
+
+
+def _apps() -> list[Callable[..., Any]]:
+    def plain(request: Request) -> Response:
+        if request.query.get("json"):
+            return Response(
+                {"method": request.method, "accept": request.headers.get("accept"), "len": len(request.body)}
+            )
+        return Response(f"{request.path}\n")
+
+    apps: list[Callable[..., Any]] = [plain]
+    if flask := sys.modules.get("flask"):
+        app = flask.Flask("weft_boot")
+        app.add_url_rule("/<name>", "warm", lambda name: {"name": name} if flask.request.args.get("json") else name)
+        apps.append(app)
+    if applications := sys.modules.get("starlette.applications"):
+        from starlette.responses import JSONResponse, PlainTextResponse
+        from starlette.routing import Route
+
+        def endpoint(request: Any) -> Any:
+            return JSONResponse({}) if request.query_params.get("json") else PlainTextResponse(request.url.path)
+
+        apps.append(applications.Starlette(routes=[Route("/{name}", endpoint)]))
+    return apps
+
+
+def warm_frameworks(finalizer: Callable[..., object]) -> None:
+    def handle(kind: Any) -> Any:
+        resource = kind.__new__(kind)
+        resource.handle, resource.finalizer = 0, finalizer(resource, lambda *_: None, 0, 0)
+        return resource
+
+    path = "/"
+    answers: dict[str, Callable[[], Any]] = {
+        "Fields.entries": lambda: [("host", b"localhost"), ("accept", b"*/*")],
+        "Fields.from_list": lambda: Ok(handle(http.Fields)),
+        "IncomingBody.stream": lambda: Ok(handle(streams.InputStream)),
+        "IncomingRequest.authority": lambda: "localhost",
+        "IncomingRequest.consume": lambda: Ok(handle(http.IncomingBody)),
+        "IncomingRequest.headers": lambda: handle(http.Fields),
+        "IncomingRequest.method": http.Method_Get,
+        "IncomingRequest.path_with_query": lambda: path,
+        "IncomingRequest.scheme": http.Scheme_Http,
+        "InputStream.blocking_read": lambda: Err(streams.StreamError_Closed()),
+        "OutgoingBody.write": lambda: Ok(handle(streams.OutputStream)),
+        "OutgoingResponse.__init__": lambda: handle(http.OutgoingResponse),
+        "OutgoingResponse.body": lambda: Ok(handle(http.OutgoingBody)),
+    }
+    real = componentize_py_runtime.call_import
+    componentize_py_runtime.call_import = lambda *_: answers.get(
+        sys._getframe(1).f_code.co_qualname, lambda: Ok(None)
+    )()
+    exports._has_started = True
+    try:
+        for app in _apps():
+            serve = exports.wrapped(_server.Server(app).handle, None)
+            for count in range(ROUNDS):
+                path = "/warm?json=1" if count % 2 else "/warm"
+                serve(handle(http.IncomingRequest), handle(http.ResponseOutparam))
+    finally:
+        componentize_py_runtime.call_import = real
+        exports._has_started = False
+    logging.Logger.manager.loggerDict.pop("weft_boot", None)
+
+
+def warm_app(module: ModuleType) -> None:
+    """Builds the tables that frameworks derive from the app's routes and models."""
+    app: Any = getattr(module, "app", None)
+    if hasattr(app, "url_map") and hasattr(app, "jinja_env"):
+        app.url_map.update()
+    if orm := sys.modules.get("sqlalchemy.orm"):
+        orm.configure_mappers()

@@ -1,0 +1,100 @@
+"""Runs an ASGI app. Each request is a whole lifespan, because each request has its own instance."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable
+from typing import Any
+
+from ._loop import run
+from ._server import Writer
+from ._wsgi import client_of, server_of
+from .http import Request
+
+Message = dict[str, Any]
+_VERSIONS = {"version": "3.0", "spec_version": "2.4"}
+
+
+def _has_lifespan(app: Any) -> bool:
+    router = getattr(app, "router", None)
+    is_default = type(getattr(router, "lifespan_context", None)).__name__ == "_DefaultLifespan"
+    return not is_default or bool(getattr(router, "on_startup", None) or getattr(router, "on_shutdown", None))
+
+
+@contextlib.asynccontextmanager
+async def _lifespan(app: Callable[..., Any], state: dict[str, Any]) -> AsyncIterator[None]:
+    events: asyncio.Queue[Message] = asyncio.Queue()
+    answers: asyncio.Queue[Message] = asyncio.Queue()
+
+    async def run_app() -> None:
+        # An app without a lifespan raises an exception, as the specification allows.
+        with contextlib.suppress(Exception):
+            await app({"type": "lifespan", "asgi": _VERSIONS, "state": state}, events.get, answers.put)
+        for _ in range(2):
+            answers.put_nowait({"type": "ended"})
+
+    async def step(name: str) -> None:
+        events.put_nowait({"type": name})
+        answer = await answers.get()
+        if answer["type"].endswith(".failed"):
+            raise RuntimeError(f"{name} failed: {answer.get('message', '')}")
+
+    task = asyncio.create_task(run_app())
+    await step("lifespan.startup")
+    try:
+        yield
+    finally:
+        await step("lifespan.shutdown")
+        task.cancel()
+
+
+async def _exchange(app: Callable[..., Any], request: Request, writer: Writer, state: dict[str, Any]) -> None:
+    is_read, ended = False, asyncio.Event()
+
+    async def receive() -> Message:
+        nonlocal is_read
+        if is_read:
+            await ended.wait()
+            return {"type": "http.disconnect"}
+        chunk = next(request.chunks, None)
+        is_read = chunk is None
+        return {"type": "http.request", "body": chunk or b"", "more_body": not is_read}
+
+    async def send(message: Message) -> None:
+        if message["type"] == "http.response.start":
+            headers = [(bytes(name).decode("latin-1"), bytes(value)) for name, value in message.get("headers", ())]
+            writer.start(message["status"], headers)
+        elif message["type"] == "http.response.body" and not ended.is_set():
+            writer.write(message.get("body", b""))
+            if not message.get("more_body"):
+                writer.end()
+                ended.set()
+
+    prefix = next((value.decode("latin-1") for name, value in request.raw_headers if name == "x-forwarded-prefix"), "")
+    scope = {
+        "type": "http",
+        "asgi": _VERSIONS,
+        "http_version": "1.1",
+        "method": request.method,
+        "scheme": request.scheme,
+        "path": prefix + request.path,
+        "raw_path": (prefix + request.raw_path).encode(),
+        "root_path": prefix,
+        "query_string": request.query_string.encode(),
+        "headers": [(name.encode(), value) for name, value in request.raw_headers],
+        "client": (client_of(request), 0),
+        "server": server_of(request),
+        "state": dict(state),
+    }
+    await app(scope, receive, send)
+    writer.end(is_complete=ended.is_set())
+
+
+def adapter(app: Callable[..., Any]) -> Callable[[Request, Writer], None]:
+    has_lifespan = _has_lifespan(app)
+
+    async def serve(request: Request, writer: Writer) -> None:
+        state: dict[str, Any] = {}
+        async with _lifespan(app, state) if has_lifespan else contextlib.nullcontext():
+            await _exchange(app, request, writer, state)
+
+    return lambda request, writer: run(serve(request, writer))

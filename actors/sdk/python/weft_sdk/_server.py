@@ -1,0 +1,123 @@
+"""Serves the handler of wasi:http with a plain function, a WSGI app or an ASGI app."""
+
+import inspect
+import traceback
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from componentize_py_types import Err, Ok
+from wit_world.imports import http_types as wasi
+
+from ._streams import write_all
+from .http import Request, Response, encoded, fields_of, header_bytes
+
+
+class Writer:
+    """Sends one response."""
+
+    def __init__(self, response_out: Any) -> None:
+        self._out = response_out
+        self._body: Any = None
+        self._stream: Any = None
+        self.has_started = False
+
+    def start(self, status: int, headers: list[tuple[str, bytes]]) -> None:
+        if not 200 <= int(status) <= 999:
+            raise ValueError(f"the status {status} is invalid")
+        head = wasi.OutgoingResponse(fields_of(headers))
+        if status != 200:
+            head.set_status_code(int(status))
+        self._body = head.body()
+        wasi.ResponseOutparam.set(self._out, Ok(head))
+        self.has_started = True
+        self._stream = self._body.write()
+
+    def write(self, data: bytes) -> None:
+        try:
+            if data:
+                write_all(self._stream, bytes(data))
+            return
+        except Err:
+            pass
+        raise BrokenPipeError("the client is gone, or the body is longer than its content-length")
+
+    def end(self, is_complete: bool = True) -> None:
+        """The client sees an error at the end of a body that is not complete."""
+        stream, body = self._stream, self._body
+        if body is None:
+            return
+        self._stream = self._body = None
+        stream.__exit__(None, None, None)
+        if not is_complete:
+            body.__exit__(None, None, None)
+            return
+        try:
+            wasi.OutgoingBody.finish(body, None)
+        except Err:
+            # The body is shorter than its content-length, which is right for HEAD. The host reports other cases.
+            pass
+
+
+def respond(response: Response, writer: Writer) -> None:
+    body = response.body
+    is_stream = not isinstance(body, str) and isinstance(body, Iterator)
+    content, kind = (b"", "application/octet-stream") if is_stream else encoded(body)
+    pairs = [("content-type", kind.encode())]
+    if response._headers:
+        own = [(name, header_bytes(value)) for name, value in response.headers.multi_items()]
+        pairs = own if "content-type" in response.headers else pairs + own
+    writer.start(response.status, pairs)
+    if is_stream:
+        for chunk in body:
+            writer.write(chunk.encode() if isinstance(chunk, str) else chunk)
+    else:
+        writer.write(content)
+
+
+def _plain(app: Callable[..., Any]) -> Callable[[Request, Writer], None]:
+    def serve(request: Request, writer: Writer) -> None:
+        response = app(request)
+        if not isinstance(response, Response):
+            raise TypeError(f"the handler must return a Response, but it returned a {type(response).__name__}")
+        respond(response, writer)
+
+    return serve
+
+
+class Server:
+    """Chooses the protocol of `app` by its number of parameters."""
+
+    def __init__(self, app: Callable[..., Any]) -> None:
+        parameters = inspect.signature(app).parameters.values()
+        count = sum(one.default is one.empty and one.kind < one.VAR_POSITIONAL for one in parameters)
+        is_async = inspect.iscoroutinefunction(app) or inspect.iscoroutinefunction(type(app).__call__)
+        if count == 1 and is_async:
+            from ._loop import run
+
+            self._serve = _plain(lambda request: run(app(request)))
+        elif count == 1:
+            self._serve = _plain(app)
+        elif is_async or count == 3:
+            from ._asgi import adapter
+
+            self._serve = adapter(app)
+        else:
+            from ._wsgi import adapter
+
+            self._serve = adapter(app)
+
+    def handle(self, incoming: Any, response_out: Any) -> None:
+        request, writer = Request(incoming), Writer(response_out)
+        try:
+            self._serve(request, writer)
+            if not writer.has_started:
+                raise RuntimeError("the app returned without a response")
+        except Exception as error:
+            if not isinstance(error, BrokenPipeError) or not writer.has_started:
+                traceback.print_exc()
+            if writer.has_started:
+                writer.end(is_complete=False)
+            else:
+                respond(Response("Internal Server Error\n", 500), writer)
+        writer.end()
+        request._close()

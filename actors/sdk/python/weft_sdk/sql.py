@@ -1,0 +1,132 @@
+"""SQL databases. The parameters of a statement are written `$1`, `$2` and so on."""
+
+import contextlib
+import datetime
+import decimal
+import uuid
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from wit_world.imports import database
+from wit_world.imports import sql_types as types
+
+from ._host import T, call, text
+from .errors import StoreError
+
+if TYPE_CHECKING:
+    from .links import Link
+
+Value = None | bool | int | float | str | bytes
+Parameter = Value | bytearray | memoryview | datetime.date | datetime.time | decimal.Decimal | uuid.UUID
+"""Dates, times, decimals and UUIDs are sent as strings."""
+
+
+class Table(NamedTuple):
+    columns: list[str]
+    rows: list[tuple[Value, ...]]
+
+
+def _tagged(value: Parameter) -> Any:
+    match value:
+        case str():
+            return types.Value_Text(text(value))
+        case None:
+            return types.Value_Null()
+        case bool():
+            return types.Value_Boolean(value)
+        case int() if -(1 << 63) <= value < 1 << 63:
+            return types.Value_Integer(value)
+        case int():
+            raise OverflowError("an integer parameter does not fit into 64 bits")
+        case float():
+            return types.Value_Real(value)
+        case bytes() | bytearray() | memoryview():
+            return types.Value_Blob(bytes(value))
+        case datetime.date() | datetime.time() | decimal.Decimal() | uuid.UUID():
+            return types.Value_Text(str(value))
+    raise TypeError(f"SQL has no type for a {type(value).__name__}: convert the parameter, for example with json.dumps")
+
+
+def _arguments(statement: str, params: Sequence[Parameter]) -> tuple[str, list[Any]]:
+    if isinstance(params, str | bytes | dict):
+        raise TypeError("the parameters must be a list or a tuple")
+    return text(statement), [_tagged(param) for param in params]
+
+
+class Statements:
+    """Runs statements."""
+
+    def _run(self, action: Callable[[Any], T]) -> T:
+        raise NotImplementedError
+
+    def table(self, statement: str, params: Sequence[Parameter] = ()) -> Table:
+        """Returns the names of the columns, and each row as a tuple."""
+        result = self._run(lambda target: target.query(*_arguments(statement, params)))
+        return Table(result.columns, [tuple(getattr(value, "value", None) for value in row) for row in result.rows])
+
+    def query(self, statement: str, params: Sequence[Parameter] = ()) -> list[dict[str, Any]]:
+        """Returns each row as a dict. Give columns with the same name an alias, or use `table`."""
+        columns, rows = self.table(statement, params)
+        return [dict(zip(columns, row, strict=True)) for row in rows]
+
+    def execute(self, statement: str, params: Sequence[Parameter] = ()) -> int:
+        """Returns the number of rows that the statement has changed."""
+        return self._run(lambda target: target.execute(*_arguments(statement, params)))
+
+
+class Transaction(Statements):
+    """As a context manager, a transaction commits at the end of the block, and rolls back after an exception."""
+
+    def __init__(self, handle: Any) -> None:
+        self._handle = handle
+
+    def _run(self, action: Callable[[Any], T]) -> T:
+        if self._handle is None:
+            raise StoreError("the transaction has ended")
+        return call(lambda: action(self._handle))
+
+    def _end(self, how: Callable[[Any], None]) -> None:
+        try:
+            self._run(how)
+        finally:
+            self._handle = None
+
+    def commit(self) -> None:
+        self._end(database.Transaction.commit)
+
+    def rollback(self) -> None:
+        """Does nothing if the transaction has ended."""
+        # The database ends a transaction whose statement has failed.
+        with contextlib.suppress(StoreError):
+            self._end(database.Transaction.rollback)
+
+    def __enter__(self) -> "Transaction":
+        return self
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        if kind is not None:
+            self.rollback()
+        elif self._handle is not None:
+            self.commit()
+
+
+class Database(Statements):
+    def __init__(self, link: "Link | None" = None) -> None:
+        self.link = link
+
+    def _run(self, action: Callable[[Any], T]) -> T:
+        return call(lambda: action(database), self.link, ("weft:sql/database",))
+
+    def transaction(self) -> Transaction:
+        return Transaction(self._run(lambda target: target.begin()))
+
+
+def open(link: "Link | None" = None) -> Database:
+    """Names a database. This does not reach the database, so top-level code can call it."""
+    return Database(link)
+
+
+_main = Database()
+query = _main.query
+execute = _main.execute
+transaction = _main.transaction

@@ -1,0 +1,106 @@
+"""Dialects for SQLAlchemy 2. After this module is imported, `sqlite+weft://` and `postgresql+weft://` are valid URLs.
+
+A named link is the URL's database, as in `sqlite+weft:///reports`. The app must then also import `weft_sdk.links`.
+"""
+
+import datetime
+import decimal
+import importlib
+from collections.abc import Callable
+from typing import Any
+
+import sqlalchemy
+from sqlalchemy.dialects import registry
+from sqlalchemy.dialects.postgresql.base import PGDialect
+from sqlalchemy.dialects.sqlite.base import SQLiteDialect
+from sqlalchemy.engine.default import DefaultDialect
+from sqlalchemy.pool import NullPool
+
+from . import dbapi
+
+
+class _Dialect(DefaultDialect):
+    driver = "weft"
+    default_paramstyle = "numeric_dollar"
+    postfetch_lastrowid = False
+    supports_statement_cache = True
+    begins_at_write = False
+
+    def __init__(self, **options: Any) -> None:
+        options["paramstyle"] = self.default_paramstyle
+        super().__init__(**options)
+
+    @classmethod
+    def import_dbapi(cls) -> Any:
+        return _Module
+
+    @classmethod
+    def get_pool_class(cls, url: sqlalchemy.URL) -> Any:
+        return NullPool
+
+    def create_connect_args(self, url: sqlalchemy.URL) -> Any:
+        name = url.database and url.database != ":memory:" and url.database
+        link = importlib.import_module("weft_sdk.links").Link(name) if name else None
+        return [link], {"begins_at_write": self.begins_at_write}
+
+    def initialize(self, connection: Any) -> None:
+        """Asks the database nothing, because every request would ask again."""
+
+    def get_isolation_level_values(self, dbapi_connection: Any) -> Any:
+        return ["AUTOCOMMIT"]
+
+    def set_isolation_level(self, dbapi_connection: Any, level: Any) -> None:
+        dbapi_connection.autocommit = level == "AUTOCOMMIT"
+
+    def reset_isolation_level(self, dbapi_connection: Any) -> None:
+        dbapi_connection.autocommit = False
+
+
+# SQLite's dialect chooses its features by this version.
+_Module = type("dbapi", (), {**vars(dbapi), "sqlite_version_info": (3, 45, 0), "connect": staticmethod(dbapi.connect)})
+
+
+class Sqlite(_Dialect, SQLiteDialect):
+    supports_statement_cache = True
+    begins_at_write = True
+    server_version_info = (3, 45, 0)
+    default_schema_name = "main"
+
+
+def _parsed(base: Any, parse: Callable[[str], Any]) -> Any:
+    """Returns a type that parses the text in which the host returns the values of `base`."""
+
+    def result_processor(*_: object) -> Callable[[Any], Any]:
+        return lambda value: None if value is None else parse(value)
+
+    return type(base.__name__, (base,), {"result_processor": result_processor})
+
+
+def _number(base: Any) -> Any:
+    """Like `_parsed`, for a type whose values are decimals or floats, as the column chooses."""
+
+    def result_processor(self: Any, *_: object) -> Callable[[Any], Any]:
+        convert = (lambda value: decimal.Decimal(str(value))) if self.asdecimal else float
+        return lambda value: None if value is None else convert(value)
+
+    return type(base.__name__, (base,), {"bind_processor": lambda *_: None, "result_processor": result_processor})
+
+
+class Postgres(_Dialect, PGDialect):
+    supports_statement_cache = True
+    supports_native_uuid = False
+    server_version_info = (14, 0)
+    default_schema_name = "public"
+    _backslash_escapes = False
+    colspecs = {
+        **PGDialect.colspecs,
+        sqlalchemy.DateTime: _parsed(sqlalchemy.DateTime, datetime.datetime.fromisoformat),
+        sqlalchemy.Date: _parsed(sqlalchemy.Date, datetime.date.fromisoformat),
+        sqlalchemy.Time: _parsed(sqlalchemy.Time, datetime.time.fromisoformat),
+        sqlalchemy.Numeric: _number(sqlalchemy.Numeric),
+        sqlalchemy.Float: _number(sqlalchemy.Float),
+    }
+
+
+registry.register("sqlite.weft", __name__, "Sqlite")
+registry.register("postgresql.weft", __name__, "Postgres")

@@ -1,0 +1,20 @@
+// `GET /npm/NAME` returns the answer of one use of a package or of an API.
+import { drizzle } from "@weft/sdk/drizzle/sqlite";
+import { sqliteDialect } from "@weft/sdk/kysely";
+import { packages } from "./packages.js";
+import { web } from "./web.js";
+
+export default {
+  async fetch(request) {
+    const { pathname, searchParams } = new URL(request.url);
+    const name = pathname.replace("/npm/", "");
+    // A response that was cloned must still reach the client.
+    if (name === "cloned") return ((response) => (response.clone(), response))(new Response("whole"));
+    try {
+      const use = packages[name] ?? web[name];
+      return Response.json(await use({ server: searchParams.get("server"), drizzle, dialect: sqliteDialect }));
+    } catch (error) {
+      return new Response(`${error.stack ?? error}`, { status: 500 });
+    }
+  },
+};

@@ -1,0 +1,201 @@
+"""Checks the SDK for Python. `GET /` lists the checks, and `GET /NAME` runs one."""
+
+import asyncio
+import datetime
+import decimal
+import email
+import hashlib
+import os
+import random
+import time
+import traceback
+import urllib.request
+import uuid
+import zoneinfo
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import sqlalchemy as sa
+from componentize_py_types import Err
+from sqlalchemy import orm
+from wit_world.imports import ts
+
+import weft_sdk.sqlalchemy  # noqa: F401 (registers the dialects)
+from weft_sdk import StoreError, blobs, config, dbapi, kv, messages, passwords, secrets, sql
+from weft_sdk.http import Request, Response, fetch
+from weft_sdk.links import Link
+
+POSTGRES = Link("postgres")
+
+
+def raised(action: Callable[[], object]) -> Any:
+    try:
+        action()
+    except Exception as error:
+        return error
+    raise AssertionError("nothing was raised")
+
+
+def check_key_value(_: Request) -> None:
+    bucket, other = kv.open("py"), kv.open("py", Link("other"))
+    bucket.set("text", "é")
+    bucket.set_json("json", {"a": [1]})
+    other.set("text", bytearray(b"\xff"))
+    assert (bucket.get("text"), bucket.get_json("json"), bucket.get("none")) == ("é", {"a": [1]}, None)
+    assert (other.get_bytes("text"), bucket.increment("count"), bucket.increment("count", 4)) == (b"\xff", 1, 5)
+    bucket.delete("json")
+    assert "json" not in bucket and sorted(bucket.keys()) == ["count", "text"]
+    assert isinstance(raised(lambda: bucket.increment("text")), StoreError)
+    assert isinstance(raised(lambda: bucket.get(1)), TypeError)
+
+
+def check_sql(_: Request) -> None:
+    for link in (None, POSTGRES):
+        db = sql.open(link)
+        db.execute("CREATE TABLE py (id bigint PRIMARY KEY, name text)")
+        assert db.execute("INSERT INTO py VALUES ($2, $1), (2, NULL)", ["é'", 1]) == 2
+        assert db.query("SELECT * FROM py ORDER BY id") == [{"id": 1, "name": "é'"}, {"id": 2, "name": None}]
+        twice = raised(lambda db=db: db.execute("INSERT INTO py (id) VALUES (1)"))
+        assert (twice.code, twice.constraint) == ("constraint", "unique")
+        with db.transaction() as transaction:
+            transaction.execute("DELETE FROM py WHERE id = 2")
+        connection = dbapi.connect(link)
+        assert connection.cursor().executemany("INSERT INTO py VALUES (?, '?')", [[3], [4]]).rowcount == 2
+        assert connection.execute("SELECT name FROM py WHERE id > ? -- ?", [3]).fetchall() == [("?",)]
+        assert isinstance(
+            raised(lambda own=connection: own.execute("INSERT INTO py VALUES (1, '')")), dbapi.IntegrityError
+        )
+        connection.rollback()
+        assert db.table("SELECT id FROM py").rows == [(1,)]
+
+
+class Base(orm.DeclarativeBase):
+    pass
+
+
+class Order(Base):
+    __tablename__ = "orders"
+    id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+    at: orm.Mapped[datetime.datetime]
+    key: orm.Mapped[uuid.UUID]
+    is_paid: orm.Mapped[bool]
+    weight: orm.Mapped[float]
+    price: orm.Mapped[decimal.Decimal] = orm.mapped_column(sa.Numeric(8, 2))
+    more: orm.Mapped[dict[str, int]] = orm.mapped_column(sa.JSON)
+
+
+ENGINES = [sa.create_engine(url) for url in ("sqlite+weft://", "postgresql+weft:///postgres")]
+
+
+def check_sqlalchemy(_: Request) -> None:
+    at, price = datetime.datetime(2026, 3, 1, 12, 0, 0, 5), decimal.Decimal("1.10")
+    values = {"at": at, "key": uuid.uuid4(), "is_paid": True, "weight": 0.5, "price": price, "more": {"a": 1}}
+    for engine in ENGINES:
+        Base.metadata.create_all(engine)
+        with orm.Session(engine) as session:
+            session.add_all([Order(**values), Order(**values)])
+            session.commit()
+            session.execute(sa.delete(Order))
+            session.rollback()
+        with orm.Session(engine) as session:
+            order = session.get_one(Order, 2)
+            assert {name: getattr(order, name) for name in values} == values, vars(order)
+
+
+def check_blobs(_: Request) -> None:
+    photos, large = blobs.open("py-photos"), os.urandom(1000) * 3001
+    assert (photos.get("a"), "a" in photos, list(photos.names())) == (None, False, [])
+    photos.put("a/é", large)
+    photos.put("empty", b"")
+    photos.put("copy", photos.get_chunks("a/é"))
+    assert (photos.get("copy") == large, photos.size("copy"), photos.get("empty")) == (True, len(large), b"")
+    raised(lambda: photos.put("broken", (bytes(1 // count) for count in (1, 0))))
+    photos.delete("copy")
+    assert sorted(photos.names()) == ["a/é", "empty"]
+
+
+def check_messages(_: Request) -> None:
+    assert messages.request("echo", "é") == "é".encode()
+
+
+def check_settings(_: Request) -> None:
+    assert (config.get("title"), config.get("none"), config.all()) == ("Shop", None, {"title": "Shop"})
+    assert (secrets.get("key"), raised(lambda: secrets.get("none")).code) == ("sesame", "not-found")
+    assert (os.environ["COLOR"], Path("/public/hello.txt").read_text()) == ("blue", "Grüße\n")
+    assert [file.name for file in Path("/public").iterdir()] == ["hello.txt"]
+
+
+def check_passwords(_: Request) -> None:
+    for algorithm in (passwords.Argon2id(), passwords.Bcrypt(), passwords.Pbkdf2(), passwords.Scrypt()):
+        stored = passwords.hash("é", algorithm)
+        assert passwords.verify("é", stored) and not passwords.verify("e", stored)
+    assert hashlib.pbkdf2_hmac("sha1", b"password", b"salt", 2).hex() == "ea6c014dc72d6f8ccd1ed92ace1d41f0d8de8957"
+
+
+def check_modules_that_python_imports_late(_: Request) -> None:
+    assert datetime.datetime.strptime("01.03.2024", "%d.%m.%Y").month == 3
+    assert ["ä".encode(name) for name in ("cp1252", "utf-8-sig", "idna")] == [
+        b"\xe4",
+        b"\xef\xbb\xbf\xc3\xa4",
+        b"xn--4ca",
+    ]
+    assert email.message_from_bytes(b"a: b\n\nc")["a"] == "b"
+    assert datetime.datetime(2026, 7, 1, tzinfo=zoneinfo.ZoneInfo("Europe/Oslo")).utcoffset().seconds == 7200
+    assert __import__("fractions").Fraction(2, 4).denominator == 2
+    assert asyncio.run(asyncio.sleep(0.01, asyncio.run.__name__)) == "run"
+
+
+def check_outgoing_requests(request: Request) -> None:
+    server = request.query["server"]
+    echo = fetch(f"{server}/redirect/307", method="POST", body={"a": 1}, headers={"x-a": ["1", "2"]}).json()
+    assert (echo["method"], echo["body"], echo["a"]) == ("POST", '{"a": 1}', "1, 2"), echo
+    assert fetch(f"{server}/redirect/302", method="POST", body="a").json()["method"] == "GET"
+    assert (fetch(f"{server}/gzip").text(), fetch(f"{server}/gzip").headers.getlist("set-cookie")) == (
+        "é",
+        ["a=1", "b=2"],
+    )
+    assert len(fetch(f"{server}/echo", method="PUT", body=b"a" * 3_000_000).json()["body"]) == 3_000_000
+    with urllib.request.urlopen(f"{server}/redirect/302") as response:
+        assert (response.status, response.url) == (200, f"{server}/echo")
+    assert "allow" in str(raised(lambda: fetch("https://127.0.0.1:1/")))
+
+
+def check_errors_of_typescript(_: Request) -> None:
+    assert raised(lambda: ts.with_text("bug")).value == "a bug in TypeScript"
+    assert raised(lambda: ts.with_text("own")).value == "on purpose"
+    assert "nowhere" in raised(lambda: ts.with_text("store")).value
+    assert raised(lambda: ts.with_nothing("bug")).value is None
+    assert raised(lambda: ts.with_number("own")).value == 7
+
+
+def fail(how: str, own: object) -> Any:
+    if how == "own":
+        raise Err(own)
+    return 1 / 0
+
+
+class Py:
+    def with_text(self, how: str) -> int:
+        return fail(how, "on purpose")
+
+    def with_nothing(self, how: str) -> int:
+        return fail(how, None)
+
+    def with_number(self, how: str) -> str:
+        return fail(how, 7)
+
+
+def app(request: Request) -> Response:
+    if request.path == "/":
+        return Response([name for name in globals() if name.startswith("check_")])
+    if request.path == "/fresh":
+        return Response([random.random(), str(uuid.uuid4()), time.time() * 1000, os.environ["COLOR"]])
+    if request.path == "/repeated":
+        answer = [request.query.getlist("a"), request.query["a"], request.json()]
+        return Response(answer, headers={"Set-Cookie": ["a=1", "b=2"], "x-count": 2})
+    try:
+        globals()[request.path[1:]](request)
+    except Exception:
+        return Response(traceback.format_exc(), 500)
+    return Response("ok")

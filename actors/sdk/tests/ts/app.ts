@@ -1,0 +1,191 @@
+// Checks the SDK for JavaScript. `GET /` lists the checks, and `GET /NAME` runs one.
+import * as blobs from "@weft/sdk/blobs";
+import * as config from "@weft/sdk/config";
+import { drizzle as onPostgres } from "@weft/sdk/drizzle/postgres";
+import { drizzle as onSqlite } from "@weft/sdk/drizzle/sqlite";
+import { StoreError } from "@weft/sdk/errors";
+import * as files from "@weft/sdk/files";
+import * as kv from "@weft/sdk/kv";
+import { postgresDialect, sqliteDialect } from "@weft/sdk/kysely";
+import { link } from "@weft/sdk/links";
+import * as messages from "@weft/sdk/messages";
+import * as passwords from "@weft/sdk/passwords";
+import * as secrets from "@weft/sdk/secrets";
+import * as sql from "@weft/sdk/sql";
+import * as py from "app:actors/py";
+import { eq } from "drizzle-orm";
+import * as pg from "drizzle-orm/pg-core";
+import * as lite from "drizzle-orm/sqlite-core";
+import { Hono } from "hono";
+import { env } from "hono/adapter";
+import { Kysely } from "kysely";
+
+function same(found: unknown, expected: unknown): void {
+  const [a, b] = [found, expected].map((value) =>
+    JSON.stringify([value], (_, part) => (typeof part === "bigint" ? `${part}n` : part)),
+  );
+  if (a !== b) throw new Error(`expected ${b}, but got ${a}`);
+}
+
+async function thrown(action: () => unknown): Promise<StoreError & { payload?: unknown }> {
+  try {
+    await action();
+  } catch (error) {
+    same(error instanceof Error, true);
+    return error as StoreError;
+  }
+  throw new Error("nothing was thrown");
+}
+
+const postgres = link("postgres");
+const visits = kv.open("ts");
+
+const checks: Record<string, () => unknown> = {
+  async keyValue() {
+    visits.set("text", "\ufeffé");
+    visits.setJson("json", { a: [1] });
+    visits.set("bytes", Uint8Array.of(0, 255, 7).subarray(1));
+    same([visits.get("text"), visits.getJson("json"), visits.get("none")], ["\ufeffé", { a: [1] }, undefined]);
+    same([visits.getBytes("bytes") instanceof Uint8Array, [...visits.getBytes("bytes")!]], [true, [255, 7]]);
+    same([visits.increment("count"), visits.increment("count", 4)], [1, 5]);
+    visits.delete("json");
+    same([visits.has("json"), [...visits.keys()].sort()], [false, ["bytes", "count", "text"]]);
+    const other = kv.open("ts", link("other"));
+    other.set("text", "other");
+    same([other.get("text"), visits.get("text")], ["other", "\ufeffé"]);
+    same((await thrown(() => visits.increment("text"))) instanceof StoreError, true);
+    same((await thrown(() => kv.open("ts", link("none")).get("text"))).message.includes("none"), true);
+  },
+  async sql() {
+    for (const db of [sql.open(), sql.open(postgres)]) {
+      db.execute("CREATE TABLE ts (id bigint PRIMARY KEY, name text, share double precision)");
+      same(db.execute("INSERT INTO ts VALUES ($1, $2, $3), ($4, NULL, NULL)", [1, "é'", 0.5, 2n ** 62n]), 2);
+      same(db.query("SELECT * FROM ts ORDER BY id"), [
+        { id: 1, name: "é'", share: 0.5 },
+        { id: 2n ** 62n, name: null, share: null },
+      ]);
+      const twice = await thrown(() => db.execute("INSERT INTO ts (id) VALUES (1)"));
+      same([twice.code, twice.constraint], ["constraint", "unique"]);
+      same((await thrown(() => db.query("SELECT missing FROM ts"))).message.includes("missing"), true);
+      await thrown(() => db.transaction(async (tx) => (tx.execute("DELETE FROM ts"), Promise.reject(new Error("no")))));
+      same(
+        db.transaction((tx) => tx.execute("DELETE FROM ts")),
+        2,
+      );
+      same(db.query("SELECT * FROM ts"), []);
+    }
+  },
+  async drizzleOnSqlite() {
+    const users = lite.sqliteTable("lite_users", {
+      id: lite.integer().primaryKey(),
+      seen: lite.integer({ mode: "timestamp" }),
+    });
+    sql.execute("CREATE TABLE lite_users (id integer PRIMARY KEY, seen integer)");
+    const db = onSqlite({ schema: { users } });
+    await db.transaction(async (tx) => {
+      await tx.insert(users).values({ seen: new Date(1000) });
+      await thrown(() => tx.transaction(async (inner) => (await inner.delete(users), inner.rollback())));
+    });
+    same(await db.query.users.findFirst(), { id: 1, seen: new Date(1000) });
+    same(await db.select().from(users).where(eq(users.id, 2)).get(), undefined);
+  },
+  async drizzleOnPostgres() {
+    const columns = {
+      id: pg.serial(),
+      seen: pg.timestamp({ withTimezone: true }),
+      is: pg.boolean(),
+      more: pg.jsonb(),
+      tags: pg.text().array(),
+    };
+    const [users, db] = [pg.pgTable("users", columns), onPostgres({ link: postgres })];
+    sql
+      .open(postgres)
+      .execute(`CREATE TABLE users (id serial, seen timestamptz, "is" boolean, more jsonb, tags text[])`);
+    const row = { seen: new Date(1500), is: true, more: { a: [1] }, tags: ["a,b", "c"] };
+    same(await db.transaction((tx) => tx.insert(users).values(row).returning()), [{ id: 1, ...row }]);
+    await thrown(() => db.transaction(async (tx) => (await tx.delete(users), tx.rollback())));
+    same(await db.$count(users), 1);
+  },
+  async kysely() {
+    for (const dialect of [sqliteDialect(), postgresDialect(postgres)]) {
+      const db = new Kysely<{ pets: { name: string } }>({ dialect });
+      await db.schema.createTable("pets").addColumn("name", "text").execute();
+      await db.transaction().execute((tx) =>
+        tx
+          .insertInto("pets")
+          .values([{ name: "a" }, { name: "b" }])
+          .execute(),
+      );
+      await thrown(() =>
+        db
+          .transaction()
+          .execute(async (tx) => (await tx.deleteFrom("pets").execute(), Promise.reject(new Error("no")))),
+      );
+      same((await db.deleteFrom("pets").where("name", "=", "a").executeTakeFirst()).numDeletedRows, 1n);
+      same(await db.updateTable("pets").set({ name: "c" }).returningAll().execute(), [{ name: "c" }]);
+    }
+  },
+  async blobs() {
+    const [photos, large] = [blobs.open("ts-photos"), new Uint8Array(3_000_001).fill(7, 1_500_000)];
+    same([photos.get("a"), photos.has("a"), [...photos.names()]], [undefined, false, []]);
+    photos.put("a/é", large);
+    photos.put("empty", "");
+    await photos.putStream("copy", photos.getStream("a/é")!);
+    const copy = photos.get("copy")!;
+    same(
+      [copy.length, copy.indexOf(7), photos.size("copy"), photos.getText("empty")],
+      [large.length, 1_500_000, large.length, ""],
+    );
+    await thrown(() => photos.putStream("broken", new ReadableStream({ pull: (to) => to.error(new Error("no")) })));
+    photos.delete("copy");
+    same([...photos.names()].sort(), ["a/é", "empty"]);
+  },
+  messages() {
+    same(messages.request("echo", '{"a":1}').json(), { a: 1 });
+  },
+  async settings() {
+    same([config.get("title"), config.get("none"), config.all()], ["Shop", undefined, { title: "Shop" }]);
+    same([secrets.get("key"), (await thrown(() => secrets.get("none"))).code], ["sesame", "not-found"]);
+    same([process.env.COLOR, { ...process.env }], ["blue", { COLOR: "blue" }]);
+    same([files.readText("/public/hello.txt"), files.list("public")], ["Grüße\n", ["hello.txt"]]);
+    same(["none", "public", "../etc/passwd"].map(files.read), [undefined, undefined, undefined]);
+  },
+  async passwords() {
+    for (const algorithm of ["argon2id", "bcrypt", "pbkdf2", "scrypt"] as const) {
+      const stored = passwords.hash("é", { algorithm });
+      same([passwords.verify("é", stored), passwords.verify("e", stored)], [true, false]);
+    }
+    same((await thrown(() => passwords.hash("a", { memoryKib: 1 << 20 }))).message.includes("limits.memory"), true);
+    same(
+      (await thrown(() => passwords.hash("a", { algorithm: "bcrypt", cost: 31 }))).message.includes("limits.cpuTime"),
+      true,
+    );
+  },
+  async errorsOfPython() {
+    same((await thrown(() => py.withText("bug"))).payload, "division by zero");
+    same((await thrown(() => py.withText("own"))).payload, "on purpose");
+    same((await thrown(() => py.withNothing("bug"))).payload, undefined);
+    same((await thrown(() => py.withNumber("own"))).payload, 7);
+  },
+};
+
+function fail(how: string, own: unknown): never {
+  if (how === "own") throw own;
+  if (how === "store") sql.query("SELECT * FROM nowhere");
+  throw new TypeError("a bug in TypeScript");
+}
+
+export const ts: typeof import("app:actors/ts") = {
+  withText: (how) => fail(how, "on purpose"),
+  withNothing: (how) => fail(how, undefined),
+  withNumber: (how) => fail(how, 7),
+};
+
+export const handler = messages.onMessage(({ replyTo, body }) => messages.publish(replyTo!, body));
+
+const app = new Hono();
+app.onError((error, c) => c.text(`${error.stack}`, 500));
+app.get("/", (c) => c.json(Object.keys(checks)));
+app.get("/fresh", (c) => c.json([Math.random(), crypto.randomUUID(), Date.now(), env(c).COLOR]));
+app.get("/:name", async (c) => (await checks[c.req.param("name")](), c.text("ok")));
+export default app;

@@ -1,0 +1,68 @@
+//! The SDKs for JavaScript and Python, which this binary contains.
+//!
+//! A project has a generated copy of each SDK that its `build` commands name. The copy is in a folder of its own, so updating it
+//! never overwrites a file that belongs to the user.
+
+use std::fs;
+use std::path::Path;
+
+use weft_runtime::digest::Digest;
+
+use super::{Project, wit};
+use crate::failure::Failure;
+
+/// The folder of the copies in a project.
+const FOLDER: &str = ".weft-sdk";
+const LANGUAGES: [&str; 2] = ["js", "python"];
+/// Lists the files that were written, so that a later version can remove those that it no longer has.
+const LIST: &str = ".files";
+
+/// The files below `actors/sdk`, with their paths.
+const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/sdk.rs"));
+
+/// Brings the copies that `command` names up to date. Returns a digest of their files, which is empty if there are none.
+pub(super) fn update(project: &Project, command: &str) -> Result<String, Failure> {
+    let mut digests = String::new();
+    for language in LANGUAGES {
+        let folder = format!("{FOLDER}/{language}/");
+        if !command.contains(&folder) {
+            continue;
+        }
+        let own = FILES.iter().filter_map(|(path, text)| {
+            Some((
+                path.strip_prefix(language)?.strip_prefix('/')?,
+                (*text).to_owned(),
+            ))
+        });
+        let files: Vec<_> = own.chain(wit::files_for_sdk()).collect();
+        write(&project.path(FOLDER).join(".gitignore"), "*\n")?;
+        let folder = project.path(folder);
+        let before = fs::read_to_string(folder.join(LIST)).unwrap_or_default();
+        let is_gone = |old: &&str| {
+            files.iter().all(|(path, _)| path != old) && !old.contains("..") && !old.starts_with('/')
+        };
+        for old in before.lines().filter(is_gone) {
+            // The user may have removed it already.
+            let _ = fs::remove_file(folder.join(old));
+        }
+        let (mut list, mut all) = (String::new(), String::new());
+        for (path, text) in &files {
+            write(&folder.join(path), text)?;
+            list.extend([path, "\n"]);
+            all.extend([*path, text.as_str()]);
+        }
+        write(&folder.join(LIST), &list)?;
+        digests += &Digest::of(all.as_bytes()).to_hex();
+    }
+    Ok(digests)
+}
+
+/// Writes a file unless it has this text, so that editors and tools see no needless change.
+fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    if fs::read(path).is_ok_and(|before| before == text.as_bytes()) {
+        return Ok(());
+    }
+    fs::create_dir_all(path.parent().unwrap_or(path))
+        .and_then(|()| fs::write(path, text))
+        .map_err(Failure::io("write", path))
+}

@@ -1,0 +1,89 @@
+//! The SDKs for JavaScript and Python, with their real build tools.
+
+use std::collections::BTreeSet;
+
+use weft_servers::Postgres;
+
+use super::Folder;
+use crate::support::{assert_has, get};
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
+/// An edit of the template that needs no other engine, and so takes only seconds.
+const ROUTES: &str = r#"
+app.use(etag());
+app.get('/fresh', (c) => c.text(`${Math.random()} ${crypto.randomUUID()} ${performance.timeOrigin + performance.now()}`));
+app.get('/text', (c) => c.text(Buffer.from('é'.normalize('NFD')).toString('hex') + /[\p{Lu}]/u.test('Ä')));
+app.get('/later', (c) => (c.executionCtx.waitUntil(new Promise((go) => setTimeout(go, 50)).then(() => console.log('done later'))), c.text('')));
+app.get('/broken', (c) => c.json(sql.query('SELECT * FROM nowhere')));
+"#;
+
+#[tokio::test]
+async fn the_typescript_template_is_built_served_and_rebuilt() {
+    let project = Folder::empty();
+    project.run("weft new . --lang ts --with key-value,sql");
+    let template = project.run("cat api/app.ts").replace('\r', "");
+    let mut dev = project.open("weft dev");
+    let address = dev.served();
+    assert_eq!(get(address, "/world").await.text(), "Hello from /world\n");
+    dev.wait_for("visit 1 of /world");
+
+    let edited = template.replace("new Hono();", &format!("new Hono();{ROUTES}"));
+    let edited = format!("import {{ etag }} from 'hono/etag';\n{edited}");
+    let line_of = |part: &str| edited.lines().position(|line| line.contains(part)).unwrap() + 1;
+    project.write("api/app.ts", &edited);
+    dev.served();
+    let mut values = BTreeSet::new();
+    for _ in 0..4 {
+        values.extend(get(address, "/fresh").await.text().split(' ').map(str::to_owned));
+    }
+    assert_eq!(
+        values.len(),
+        12,
+        "random numbers and clocks differ between requests: {values:?}"
+    );
+    let text = get(address, "/text").await;
+    assert_eq!(
+        (text.text(), text.headers.contains_key("etag")),
+        ("65cc81true", true)
+    );
+    get(address, "/later").await;
+    dev.wait_for("done later");
+    assert_eq!(get(address, "/broken").await.status, 500);
+    assert_has(&dev.wait_for("StoreError"), "nowhere");
+    dev.wait_for(&format!("api/app.ts:{}", line_of("/broken")));
+
+    for (code, message) in [
+        (
+            "process.env.TOKEN;",
+            "cannot use the variable TOKEN: move that code into a handler",
+        ),
+        ("kv.open().get('a');", "cannot use stores"),
+        ("'a'.localeCompare('b');", "localeCompare compares code points"),
+    ] {
+        project.write("api/app.ts", &format!("{edited}{code}"));
+        assert_has(
+            &dev.wait_for(message),
+            &format!("api/app.ts:{}", edited.lines().count() + 1),
+        );
+    }
+}
+
+/// Runs the project in `actors/sdk/tests`, and writes its table of packages into the manual.
+#[test]
+#[ignore = "takes about ten minutes: `cargo xtask soak --only sdk` runs it"]
+fn the_sdks_pass_their_checks_and_packages_answer_as_on_node_and_cpython() {
+    let (project, postgres) = (Folder::empty(), Postgres::start());
+    project.write(".env", &format!("KEY=sesame\nPOSTGRES='{}'", postgres.url()));
+    project.run(&format!(
+        "cp -r '{ROOT}/actors/sdk/tests/.' .; weft test --keep postgres -- node --test-reporter=spec run.js"
+    ));
+    let (table, page) = (
+        std::fs::read_to_string(project.0.path().join("packages.md")).unwrap(),
+        format!("{ROOT}/docs/packages.md"),
+    );
+    assert!(table.matches("| works |").count() >= 40, "{table}");
+    let text = std::fs::read_to_string(&page).unwrap();
+    let (head, _) = text.split_once("\n## Results\n").unwrap();
+    std::fs::write(page, format!("{head}\n## Results\n\n{table}")).unwrap();
+}
