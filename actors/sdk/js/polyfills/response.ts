@@ -1,5 +1,6 @@
-// Adds `Response.prototype.clone`.
-import { define } from "../runtime/hooks.ts";
+// Adds `Response.prototype.clone`, and breaks off a response whose stream fails.
+import { exit } from "wasi:cli/exit@0.2.10";
+import { define, hooks } from "../runtime/hooks.ts";
 
 const READERS = ["arrayBuffer", "blob", "formData", "json", "text"] as const;
 const NO_BODY = [101, 103, 204, 205, 304];
@@ -29,12 +30,49 @@ define(Response.prototype, "clone", function clone(this: Response): Response {
   return copy;
 });
 
-// The engine sends the original stream of a response, whatever its properties say.
+/** The responses that were created from a stream. Reading `body` to find out would turn every body into a stream. */
+const streamed = new WeakSet<Response>();
+define(
+  globalThis,
+  "Response",
+  new Proxy(Response, {
+    construct(target, args: [BodyInit?, ResponseInit?], kind) {
+      const response = Reflect.construct(target, args, kind);
+      if (args[0] instanceof ReadableStream) streamed.add(response);
+      return response;
+    },
+  }),
+);
+
+/**
+ * Returns a stream that ends the call if `body` fails. The engine would finish the response normally, and the client
+ * would take a part of the body for the whole.
+ */
+function guarded(body: ReadableStream): ReadableStream {
+  const reader = body.getReader();
+  return new ReadableStream({
+    pull: (controller) =>
+      reader.read().then(
+        ({ done, value }) => (done ? controller.close() : controller.enqueue(value)),
+        (error: unknown) => {
+          hooks.report(error);
+          exit({ tag: "err", val: undefined });
+        },
+      ),
+    cancel: (reason) => reader.cancel(reason),
+  });
+}
+
+/** Returns the response to send. The engine sends the original stream of a response, whatever its properties say. */
+function current(response: Response): Response {
+  const body = (streamed.has(response) || replacements.has(response)) && response.body;
+  return body ? withBody(response, guarded(body)) : response;
+}
+
 const events = (self as unknown as ServiceWorkerGlobalScope).addEventListener;
 define(self, "addEventListener", (type: string, listener: (event: FetchEvent) => unknown, ...options: []) => {
   const relay = (event: FetchEvent) => {
     const respond = event.respondWith.bind(event);
-    const current = (response: Response) => (replacements.has(response) ? withBody(response, response.body) : response);
     define(event, "respondWith", (response: Response | Promise<Response>) =>
       respond(response instanceof Response ? current(response) : Promise.resolve(response).then(current)),
     );

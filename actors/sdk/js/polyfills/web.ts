@@ -11,6 +11,12 @@ function parse(url: string | URL, base?: string | URL): URL | null {
 define(URL, "parse", parse);
 define(URL, "canParse", (url: string | URL, base?: string | URL) => parse(url, base) !== null);
 
+// The engine requires a reason.
+const { abort } = AbortSignal;
+define(AbortSignal, "abort", (reason: unknown = new DOMException("This operation was aborted", "AbortError")) =>
+  abort.call(AbortSignal, reason),
+);
+
 for (const { prototype } of [Request, Response]) {
   define(prototype, "bytes", async function bytes(this: Body) {
     return new Uint8Array(await this.arrayBuffer());

@@ -7,11 +7,24 @@ import { caller, shown } from "./stack.ts";
 hooks.warmers = [];
 hooks.finishers = [];
 
+/** Replaces placeholders such as `%s` in the first value with the following values. */
+function formatted([format, ...rest]: unknown[]): unknown[] {
+  const text = `${format}`.replace(/%[sdifjoOc%]/g, (mark) => {
+    if (mark === "%%") return "%";
+    if (rest.length === 0) return mark;
+    const value = rest.shift();
+    if (mark === "%c") return "";
+    if (mark === "%i") return `${parseInt(String(value))}`;
+    return typeof value === "object" || mark === "%j" ? `${hooks.describe(value)}` : String(value);
+  });
+  return [text, ...rest];
+}
+
 for (const level of ["log", "info", "debug", "warn", "error"] as const) {
   const write = console[level];
   console[level] = (...values: unknown[]) => {
     for (let at = 0; at < values.length; at++) values[at] = shown(values[at]);
-    write(...values);
+    write(...(values.length > 1 && typeof values[0] === "string" ? formatted(values) : values));
   };
 }
 

@@ -28,8 +28,13 @@ const files: string[] = JSON.parse(row(0));
 
 /** Returns the place from which the SDK was called, and whether that is in a package. */
 export function caller(): { place: string; isPackage: boolean } {
-  const place = framesOf(new Error()).find(({ place }) => !/\.weft-sdk\/|@weft\/sdk\//.test(place))?.place;
-  return { place: place ?? "the SDK", isPackage: !place || place.includes("node_modules/") };
+  const places = framesOf(new Error()).map(({ place }) => place);
+  // The packages that the SDK depends on count as packages, but the user needs to see a line outside the SDK.
+  const direct = places.find((place) => !/(\.weft-sdk\/js|@weft\/sdk)\/(?!node_modules\/)/.test(place));
+  return {
+    place: places.find((place) => !/\.weft-sdk\/|@weft\/sdk\//.test(place)) ?? "the SDK",
+    isPackage: !direct || direct.includes("node_modules/"),
+  };
 }
 
 Object.defineProperty(Error.prototype, "stack", {

@@ -33,9 +33,6 @@ class Connection implements kysely.DatabaseConnection {
 }
 
 function driver(database: Database): kysely.Driver {
-  const savepoint = (verb: string) => async (connection: Connection, name: string) => {
-    connection.transaction?.execute(`${verb} "${name.replaceAll('"', '""')}"`);
-  };
   return {
     async init() {},
     async destroy() {},
@@ -49,9 +46,6 @@ function driver(database: Database): kysely.Driver {
     },
     commitTransaction: async (connection: Connection) => connection.end("commit"),
     rollbackTransaction: async (connection: Connection) => connection.end("rollback"),
-    savepoint: savepoint("SAVEPOINT"),
-    rollbackToSavepoint: savepoint("ROLLBACK TO SAVEPOINT"),
-    releaseSavepoint: savepoint("RELEASE SAVEPOINT"),
   };
 }
 

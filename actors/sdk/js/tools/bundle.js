@@ -73,7 +73,7 @@ export async function bundle(actor) {
   reportGaps(actor, plain);
   const { imports, supported } = polyfillsFor(actor, plain);
   const entry = [
-    ...[`${SDK}runtime/build.ts`, ...imports].map((file) => `import ${quoted(file)};`),
+    ...[`${SDK}runtime/build.ts`, `${SDK}runtime/body.ts`, ...imports].map((file) => `import ${quoted(file)};`),
     `import * as app from ${quoted(app)};`,
     `import { finish } from ${quoted(`${SDK}runtime/serve.ts`)};`,
     `export * from ${quoted(app)};`,

@@ -37,7 +37,10 @@ const POLYFILLS = [
   ["polyfills/buffer.ts", needsGlobal("Buffer")],
   ["polyfills/immediate.ts", needsGlobal("setImmediate")],
   ["polyfills/form-data.ts", matches(/\bformData\b/)],
-  ["polyfills/response.ts", matches(/\.clone\(\)/)],
+  [
+    "polyfills/response.ts",
+    matches(/\.clone\(\)|new (Readable|Transform|Text\w+|\w+ompression)Stream\b|ReadableStream\.from/),
+  ],
   // Every Hono app has a method of this name, so only other uses count.
   [
     "polyfills/fetch.ts",
@@ -47,7 +50,9 @@ const POLYFILLS = [
   ],
   [
     "polyfills/web.ts",
-    matches(/URL\.(canParse|parse)\b|Text(De|En)coderStream|\.bytes\(\)|for await|asyncIterator|ReadableStream\.from/),
+    matches(
+      /URL\.(canParse|parse)\b|Text(De|En)coderStream|\.bytes\(\)|for await|asyncIterator|ReadableStream\.from|AbortSignal\.abort/,
+    ),
   ],
   ["polyfills/normalize.ts", matches(/\.normalize\((\)|"NF|\w+\))/)],
   ["polyfills/collation.ts", matches(/\.localeCompare\(/)],

@@ -12,7 +12,7 @@ const REPLACEMENTS = {
   path: "pathe",
   "path/posix": "pathe",
   process: "./node/process.ts",
-  querystring: "querystring-es3",
+  querystring: "./node/querystring.cjs",
   stream: "./node/stream.cjs",
   string_decoder: "string_decoder/lib/string_decoder.js",
   url: "./node/url.ts",

@@ -13,6 +13,7 @@ const INTERFACES = [
   "wasi:blobstore/blobstore@0.2.0-draft",
   "wasi:blobstore/types@0.2.0-draft",
   "wasi:cli/environment@0.2.10",
+  "wasi:cli/exit@0.2.10",
   "wasi:config/store@0.2.0-rc.1",
   "wasi:filesystem/preopens@0.2.10",
   "wasi:keyvalue/atomics@0.2.0-draft",
