@@ -110,8 +110,8 @@ def imports_of(file: Path, source: bytes) -> list[Import]:
         tree = ast.parse(source)
     except (SyntaxError, ValueError):
         # The actor's Python may be newer than this one, and reports the error if the file has one.
-        lines = re.finditer(rb"^(?:import|from) [\w. ,]+(?:\([^)]*\))?", source, re.MULTILINE)
-        return [found for line in lines if line[0] != source for found in imports_of(file, line[0])]
+        lines = re.finditer(rb"^[ \t]*((?:import|from) [\w. ,]+(?:\([^)]*\))?)", source, re.MULTILINE)
+        return [found for line in lines if line[1] != source for found in imports_of(file, line[1])]
     functions = (node for node in ast.walk(tree) if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)))
     late = {node for function in functions for node in ast.walk(function)}
     found = []
@@ -204,7 +204,8 @@ def build(actor: str) -> None:
 
     wit, cache = world_files(actor, modules), Path("build/.cache", actor)
     # The second step can import any module of these packages, so a new module needs no new interpreter.
-    packages = sorted({module.split(".")[0] for module in modules})
+    present = {path.name.split(".")[0] for folder in (site_packages(), SDK) for path in folder.iterdir()}
+    packages = sorted({module.split(".")[0] for module in modules} & present)
     sdk = list(files_in(SDK / "weft_sdk", SDK / "weft_boot").values())
     key = hashlib.sha256(repr([installed, wit, packages, sdk, Path(__file__).read_bytes()]).encode()).hexdigest()
     if not (cache / key).exists():
@@ -212,7 +213,8 @@ def build(actor: str) -> None:
         (cache / key).touch()
     late = [(found.module, found.place, found.is_guess) for found in imports if found.is_in_function]
     late += [(module, "", True) for module in modules if module.startswith("weft_sdk.")]
-    app = {"actor": actor, "files": {f"/{file}": text for file, text in files.items()}, "late": late}
+    times = {f"/{file}": file.stat().st_mtime for file in files if file not in sources}
+    app = {"actor": actor, "files": {f"/{file}": text for file, text in files.items()}, "times": times, "late": late}
     (cache / "app.pickle").write_bytes(pickle.dumps(app, protocol=4))
     run(program, "preinitialize", str(cache / "interpreter.wasm"), str(cache / "app.pickle"), f"build/{actor}.wasm")
 

@@ -20,7 +20,7 @@ const PYPI =
   "beautifulsoup4 Django Flask httpx Jinja2 Markdown marshmallow pydantic PyJWT python-dateutil PyYAML requests SQLAlchemy Starlette Werkzeug";
 /** The packages that are known to fail, each with what a user sees. */
 const FAILING = {
-  bcryptjs: [/"code":"cpu"/, "It exceeds the limit on processor time. Use `@weft/sdk/passwords`."],
+  bcryptjs: [/"code":"cpu"/, "A hash of cost 12 exceeds the limit on processor time. Use `@weft/sdk/passwords`."],
   pydantic: [
     /pydantic_core/,
     "It needs native code. The build warns about the import, or fails if it is at the top level.",
@@ -84,6 +84,9 @@ test("py: names may be repeated", async () => {
 test("a response that was cloned reaches the client", async () =>
   assert.equal((await ask(WEFT, "/npm/cloned")).body, "whole"));
 
+test("a response whose stream fails does not look complete", () =>
+  assert.rejects(ask(WEFT, "/npm/broken"), { message: "terminated" }));
+
 const sqlite = new (await initSqlite()).Database();
 const rowsOf = (statement, params) => sqlite.exec(statement, params)[0] ?? { columns: [], values: [] };
 const objectsOf = ({ columns, values }) =>
@@ -131,13 +134,16 @@ async function usePython(base, name) {
   if (name !== "Flask" && name !== "Starlette") return ask(base, `/use/${name}`);
   const body = new FormData();
   body.append("text", "é");
-  body.append("file", new File([Uint8Array.from({ length: 200_000 }, (_, at) => at % 251)], "a.bin"));
+  body.append("file", new File([Uint8Array.from({ length: 1_200_000 }, (_, at) => at % 251)], "a.bin"));
   const upload = await ask(base, `/${name.toLowerCase()}/%C3%A9%3C?a=1&a=2`, {
     method: "POST",
     body,
     headers: { cookie: "b=2" },
   });
-  return { ...upload, other: await ask(base, `/${name.toLowerCase()}/blocking`) };
+  const file = await fetch(`${base}/starlette/static/page.html`);
+  assert.equal(file.status, 200);
+  const served = [file.headers.get("etag"), await file.text()];
+  return { ...upload, served, other: await ask(base, `/${name.toLowerCase()}/blocking`) };
 }
 
 for (const name of PYPI.split(" ")) {

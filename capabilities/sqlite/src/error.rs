@@ -86,6 +86,10 @@ pub(crate) fn of_statement(error: Error) -> SqlError {
             ErrorCode::DiskFull => SqlError::Unavailable {
                 message: DISK_FULL.to_owned(),
             },
+            // SQLite's own message does not say what it refused.
+            ErrorCode::AuthorizationForStatementDenied if message == "not authorized" => SqlError::Denied {
+                what: "a statement of this kind".to_owned(),
+            },
             ErrorCode::AuthorizationForStatementDenied => SqlError::Denied { what: message },
             ErrorCode::TooBig => SqlError::TooLarge {
                 what: "value in bytes",

@@ -7,6 +7,7 @@ templates and other data beside their code. The functions that read files theref
 import builtins
 import errno
 import io
+import itertools
 import os
 import stat
 import sys
@@ -18,7 +19,7 @@ from importlib.util import spec_from_file_location
 from types import ModuleType
 from typing import Any
 
-# The time at which all files were last modified: the start of 1980, which is the earliest time that ZIP files have.
+# The time at which code was last modified: the start of 1980, which is the earliest time that ZIP files have.
 MODIFIED = 315532800
 LEFT_OUT = ("__pycache__", "ensurepip", "idlelib", "pydoc_data", "test", "tests", "tkinter", "turtledemo", "venv")
 LEFT_OUT_SUFFIXES = (".a", ".c", ".dylib", ".h", ".pxd", ".pyc", ".pyi", ".pyx", ".so", "RECORD")
@@ -26,6 +27,11 @@ LEFT_OUT_SUFFIXES = (".a", ".c", ".dylib", ".h", ".pxd", ".pyc", ".pyi", ".pyx",
 # The length and the compressed bytes of each file, and the names in each folder.
 files: dict[str, tuple[int, bytes]] = {}
 folders: dict[str, set[str]] = {}
+# The times of the app's data files, from which web frameworks compute an ETag.
+modified: dict[str, float] = {}
+# The path and the content behind each descriptor from `os.open`. No real descriptor is as large as these.
+_descriptors: dict[int, tuple[str, io.BytesIO]] = {}
+_numbers = itertools.count(1 << 20)
 # The functions to call after a module was imported.
 patches: dict[str, Callable[[Any], None]] = {}
 # Other files do not exist while the actor is built. Asking the host for them would leave it with an empty list.
@@ -84,13 +90,27 @@ def _open(
     return io.TextIOWrapper(content, encoding, options.get("errors"), options.get("newline"))
 
 
+def _open_descriptor(path: str, given: str, flags: int, *_: object, **options: object) -> int:
+    number = next(_numbers)
+    _descriptors[number] = (path, _open(path, given, "wb" if flags & os.O_WRONLY else "rb"))
+    return number
+
+
+def _by_descriptor(real: Callable[..., Any], own: Callable[..., Any]) -> Callable[..., Any]:
+    def function(file: Any, *args: Any, **options: Any) -> Any:
+        return (own if isinstance(file, int) and file in _descriptors else real)(file, *args, **options)
+
+    return function
+
+
 def _refuse(path: str, *_: object, **options: object) -> None:
-    raise OSError(errno.EROFS, "The actor's own files can only be listed and read with open()", path)
+    raise OSError(errno.EROFS, "The actor's own files can only be listed and read", path)
 
 
 def _stat(path: str, _: str = "", **options: Any) -> os.stat_result:
     mode, size = (stat.S_IFREG | 0o444, files[path][0]) if path in files else (stat.S_IFDIR | 0o555, 0)
-    times = (MODIFIED,) * 3 + (float(MODIFIED),) * 3 + (MODIFIED * 10**9,) * 3
+    time = modified.get(path, float(MODIFIED))
+    times = (int(time),) * 3 + (time,) * 3 + (int(time * 10**9),) * 3
     return os.stat_result((mode, hash(path), 0, 1, 0, 0, size, *times))
 
 
@@ -191,7 +211,9 @@ def refuse_real_files(event: str, args: tuple[Any, ...]) -> None:
 
 def install() -> None:
     """From now on, modules and files come from the image."""
-    opened = _overlaid(io.open, _open)
+    opened = _by_descriptor(
+        _overlaid(io.open, _open), lambda file, *args, **options: _open(_descriptors[file][0], "", *args, **options)
+    )
 
     def open_file(file: Any, *args: Any, **options: Any) -> Any:
         return opened(file, *args, **options)
@@ -201,8 +223,12 @@ def install() -> None:
     functions: dict[str, Callable[..., Any]] = {"stat": _stat, "lstat": _stat, "listdir": _listdir, "scandir": _Entries}
     for name, own in functions.items():
         setattr(os, name, _overlaid(getattr(os, name), own))
-    for name in ("chdir", "mkdir", "open", "readlink", "remove", "rename", "unlink"):
+    for name in ("chdir", "mkdir", "readlink", "remove", "rename", "unlink"):
         setattr(os, name, _overlaid(getattr(os, name), _refuse))
+    os.open = _overlaid(os.open, _open_descriptor)
+    os.fstat = _by_descriptor(os.fstat, lambda file: _stat(_descriptors[file][0]))
+    os.read = _by_descriptor(os.read, lambda file, length: _descriptors[file][1].read(length))
+    os.close = _by_descriptor(os.close, lambda file: _descriptors.pop(file)[1].close())
     os.access = _overlaid(os.access, lambda _, __, mode, **options: not mode & os.W_OK, missing=False)
     # This class keeps its own references to the functions.
     globber = getattr(sys.modules["glob"], "_StringGlobber")  # noqa: B009 (the class has no declared type)

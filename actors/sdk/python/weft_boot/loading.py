@@ -117,22 +117,34 @@ def _without_host(own_files: set[str]) -> Iterator[None]:
     def call_import(*_: object) -> None:
         raise _too_early("stores, configuration, secrets, requests or other actors")
 
-    def variable(environ: Any, name: str) -> str:
-        frame: Any = sys._getframe(1)
-        while frame.f_code.co_filename.startswith("<frozen"):
+    def is_own_code() -> bool:
+        """Packages look for optional variables, but the app's own code would silently miss its settings."""
+        frame: Any = sys._getframe(2)
+        while frame.f_code.co_filename.startswith(("<frozen", "<string>")):
             frame = frame.f_back
-        # Packages look for optional variables, but the app's own code would silently miss its settings.
-        if frame.f_code.co_filename in own_files and environ.encodekey(name) not in environ._data:
+        return frame.f_code.co_filename in own_files
+
+    def variable(environ: Any, name: str) -> str:
+        if is_own_code() and environ.encodekey(name) not in environ._data:
             raise _too_early(f"the variable {name}")
         return real_variable(environ, name)
 
+    def names(environ: Any) -> Iterator[str]:
+        if is_own_code():
+            raise _too_early("the variables of os.environ")
+        return real_names(environ)
+
     environ: Any = type(os.environ)
-    real_call, real_variable = componentize_py_runtime.call_import, environ.__getitem__
-    componentize_py_runtime.call_import, environ.__getitem__ = call_import, variable
+    real_call, real_variable, real_names = componentize_py_runtime.call_import, environ.__getitem__, environ.__iter__
+    componentize_py_runtime.call_import, environ.__getitem__, environ.__iter__ = call_import, variable, names
     try:
         yield
     finally:
-        componentize_py_runtime.call_import, environ.__getitem__ = real_call, real_variable
+        componentize_py_runtime.call_import, environ.__getitem__, environ.__iter__ = (
+            real_call,
+            real_variable,
+            real_names,
+        )
 
 
 def _report(error: BaseException) -> str:
@@ -149,7 +161,8 @@ def _report(error: BaseException) -> str:
     return text
 
 
-def _load(actor: str, files: dict[str, bytes], late: list[tuple[str, str, bool]]) -> None:
+def _load(actor: str, files: dict[str, bytes], times: dict[str, float], late: list[tuple[str, str, bool]]) -> None:
+    image.modified.update(times)
     for path, content in files.items():
         image.add(path, content)
         name = path.split("/")[2].removesuffix(".py")

@@ -1,4 +1,4 @@
-"""Adapts the standard library and popular packages to an actor, which has no threads, sockets or OpenSSL."""
+"""Adapts the standard library and popular packages to an actor, which has no threads, sockets, disk or OpenSSL."""
 
 import contextlib
 import importlib
@@ -52,6 +52,31 @@ def _asyncio(asyncio: Any) -> None:
     from weft_sdk._loop import Loop
 
     asyncio.new_event_loop = asyncio.events.new_event_loop = Loop
+
+
+def _socket(socket: Any) -> None:
+    def look_up(*_: object, **options: object) -> None:
+        raise socket.gaierror(
+            getattr(socket, "EAI_FAIL", -4), "an actor cannot look up names or open sockets: use an HTTP client"
+        )
+
+    for name in ("getaddrinfo", "gethostbyaddr", "gethostbyname", "gethostbyname_ex", "getnameinfo"):
+        setattr(socket, name, look_up)
+
+
+def _tempfile(tempfile: Any) -> None:
+    """Keeps temporary files without a name in memory. Web frameworks put large uploads into such files."""
+
+    def temporary_file(
+        mode: str = "w+b", buffering: int = -1, encoding: Any = None, newline: Any = None, *_: Any, **options: Any
+    ) -> Any:
+        content = io.BytesIO()
+        return (
+            content if "b" in mode else io.TextIOWrapper(content, encoding or "utf-8", options.get("errors"), newline)
+        )
+
+    tempfile.TemporaryFile = temporary_file
+    tempfile.SpooledTemporaryFile.rollover = lambda _: None
 
 
 def _anyio(to_thread: Any) -> None:
@@ -152,6 +177,8 @@ def install() -> None:
             "hashlib": _hashlib,
             "httpx": _httpx,
             "requests.adapters": _requests,
+            "socket": _socket,
+            "tempfile": _tempfile,
             "urllib.request": _urllib,
         }
     )

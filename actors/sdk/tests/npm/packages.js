@@ -40,7 +40,7 @@ export const packages = {
   },
   axios: async ({ server }) => (await axios.post(`${server}/echo`, { a: "é" }, { proxy: false })).data,
   // The package's default cost is 10.
-  bcryptjs: () => bcrypt.hashSync("secret", "$2b$10$abcdefghijklmnopqrstuu"),
+  bcryptjs: () => bcrypt.hashSync("secret", "$2b$12$abcdefghijklmnopqrstuu"),
   "date-fns": () => [format(addMonths(new Date(2024, 0, 31), 1), "PPP"), formatDistance(0, 5e6)],
   dayjs: () => dayjs("2024-01-31T12:00:00").add(1, "month").format("ddd, D MMM YYYY HH:mm"),
   "decimal.js": () => new Decimal("0.1").plus("0.2").div(7).toFixed(15),

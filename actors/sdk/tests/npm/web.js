@@ -1,8 +1,10 @@
 // Uses the APIs that the build adds to the engine. The answers must be the same on Weft and on Node.
+import assert from "node:assert";
 import { AsyncLocalStorage } from "node:async_hooks";
 import nodeCrypto from "node:crypto";
 import { EventEmitter } from "node:events";
 import path from "node:path";
+import querystring from "node:querystring";
 import { Readable } from "node:stream";
 import { format, promisify } from "node:util";
 
@@ -51,6 +53,13 @@ async function collected(items) {
 }
 
 export const web = {
+  async decoding() {
+    const of = (...values) => new Response(Uint8Array.from(values), { headers: { "content-type": "a/b" } });
+    return [await of(99, 233, 0, 255).text(), await of(239, 187, 191, 49).json(), (await of(1).blob()).type];
+  },
+  assert: () => failure(Promise.resolve().then(() => assert.deepStrictEqual([1], [2]))),
+  querystring: () => querystring.parse("a=100%&b=%C3%A9+%26%2B&b=%E9&c"),
+  abort: () => [AbortSignal.abort().reason.name, AbortSignal.abort("why").reason],
   async clone() {
     const response = new Response("é", { status: 201, headers: { a: "b" } });
     const [first, second] = [response.clone(), response.clone()];

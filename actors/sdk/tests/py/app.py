@@ -4,9 +4,12 @@ import asyncio
 import datetime
 import decimal
 import email
+import errno
 import hashlib
 import os
 import random
+import socket
+import tempfile
 import time
 import traceback
 import urllib.request
@@ -144,6 +147,19 @@ def check_modules_that_python_imports_late(_: Request) -> None:
     assert datetime.datetime(2026, 7, 1, tzinfo=zoneinfo.ZoneInfo("Europe/Oslo")).utcoffset().seconds == 7200
     assert __import__("fractions").Fraction(2, 4).denominator == 2
     assert asyncio.run(asyncio.sleep(0.01, asyncio.run.__name__)) == "run"
+
+
+def check_a_machine_without_disk_and_sockets(_: Request) -> None:
+    with tempfile.SpooledTemporaryFile(10) as spooled, tempfile.TemporaryFile("w+") as text:
+        spooled.write(bytes(100))
+        text.write("é")
+        assert (spooled.seek(0), text.seek(0), spooled.read(), text.read()) == (0, 0, bytes(100), "é")
+    assert isinstance(raised(lambda: socket.gethostbyname("localhost")), socket.gaierror)
+    assert uuid.uuid1().version == 1
+    descriptor = os.open(__file__, os.O_RDONLY)
+    assert os.read(descriptor, 3) == b'"""' and os.fstat(descriptor).st_size == len(Path(__file__).read_bytes())
+    os.close(descriptor)
+    assert raised(lambda: os.open(__file__, os.O_RDWR)).errno == errno.EROFS
 
 
 def check_outgoing_requests(request: Request) -> None:

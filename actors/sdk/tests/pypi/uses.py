@@ -5,6 +5,7 @@ import contextlib
 import datetime
 import traceback
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
 import bs4
@@ -31,7 +32,8 @@ from starlette.middleware import Middleware
 from starlette.middleware.cors import CORSMiddleware
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
-from starlette.routing import Route
+from starlette.routing import Mount, Route
+from starlette.staticfiles import StaticFiles
 
 django.conf.settings.configure(TEMPLATES=[{"BACKEND": "django.template.backends.django.DjangoTemplates"}])
 django.setup()
@@ -177,7 +179,11 @@ def blocking(request: Request) -> Response:
 
 
 asgi = Starlette(
-    routes=[Route("/starlette/blocking", blocking), Route("/starlette/{name}", stream, methods=["POST"])],
+    routes=[
+        Mount("/starlette/static", StaticFiles(directory=Path(__file__).parent / "templates")),
+        Route("/starlette/blocking", blocking),
+        Route("/starlette/{name}", stream, methods=["POST"]),
+    ],
     middleware=[Middleware(CORSMiddleware, allow_origins=["*"])],
     lifespan=lifespan,
 )

@@ -13,7 +13,7 @@ import * as passwords from "@weft/sdk/passwords";
 import * as secrets from "@weft/sdk/secrets";
 import * as sql from "@weft/sdk/sql";
 import * as py from "app:actors/py";
-import { eq } from "drizzle-orm";
+import { TransactionRollbackError, eq } from "drizzle-orm";
 import * as pg from "drizzle-orm/pg-core";
 import * as lite from "drizzle-orm/sqlite-core";
 import { Hono } from "hono";
@@ -84,8 +84,10 @@ const checks: Record<string, () => unknown> = {
     const db = onSqlite({ schema: { users } });
     await db.transaction(async (tx) => {
       await tx.insert(users).values({ seen: new Date(1000) });
-      await thrown(() => tx.transaction(async (inner) => (await inner.delete(users), inner.rollback())));
+      same(`${await thrown(() => tx.transaction(async () => {}))}`.includes("cannot be nested"), true);
     });
+    const undone = await thrown(() => db.transaction(async (tx) => (await tx.delete(users), tx.rollback())));
+    same(undone instanceof TransactionRollbackError, true);
     same(await db.query.users.findFirst(), { id: 1, seen: new Date(1000) });
     same(await db.select().from(users).where(eq(users.id, 2)).get(), undefined);
   },

@@ -32,7 +32,7 @@ pub(crate) enum Command {
         /// Name of the namespace.
         #[arg(id = "of", value_name = "NAMESPACE")]
         namespace: String,
-        /// What to limit.
+        /// The quantity that the quota limits.
         #[arg(value_parser = PossibleValuesParser::new(Limit::NAMES), ignore_case = true)]
         limit: String,
         /// A number, a size for memory and disk, or `none`.
