@@ -61,7 +61,7 @@ struct Template<'a> {
     key: Digest,
 }
 
-/// A core module that defines one memory, and has only active data segments within that memory.
+/// A core module that defines one memory, and whose data is all in active segments within that memory.
 #[derive(Default)]
 struct Module<'a> {
     sections: Vec<Section<'a>>,
@@ -189,6 +189,10 @@ impl<'a> Module<'a> {
                 Payload::DataSection(segments) => {
                     for segment in segments.clone() {
                         let segment = segment.ok()?;
+                        // Wizer leaves these in place of the old segments. To the code, they equal an active segment.
+                        if matches!(segment.kind, DataKind::Passive) && segment.data.is_empty() {
+                            continue;
+                        }
                         let at = address_of(&segment.kind)
                             .filter(|at| at + segment.data.len() <= module.memory_len)?;
                         module.segments.push((at, segment.data));
@@ -284,8 +288,9 @@ mod tests {
                 *b"b\0\0xc\0d",
                 1,
             ),
+            (r#"(data "") (data (i32.const 31) "w")"#, *b"\0w\0xx\0\0", 1),
             ("(func)", *b"\0\0\0xx\0\0", 2),
-            // A passive segment, and code that names a segment, rule out a template.
+            // A passive segment with data, and code that names a segment, rule out a template.
             (
                 r#"(data "e") (func $s (memory.init 1 (i32.const 31) (i32.const 0) (i32.const 1))) (start $s)"#,
                 *b"\0e\0xx\0\0",

@@ -33,7 +33,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_stderr};
 
 /// The shortest pause between two scans. In a large project, the pause is ten times the duration of a scan.
-const SCAN_INTERVAL: Duration = Duration::from_millis(100);
+const SCAN_INTERVAL: Duration = Duration::from_millis(50);
 /// The first delay before a rebuild that was caused by a file which changes only during builds. The build itself may be
 /// writing that file, so the delay grows tenfold each time. A rebuild loop thus dies down, but a real edit is still
 /// built.
