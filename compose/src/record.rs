@@ -241,10 +241,16 @@ impl CommandRecord {
 }
 
 impl ProviderRecord {
-    /// Whether `other` names the same backend with the same configuration.
+    /// Whether `other` names the same backend, and reaches it in the same way. Settings that only tune its use may differ,
+    /// because an operator must be able to change them while the server is down.
     #[must_use]
     pub fn has_backend_of(&self, other: &Self) -> bool {
-        (&self.backend, &self.config) == (&other.backend, &other.config)
+        const TUNING: [&str; 5] = ["connections", "isolation", "objectMiB", "timeoutMs", "ttlSeconds"];
+        let [own, others] = [self, other].map(|record| {
+            let settings = record.config.iter();
+            settings.filter(|(name, _)| !TUNING.contains(&name.as_str()))
+        });
+        self.backend == other.backend && own.eq(others)
     }
 
     /// Whether an actor of `app` may be linked to it.

@@ -38,7 +38,7 @@ routes:
 
 /// An app whose provider `safe` is backed up successfully, while the backup server of `unsafe` is not running.
 pub(super) fn one_works_and_one_fails(every: &str) -> AppFile {
-    let (kv, port) = (component(KV), weft_servers::free_port());
+    let kv = component(KV);
     AppFile::new(&format!(
         "
 apiVersion: weft/v1
@@ -49,7 +49,7 @@ providers:
   safe: {{ capability: key-value, backend: redb, host: h2, backup: {{ every: '{every}', to: shelf, keep: 2 }} }}
   unsafe: {{ capability: sql, backend: sqlite, host: h2, backup: {{ every: '{every}', to: gone }} }}
   shelf: {{ capability: blob-store, backend: fs, host: h1 }}
-  gone: {{ capability: blob-store, backend: s3, config: {{ bucket: gone, endpoint: 'http://127.0.0.1:{port}', accessKeyId: a, secretAccessKey: b }} }}
+  gone: {{ capability: blob-store, backend: s3, config: {{ bucket: gone, endpoint: 'http://127.0.0.1:1', accessKeyId: a, secretAccessKey: b }} }}
 routes:
   - {{ actor: values, path: /saved, stripPrefix: true }}
 "
