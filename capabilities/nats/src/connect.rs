@@ -84,6 +84,12 @@ pub(crate) struct Source {
 }
 
 impl Source {
+    /// For a backend whose user may publish to inboxes, and which sends messages before it has received any reply.
+    pub(crate) fn publishing_to_inbox(mut self) -> Self {
+        self.settings.may_publish_to_inbox = true;
+        self
+    }
+
     pub(crate) fn new(options: &NatsOptions) -> Result<Self, OpenError> {
         let mut login = match &options.auth {
             Auth::Address => Login::None,
@@ -131,6 +137,7 @@ impl Source {
                 ..Tls::default()
             },
             inbox: INBOX.to_owned(),
+            may_publish_to_inbox: false,
             options: Arc::new(|options: ConnectOptions, servers| {
                 options
                     .name("weft provider")

@@ -68,7 +68,7 @@ struct Broker {
 
 impl Broker {
     fn open(options: &NatsOptions, set_up: SetUp<()>) -> Result<Arc<Self>, OpenError> {
-        let source = Source::new(options)?;
+        let source = Source::new(options)?.publishing_to_inbox();
         Ok(Arc::new(Self {
             link: Arc::new(Link::start(
                 source,

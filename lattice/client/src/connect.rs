@@ -15,6 +15,7 @@ use async_nats::{AuthError, ConnectOptions, Event, PublishErrorKind, ServerAddr,
 use tokio::sync::{SetOnce, watch};
 use weft_tls::{Identity, TlsError, Trust, Verify};
 
+use crate::failover::barrier;
 use crate::login::{Auth, read_credentials};
 use crate::reconnect;
 
@@ -48,6 +49,9 @@ pub struct Settings {
     pub tls: Tls,
     /// The prefix of subjects that the user may subscribe to.
     pub inbox: String,
+    /// Whether the user may also publish to `inbox`. Only then is the `max_payload` of the account known as soon as the
+    /// connection is made. Other clients learn it with their first reply.
+    pub may_publish_to_inbox: bool,
     /// Sets all other options. The second argument is the number of servers.
     pub options: Arc<dyn Fn(ConnectOptions, usize) -> ConnectOptions + Send + Sync>,
 }
@@ -154,13 +158,17 @@ impl Connector {
             ready(())
         });
         let client = options.connect(&servers[..]).await?;
-        // The server sends the account's `max_payload` right after it accepts the login. The flush waits until that is read.
-        let _ = client.flush().await;
-        Ok(Connection {
+        let connection = Connection {
             client,
             status,
             opened: SetOnce::new(),
-        })
+        };
+        // The server sends the account's `max_payload` after it has accepted the login. Only a round trip waits for that,
+        // because a flush of async-nats just writes to the socket.
+        if self.settings.may_publish_to_inbox {
+            barrier(&connection, &self.settings.inbox).await;
+        }
+        Ok(connection)
     }
 
     fn options(&self) -> ConnectOptions {

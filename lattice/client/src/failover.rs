@@ -97,7 +97,7 @@ async fn linger(old: Arc<Connection>) {
 }
 
 /// Waits until the server has processed all that was sent on a connection.
-async fn barrier(connection: &Connection, inbox: &str) {
+pub(crate) async fn barrier(connection: &Connection, inbox: &str) {
     let (client, subject) = (
         &connection.client,
         format!("{inbox}.{:016x}.left", rand::random::<u64>()),

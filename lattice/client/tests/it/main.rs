@@ -23,6 +23,7 @@ fn settings(url: &str) -> Settings {
         auth: Auth::None,
         tls: Tls::default(),
         inbox: "_INBOX".to_owned(),
+        may_publish_to_inbox: true,
         options: Arc::new(|options, _| options),
     }
 }

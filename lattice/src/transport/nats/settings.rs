@@ -170,6 +170,8 @@ impl NatsSettings {
             auth: self.auth.clone(),
             tls: self.tls.clone(),
             inbox: self.inbox.clone(),
+            // The transport makes a round trip of its own before it sends anything else.
+            may_publish_to_inbox: false,
             options: Arc::new(move |options: ConnectOptions, _| {
                 options
                     .name(&name)
