@@ -8,6 +8,7 @@
 )]
 
 mod blob_store;
+mod expiry;
 mod key_value;
 mod messaging;
 mod sql;
@@ -15,6 +16,7 @@ mod sql_tables;
 mod watch;
 
 pub use blob_store::{blob_store, blob_store_containers};
+pub use expiry::{key_expiry, key_expiry_within_store_ttl};
 pub use key_value::{key_value, key_value_buckets, key_value_expiry};
 pub use messaging::messaging;
 pub use sql::{SqlDialect, sql};

@@ -1,9 +1,10 @@
 //! Key-value: byte values under text keys, in buckets.
 //!
 //! This module defines the trait, its limits and its errors, and how a bucket and a key combine into the key that a
-//! backend stores. [`watch`] contains change notifications, and `limits` contains the limits that server-based backends
-//! share.
+//! backend stores. [`watch`] contains change notifications, [`expiry`] contains the updates of keys that expire, and
+//! `limits` contains the limits that server-based backends share.
 
+pub mod expiry;
 mod limits;
 pub mod watch;
 
@@ -12,10 +13,12 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+pub use expiry::{KeyUpdate, Updated};
 pub use limits::{InFlight, WatchSlots};
 pub use watch::{Change, Changes, Watch};
 
@@ -27,6 +30,8 @@ pub const VALUE_LEN_MAX: usize = 8 << 20;
 pub const BUCKET_LEN_MAX: usize = 255;
 /// The error message of a backend that does not support listing its buckets.
 pub const CANNOT_LIST_BUCKETS: &str = "this backend can't list its buckets";
+
+const NOT_IMPLEMENTED: &str = "it does not implement the functions for expiry";
 
 /// The maximum number of keys in one page of a listing. A page of the longest keys takes about a megabyte.
 pub const PAGE_LEN_MAX: usize = 1_000;
@@ -280,6 +285,39 @@ pub trait KeyValue: Send + Sync + 'static {
         bucket: &'a Bucket,
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<(), KeyValueError>>;
+
+    /// Applies an update that involves the key's own TTL, atomically.
+    ///
+    /// An expired key behaves like a key that was never set. A key never expires early, also across a restart of the
+    /// backend. [`KeyValue::increment`] keeps a key's TTL, and all other writes without a TTL remove it.
+    ///
+    /// Backends without support fail with [`KeyValueError::cannot_expire`].
+    fn update<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a str,
+        update: KeyUpdate,
+    ) -> BoxFuture<'a, Result<Updated, KeyValueError>> {
+        let _ = (bucket, key, update);
+        Box::pin(std::future::ready(Err(KeyValueError::cannot_expire(
+            NOT_IMPLEMENTED,
+        ))))
+    }
+
+    /// Returns the time until each of `keys` expires, in the same order. The time is `None` for a key that does not
+    /// exist, and for a key without a TTL of its own.
+    ///
+    /// Backends without support fail with [`KeyValueError::cannot_expire`].
+    fn time_left<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<Option<Duration>>, KeyValueError>> {
+        let _ = (bucket, keys);
+        Box::pin(std::future::ready(Err(KeyValueError::cannot_expire(
+            NOT_IMPLEMENTED,
+        ))))
+    }
 
     /// Lists the non-empty buckets of one app (given by namespace and name), or the shared buckets if the scope is
     /// `None`. The list is unordered and limited to [`BUCKETS_LEN_MAX`]. A bucket that gains its first key or loses its

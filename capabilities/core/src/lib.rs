@@ -24,7 +24,9 @@ pub use blob_store::{
     ObjectPage,
 };
 pub use futures::future::BoxFuture;
-pub use key_value::{Bucket, Change, Changes, KeyValue, KeyValueError, Page, Swap, Watch};
+pub use key_value::{
+    Bucket, Change, Changes, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated, Watch,
+};
 pub use memory::{MemoryBlobStore, MemoryKeyValue};
 pub use messaging::{Delivery, Listen, MemoryMessaging, Message, Messaging, MessagingError, Scope};
 pub use reachability::Reachability;

@@ -14,6 +14,7 @@ use futures::future::{self, BoxFuture};
 use tokio::time::Instant;
 
 use crate::key_value::KeyValueError;
+use crate::key_value::expiry::Expiry;
 use crate::ordered::{Ordered, Table, Watchers, Write, Written};
 
 pub use blob_store::MemoryBlobStore;
@@ -28,6 +29,8 @@ const DUE_OVERHEAD: usize = 96;
 /// The maximum number of expired entries that one write removes: more than it adds, and few enough not to delay other
 /// operations.
 const EXPIRED_PER_WRITE_MAX: usize = 1_024;
+/// The maximum number of expired entries that are removed when the store is measured, which takes a few milliseconds.
+const EXPIRED_PER_CHECK_MAX: usize = 32 * EXPIRED_PER_WRITE_MAX;
 
 /// An in-memory key-value store.
 #[derive(Debug)]
@@ -48,6 +51,8 @@ struct Map {
     due: BTreeMap<Due, Vec<u8>>,
     /// A counter that makes each [`Due`] unique.
     count: u64,
+    /// When the current write began. A write uses one time, so that a key cannot expire between two of its steps.
+    now: Instant,
 }
 
 /// When a value expires, and the number of its write.
@@ -57,6 +62,8 @@ type Due = (Instant, u64);
 struct Entry {
     value: Bytes,
     due: Option<Due>,
+    /// Whether `due` comes from the key's own TTL, and not from the TTL of the store.
+    has_own_ttl: bool,
 }
 
 impl MemoryKeyValue {
@@ -69,6 +76,7 @@ impl MemoryKeyValue {
             ttl: None,
             due: BTreeMap::new(),
             count: 0,
+            now: Instant::now(),
         };
         Self {
             map: RwLock::new(map),
@@ -108,15 +116,30 @@ impl Entry {
     }
 }
 
+/// The memory that an entry uses.
+fn cost(key: &[u8], value: &Bytes, expires: bool) -> usize {
+    let due = if expires { key.len() + DUE_OVERHEAD } else { 0 };
+    key.len() + value.len() + ENTRY_OVERHEAD + due
+}
+
 impl Map {
-    fn cost(&self, key: &[u8], value: &Bytes) -> usize {
-        let due = self.ttl.map_or(0, |_| key.len() + DUE_OVERHEAD);
-        key.len() + value.len() + ENTRY_OVERHEAD + due
+    fn value(&self, key: &[u8], now: Instant) -> Option<Bytes> {
+        let entry = self.entries.get(key).filter(|entry| entry.is_there(now));
+        entry.map(|entry| entry.value.clone())
+    }
+
+    /// When a key expires, if it exists and has its own TTL.
+    fn own_due(&self, key: &[u8], now: Instant) -> Option<Instant> {
+        let entry = self
+            .entries
+            .get(key)
+            .filter(|entry| entry.has_own_ttl && entry.is_there(now))?;
+        entry.due.map(|(due, _)| due)
     }
 
     fn take(&mut self, key: &[u8]) {
         if let Some(old) = self.entries.remove(key) {
-            self.bytes -= self.cost(key, &old.value);
+            self.bytes -= cost(key, &old.value, old.due.is_some());
             if let Some(due) = old.due {
                 self.due.remove(&due);
             }
@@ -125,7 +148,7 @@ impl Map {
 
     /// Removes expired entries, at most `len_max`.
     fn remove_expired(&mut self, len_max: usize) {
-        let now = Instant::now();
+        let now = self.now;
         for _ in 0..len_max {
             let Some((_, key)) = self.due.first_key_value().filter(|((due, _), _)| *due <= now) else {
                 return;
@@ -137,13 +160,14 @@ impl Map {
 
     /// Whether `entries` would exceed the size limit. A key that occurs twice is counted twice, so this may refuse a
     /// little early, but never late.
-    fn exceeds_limit(&self, entries: &[(Vec<u8>, Bytes)]) -> bool {
+    fn exceeds_limit(&self, entries: &[(Vec<u8>, Bytes)], expiry: Expiry) -> bool {
         let freed = |key: &Vec<u8>| {
             let old = self.entries.get(key);
-            old.map_or(0, |old| self.cost(key, &old.value))
+            old.map_or(0, |old| cost(key, &old.value, old.due.is_some()))
         };
+        let expires = self.ttl.is_some() || matches!(expiry, Expiry::After(_));
         let (more, less) = entries.iter().fold((0, 0), |(more, less), (key, value)| {
-            (more + self.cost(key, value), less + freed(key))
+            (more + cost(key, value, expires), less + freed(key))
         });
         more > less && self.bytes + (more - less) > self.bytes_max
     }
@@ -153,27 +177,32 @@ impl Table for Map {
     type Error = KeyValueError;
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
-        let entry = self
-            .entries
-            .get(key)
-            .filter(|entry| entry.is_there(Instant::now()));
-        Ok(entry.map(|entry| entry.value.clone()))
+        Ok(self.value(key, self.now))
     }
 
-    fn set(&mut self, entries: &[(Vec<u8>, Bytes)]) -> Result<(), KeyValueError> {
+    fn has_ttl(&self, key: &[u8]) -> Result<bool, KeyValueError> {
+        Ok(self.own_due(key, self.now).is_some())
+    }
+
+    fn set(&mut self, entries: &[(Vec<u8>, Bytes)], expiry: Expiry) -> Result<(), KeyValueError> {
         self.remove_expired(EXPIRED_PER_WRITE_MAX);
-        if self.exceeds_limit(entries) {
+        if self.exceeds_limit(entries, expiry) {
             self.remove_expired(usize::MAX);
         }
-        if self.exceeds_limit(entries) {
+        if self.exceeds_limit(entries, expiry) {
             return Err(KeyValueError::Full {
                 bytes_max: self.bytes_max,
             });
         }
-        let due = self.ttl.and_then(|ttl| Instant::now().checked_add(ttl));
         for (key, value) in entries {
+            let own = match expiry {
+                Expiry::Default => None,
+                Expiry::Keep => self.own_due(key, self.now),
+                Expiry::After(ttl) => self.now.checked_add(ttl),
+            };
+            let due = own.or_else(|| self.now.checked_add(self.ttl?));
             self.take(key);
-            self.bytes += self.cost(key, value);
+            self.bytes += cost(key, value, due.is_some());
             // A value may be a slice of a much larger message: a copy does not keep that in memory.
             let value = Bytes::copy_from_slice(value);
             self.count += 1;
@@ -181,7 +210,15 @@ impl Table for Map {
             if let Some(due) = due {
                 self.due.insert(due, key.clone());
             }
-            self.entries.insert(key.clone(), Entry { value, due });
+            let has_own_ttl = own.is_some();
+            self.entries.insert(
+                key.clone(),
+                Entry {
+                    value,
+                    due,
+                    has_own_ttl,
+                },
+            );
         }
         Ok(())
     }
@@ -195,7 +232,16 @@ impl Table for Map {
 
 impl Ordered for MemoryKeyValue {
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
-        self.map()?.get(key)
+        Ok(self.map()?.value(key, Instant::now()))
+    }
+
+    fn read_time_left(&self, key: &[u8]) -> Result<Option<Duration>, KeyValueError> {
+        let now = Instant::now();
+        Ok(self.map()?.own_due(key, now).map(|due| due - now))
+    }
+
+    fn store_ttl(&self) -> Option<Duration> {
+        self.map.read().ttl
     }
 
     fn scan(
@@ -221,6 +267,7 @@ impl Ordered for MemoryKeyValue {
         future::lazy(move |_| {
             let mut map = self.map.write();
             self.open()?;
+            map.now = Instant::now();
             let mut effects = self.watchers.effects();
             let written = write.apply(&mut *map, &mut effects)?;
             // Still under the lock, so that changes are notified in the order of the writes.
@@ -235,7 +282,11 @@ impl Ordered for MemoryKeyValue {
     }
 
     fn size(&self) -> Option<crate::Usage> {
-        let map = self.map().ok()?;
+        self.open().ok()?;
+        // A store that gets no more writes would otherwise keep its expired values.
+        let mut map = self.map.write();
+        map.now = Instant::now();
+        map.remove_expired(EXPIRED_PER_CHECK_MAX);
         Some(crate::Usage::of_memory(map.bytes, map.bytes_max))
     }
 
@@ -266,6 +317,26 @@ mod tests {
         let (long, short) = (Duration::from_secs(3_600), Duration::from_secs(1));
         conformance::key_value(|| Arc::new(open(long))).await;
         conformance::key_value_expiry(&open(short), short).await;
+    }
+
+    #[tokio::test]
+    async fn expires_single_keys() {
+        conformance::key_expiry(&MemoryKeyValue::default()).await;
+        let ttl = Duration::from_secs(7_200);
+        conformance::key_expiry_within_store_ttl(&MemoryKeyValue::default().with_ttl(ttl), ttl).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn expired_keys_free_their_memory_without_further_writes() {
+        let (store, ttl) = (MemoryKeyValue::default(), Duration::from_secs(60));
+        let update = crate::KeyUpdate::Set {
+            value: "v".into(),
+            ttl,
+        };
+        store.update(&Bucket::shared("b"), "k", update).await.unwrap();
+        assert_ne!(store.usage().await.unwrap().bytes, 0);
+        tokio::time::advance(ttl).await;
+        assert_eq!(store.usage().await.unwrap().bytes, 0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -7,14 +7,16 @@ mod watchers;
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
 
+use crate::key_value::expiry::{Action, Expiry, add};
 use crate::key_value::{
-    BatchBytes, Bucket, Changes, KeyValue, KeyValueError, PAGE_LEN_MAX, Page, Swap, Watch, check_buckets,
-    check_value, scope_prefix,
+    BatchBytes, Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, PAGE_LEN_MAX, Page, Swap, Updated,
+    Watch, check_buckets, check_value, scope_prefix,
 };
 
 pub use watchers::{Effects, WATCHES_MAX, Watchers};
@@ -27,6 +29,14 @@ pub trait Ordered: Send + Sync + 'static {
     /// Whether a stored key has a value.
     fn contains(&self, key: &[u8]) -> Result<bool, KeyValueError> {
         Ok(self.read(key)?.is_some())
+    }
+
+    /// The time until a stored key expires, if it exists and has its own TTL.
+    fn read_time_left(&self, key: &[u8]) -> Result<Option<Duration>, KeyValueError>;
+
+    /// The TTL that the map applies to all keys.
+    fn store_ttl(&self) -> Option<Duration> {
+        None
     }
 
     /// Calls `visit` for the keys between `after` and `before` (both excluded) in order, until it returns `false`.
@@ -80,6 +90,13 @@ pub enum Write {
         /// The new value.
         new: Bytes,
     },
+    /// Changes one key and its TTL.
+    Update {
+        /// The stored key.
+        key: Vec<u8>,
+        /// The change.
+        update: KeyUpdate,
+    },
 }
 
 /// The result of a write.
@@ -91,6 +108,8 @@ pub enum Written {
     Sum(i64),
     /// The outcome of a compare-and-swap.
     Swap(Swap),
+    /// The outcome of an update.
+    Updated(Updated),
 }
 
 /// The view of a map during a write. Its `Error` represents both a failure of the map and a rejected write, which is a
@@ -100,8 +119,10 @@ pub trait Table {
     type Error: From<KeyValueError>;
     /// Returns the value of a key, including changes by the current write.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Self::Error>;
+    /// Whether a key exists and has its own TTL.
+    fn has_ttl(&self, key: &[u8]) -> Result<bool, Self::Error>;
     /// Sets all entries, or none if it refuses.
-    fn set(&mut self, entries: &[(Vec<u8>, Bytes)]) -> Result<(), Self::Error>;
+    fn set(&mut self, entries: &[(Vec<u8>, Bytes)], expiry: Expiry) -> Result<(), Self::Error>;
     /// Deletes a key. Returns whether it existed.
     fn remove(&mut self, key: &[u8]) -> Result<bool, Self::Error>;
 }
@@ -116,6 +137,7 @@ impl Write {
             Self::CompareAndSwap { key, expected, new } => {
                 key.len() + new.len() + expected.as_ref().map_or(0, Bytes::len)
             }
+            Self::Update { key, update } => key.len() + update.values_len(),
         }
     }
 
@@ -131,7 +153,7 @@ impl Write {
     pub fn apply<T: Table>(self, table: &mut T, effects: &mut Effects) -> Result<Written, T::Error> {
         match self {
             Self::Set(entries) => {
-                table.set(&entries)?;
+                table.set(&entries, Expiry::Default)?;
                 for (key, value) in &entries {
                     effects.note(key, Some(value));
                 }
@@ -144,9 +166,9 @@ impl Write {
                 }
             }
             Self::Increment { key, delta } => {
-                let sum = add(table.get(&key)?.as_deref(), delta, &key)?;
+                let sum = add(&own_key(&key), table.get(&key)?.as_deref(), delta)?;
                 let entry = [(key, Bytes::from(sum.to_string()))];
-                table.set(&entry)?;
+                table.set(&entry, Expiry::Keep)?;
                 effects.note(&entry[0].0, Some(&entry[0].1));
                 return Ok(Written::Sum(sum));
             }
@@ -156,31 +178,35 @@ impl Write {
                     return Ok(Written::Swap(Swap::Changed(now)));
                 }
                 let entry = [(key, new)];
-                table.set(&entry)?;
+                table.set(&entry, Expiry::Default)?;
                 effects.note(&entry[0].0, Some(&entry[0].1));
                 return Ok(Written::Swap(Swap::Done));
+            }
+            Self::Update { key, update } => {
+                let (action, updated) =
+                    update.decide(&own_key(&key), table.get(&key)?, table.has_ttl(&key)?)?;
+                match action {
+                    Action::Nothing => {}
+                    Action::Put(value, expiry) => {
+                        let entry = [(key, value)];
+                        table.set(&entry, expiry)?;
+                        effects.note(&entry[0].0, Some(&entry[0].1));
+                    }
+                    Action::Delete => {
+                        table.remove(&key)?;
+                        effects.note(&key, None);
+                    }
+                }
+                return Ok(Written::Updated(updated));
             }
         }
         Ok(Written::Done)
     }
 }
 
-fn add(value: Option<&[u8]>, delta: i64, stored_key: &[u8]) -> Result<i64, KeyValueError> {
-    // The caller's key follows the three parts of the bucket.
-    let key = || {
-        let key = stored_key.splitn(4, |&b| b == 0).last().unwrap_or_default();
-        String::from_utf8_lossy(key).into_owned()
-    };
-    let before = match value {
-        None => 0,
-        Some(text) => std::str::from_utf8(text)
-            .ok()
-            .and_then(|text| text.parse::<i64>().ok())
-            .ok_or_else(|| KeyValueError::NotANumber { key: key() })?,
-    };
-    before
-        .checked_add(delta)
-        .ok_or_else(|| KeyValueError::OutOfRange { key: key() })
+/// The caller's key, which follows the three parts of the bucket in a stored key.
+fn own_key(stored_key: &[u8]) -> std::borrow::Cow<'_, str> {
+    String::from_utf8_lossy(stored_key.splitn(4, |&b| b == 0).last().unwrap_or_default())
 }
 
 impl<T: Ordered> KeyValue for T {
@@ -304,6 +330,37 @@ impl<T: Ordered> KeyValue for T {
             let checked = keys.iter().map(|key| bucket.key(key)).collect::<Result<_, _>>()?;
             self.write(Write::Delete(checked)).await.map(drop)
         }
+        .boxed()
+    }
+
+    fn update<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a str,
+        update: KeyUpdate,
+    ) -> BoxFuture<'a, Result<Updated, KeyValueError>> {
+        async move {
+            update.check(self.store_ttl())?;
+            let key = bucket.key(key)?;
+            match self.write(Write::Update { key, update }).await? {
+                Written::Updated(updated) => Ok(updated),
+                other => Err(unexpected(&other)),
+            }
+        }
+        .boxed()
+    }
+
+    fn time_left<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<Option<Duration>>, KeyValueError>> {
+        future::lazy(move |_| {
+            BatchBytes::of_keys(keys.len())?;
+            keys.iter()
+                .map(|key| self.read_time_left(&bucket.key(key)?))
+                .collect()
+        })
         .boxed()
     }
 

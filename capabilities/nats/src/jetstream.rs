@@ -106,7 +106,7 @@ pub(crate) enum Failure {
     #[error("the stream is full: {bytes_max} bytes")]
     Full { bytes_max: usize },
     #[error(
-        "this version of the NATS server can't store markers of deleted keys, which watches need: use 2.11 or later"
+        "this version of the NATS server can't expire single messages, which watches and expiring keys need: use 2.11 or later"
     )]
     TooOld,
     #[error("JetStream sent an unexpected response")]
@@ -120,7 +120,7 @@ impl From<Failure> for KeyValueError {
             Failure::Full { bytes_max } => Self::Full { bytes_max },
             // These errors are temporary, as in HTTP.
             Failure::Refused(refusal) if refusal.code >= 500 => Self::Unavailable(refusal.to_string()),
-            Failure::TooOld => Self::Unavailable(failure.to_string()),
+            Failure::TooOld => Self::cannot_expire(&failure.to_string()),
             other => Self::Backend(Box::new(other)),
         }
     }
@@ -290,6 +290,20 @@ pub(crate) async fn purge(
     filter: &str,
     before: Option<u64>,
 ) -> Result<(), Failure> {
+    purge_counted(connection, stream, filter, before).await.map(drop)
+}
+
+/// Like [`purge`], but returns the number of removed messages.
+pub(crate) async fn purge_counted(
+    connection: &Connection,
+    stream: &str,
+    filter: &str,
+    before: Option<u64>,
+) -> Result<u64, Failure> {
+    #[derive(Deserialize)]
+    struct Purged {
+        purged: u64,
+    }
     #[derive(Serialize)]
     struct Question<'a> {
         filter: &'a str,
@@ -298,7 +312,7 @@ pub(crate) async fn purge(
     }
     let question = Question { filter, seq: before };
     let done = ask(connection, &format!("STREAM.PURGE.{stream}"), &question).await;
-    done.map(|_: Done| ())
+    done.map(|done: Purged| done.purged)
 }
 
 /// The response to a request that has no result.

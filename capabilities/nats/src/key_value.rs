@@ -5,6 +5,7 @@
 //! at one moment ([`Listing`]). Increments and swaps read the value, and write the new one if the subject still has the
 //! same last message.
 
+mod expiry;
 mod name;
 mod stream;
 mod watch;
@@ -24,9 +25,13 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::Backoff;
+use weft_capabilities::key_value::expiry::{Action, Expiry, add};
 use weft_capabilities::key_value::{BatchBytes, InFlight, PAGE_LEN_MAX, WatchSlots, check_value};
-use weft_capabilities::{Bucket, Changes, KeyValue, KeyValueError, Page, Swap, Usage, Watch};
+use weft_capabilities::{
+    Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated, Usage, Watch,
+};
 
+use self::expiry::Due;
 use self::name::Names;
 use self::stream::{Last, Stream};
 use crate::connect::{NatsOptions, Source};
@@ -151,11 +156,12 @@ impl NatsKeyValue {
         subject: &str,
         expected: Option<u64>,
         value: Bytes,
+        due: Option<Due>,
     ) -> Result<bool, KeyValueError> {
         let _permit = self.in_flight.admit(subject.len() + value.len(), until).await?;
         let asked = async {
             let (connection, stream) = self.link.connection().await?;
-            stream.write(&connection, subject, expected, value).await
+            stream.write(&connection, subject, expected, value, due).await
         };
         Ok(self.link.within(until, asked).await?)
     }
@@ -170,6 +176,16 @@ impl NatsKeyValue {
         Ok(self.link.within(until, asked).await?)
     }
 
+    /// Removes the message `sequence` of a subject, if it is still the last one. Returns whether it did.
+    async fn purge_one(&self, until: Instant, subject: &str, sequence: u64) -> Result<bool, KeyValueError> {
+        let _permit = self.in_flight.admit(subject.len(), until).await?;
+        let asked = async {
+            let (connection, stream) = self.link.connection().await?;
+            stream.purge_one(&connection, subject, sequence).await
+        };
+        Ok(self.link.within(until, asked).await?)
+    }
+
     async fn get(&self, bucket: &Bucket, key: &str) -> Result<Option<Bytes>, KeyValueError> {
         let subject = Names::of(&self.prefix, bucket)?.subject(bucket, key)?;
         Ok(self.last(self.link.deadline(), &subject).await?.value)
@@ -178,7 +194,7 @@ impl NatsKeyValue {
     async fn set(&self, bucket: &Bucket, key: &str, value: Bytes) -> Result<(), KeyValueError> {
         check_value(&value)?;
         let subject = Names::of(&self.prefix, bucket)?.subject(bucket, key)?;
-        self.write(self.link.deadline(), &subject, None, value)
+        self.write(self.link.deadline(), &subject, None, value, None)
             .await
             .map(drop)
     }
@@ -213,24 +229,36 @@ impl NatsKeyValue {
         Ok(Page { keys, cursor })
     }
 
-    /// Replaces a key's value by the result of `change`, which may be called several times. If that is `Err`, returns
-    /// its content and writes nothing.
+    /// Applies the action that `decide` chooses for a key's last message. If the key changes meanwhile, `decide` is
+    /// called again.
     async fn change<T>(
         &self,
         subject: &str,
-        change: impl Fn(Option<Bytes>) -> Result<(Bytes, T), Result<T, KeyValueError>>,
+        is_increment: bool,
+        decide: impl Fn(Last) -> Result<(Action, T), KeyValueError>,
     ) -> Result<T, KeyValueError> {
         let until = self.link.deadline();
         let _turn = self.turn(until, subject).await?;
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         for _ in 0..TRIES_MAX {
             let last = self.last(until, subject).await?;
-            let (value, changed) = match change(last.value) {
-                Ok(new) => new,
-                Err(instead) => return instead,
+            let last = if is_increment { last.for_increment() } else { last };
+            let (sequence, due) = (last.sequence, last.due);
+            let (action, outcome) = decide(last)?;
+            let is_applied = match action {
+                Action::Nothing => true,
+                Action::Delete => self.purge_one(until, subject, sequence).await?,
+                Action::Put(value, expiry) => {
+                    let due = match expiry {
+                        Expiry::Default => None,
+                        Expiry::Keep => due,
+                        Expiry::After(ttl) => Some(Due::after(ttl)),
+                    };
+                    self.write(until, subject, Some(sequence), value, due).await?
+                }
             };
-            if self.write(until, subject, Some(last.sequence), value).await? {
-                return Ok(changed);
+            if is_applied {
+                return Ok(outcome);
             }
             sleep(backoff.next_spread()).await;
         }
@@ -239,11 +267,11 @@ impl NatsKeyValue {
 
     async fn increment(&self, bucket: &Bucket, key: &str, delta: i64) -> Result<i64, KeyValueError> {
         let subject = Names::of(&self.prefix, bucket)?.subject(bucket, key)?;
-        let add = |value: Option<Bytes>| {
-            let sum = add(value.as_deref(), delta, key).map_err(Err)?;
-            Ok((sum.to_string().into(), sum))
+        let increment = |last: Last| {
+            let sum = add(key, last.value.as_deref(), delta)?;
+            Ok((Action::Put(sum.to_string().into(), Expiry::Keep), sum))
         };
-        self.change(&subject, add).await
+        self.change(&subject, true, increment).await
     }
 
     async fn compare_and_swap(
@@ -255,14 +283,14 @@ impl NatsKeyValue {
     ) -> Result<Swap, KeyValueError> {
         check_value(&new)?;
         let subject = Names::of(&self.prefix, bucket)?.subject(bucket, key)?;
-        let swap = |value: Option<Bytes>| {
-            if value == expected {
-                Ok((new.clone(), Swap::Done))
+        let swap = |last: Last| {
+            Ok(if last.value == expected {
+                (Action::Put(new.clone(), Expiry::Default), Swap::Done)
             } else {
-                Err(Ok(Swap::Changed(value)))
-            }
+                (Action::Nothing, Swap::Changed(last.value))
+            })
         };
-        self.change(&subject, swap).await
+        self.change(&subject, false, swap).await
     }
 
     async fn get_many(&self, bucket: &Bucket, keys: &[String]) -> Result<Vec<Option<Bytes>>, KeyValueError> {
@@ -297,7 +325,7 @@ impl NatsKeyValue {
         }
         let until = self.link.deadline();
         streams::iter(latest)
-            .map(|(subject, value)| async move { self.write(until, &subject, None, value).await })
+            .map(|(subject, value)| async move { self.write(until, &subject, None, value, None).await })
             .buffer_unordered(BATCH_AT_ONCE)
             .try_for_each(|_| async { Ok(()) })
             .await
@@ -317,18 +345,6 @@ impl NatsKeyValue {
             .try_for_each(|()| async { Ok(()) })
             .await
     }
-}
-
-/// Adds `delta` to a value. Accepts the same strings as numbers as the other backends do.
-fn add(value: Option<&[u8]>, delta: i64, key: &str) -> Result<i64, KeyValueError> {
-    let number = match value {
-        None => 0,
-        Some(value) => std::str::from_utf8(value)
-            .ok()
-            .and_then(|text| text.parse().ok())
-            .ok_or_else(|| KeyValueError::NotANumber { key: key.to_owned() })?,
-    };
-    i64::checked_add(number, delta).ok_or_else(|| KeyValueError::OutOfRange { key: key.to_owned() })
 }
 
 impl KeyValue for NatsKeyValue {
@@ -407,6 +423,23 @@ impl KeyValue for NatsKeyValue {
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<(), KeyValueError>> {
         self.delete_many(bucket, keys).boxed()
+    }
+
+    fn update<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a str,
+        update: KeyUpdate,
+    ) -> BoxFuture<'a, Result<Updated, KeyValueError>> {
+        self.update(bucket, key, update).boxed()
+    }
+
+    fn time_left<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<Option<Duration>>, KeyValueError>> {
+        self.time_left(bucket, keys).boxed()
     }
 
     fn watch<'a>(

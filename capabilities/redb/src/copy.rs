@@ -6,32 +6,33 @@
 use std::io;
 use std::path::Path;
 
-use redb::{ReadOnlyTable, ReadableTable as _};
+use redb::ReadableTable as _;
 
-use crate::{KEYS, RedbKeyValue, RedbOptions, builder, prepare};
+use crate::tables::{Reading, Writing};
+use crate::{RedbKeyValue, RedbOptions, builder, prepare};
 
 /// Bytes that are written in one transaction, which redb holds in memory.
 const BATCH_BYTES: u64 = 16 << 20;
 
 pub(crate) fn write(
-    keys: &ReadOnlyTable<&'static [u8], &'static [u8]>,
+    source: &Reading,
     path: &Path,
     progress: &dyn Fn(u64) -> io::Result<()>,
 ) -> Result<(), redb::Error> {
     let database = builder(RedbOptions::default()).create(path)?;
     prepare(&database)?;
-    let (mut entries, mut copied) = (keys.iter()?.peekable(), 0);
+    let (mut entries, mut copied) = (source.keys.iter()?.peekable(), 0);
     while entries.peek().is_some() {
         let (transaction, batch_end) = (database.begin_write()?, copied + BATCH_BYTES);
-        let mut table = transaction.open_table(KEYS)?;
+        let mut table = Writing::open(&transaction, false)?;
         while copied < batch_end
             && let Some(entry) = entries.next()
         {
             let (key, value) = entry?;
-            table.insert(key.value(), value.value())?;
+            table.put(key.value(), value.value(), source.due(key.value())?)?;
             copied += (key.value().len() + value.value().len()) as u64;
         }
-        drop(table);
+        table.finish()?;
         transaction.commit()?;
         progress(copied)?;
     }

@@ -7,38 +7,33 @@
 
 mod copy;
 mod error;
+mod tables;
 mod writer;
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use redb::{Builder, Database, ReadOnlyTable, ReadableDatabase, StorageBackend, TableDefinition, TableError};
+use redb::{Builder, Database, ReadableDatabase, StorageBackend, TableError};
 use weft_capabilities::KeyValueError;
 use weft_capabilities::ordered::{Ordered, Watchers, Write, Written};
 
 pub use crate::copy::verify;
 pub use crate::error::OpenError;
+use crate::tables::{FORMAT_EXPIRING, FORMAT_KEY, FORMAT_PLAIN, KEYS, META, Reading};
 use crate::writer::Writer;
 
-/// The keys of all buckets. A bucket is a prefix, so their number does not matter.
-const KEYS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("keys");
-/// Metadata of the file.
-const META: TableDefinition<'_, &str, u64> = TableDefinition::new("meta");
-/// The entry of [`META`] with the file's format.
-const FORMAT_KEY: &str = "format";
-/// The format that this version writes, and the newest that it can read.
-const FORMAT: u64 = 1;
 /// The default size of the page cache. redb's own default is a gigabyte, although the system caches the file, too.
 const CACHE_BYTES_DEFAULT: usize = 16 << 20;
 
 /// The keys as of one commit.
-type Snapshot = ArcSwapOption<ReadOnlyTable<&'static [u8], &'static [u8]>>;
+type Snapshot = ArcSwapOption<Reading>;
 
 /// Options for opening a file.
 #[derive(Debug, Clone, Copy)]
@@ -121,10 +116,10 @@ impl RedbKeyValue {
         let path = reopener.path.clone();
         match prepare(&database).map_err(|source| OpenError::failed(&path, source))? {
             None => return Err(OpenError::Foreign { path }),
-            Some(found) if found > FORMAT => return Err(OpenError::Newer { path, found }),
+            Some(found) if found > FORMAT_EXPIRING => return Err(OpenError::Newer { path, found }),
             Some(_) => {}
         }
-        let first = snapshot_of(&database).map_err(|source| OpenError::failed(&path, source))?;
+        let first = Reading::of(&database).map_err(|source| OpenError::failed(&path, source))?;
         let snapshot = Arc::new(ArcSwapOption::from_pointee(first));
         let watchers = Watchers::default();
         let writer = Writer::start(database, reopener, snapshot.clone(), watchers.clone());
@@ -177,28 +172,34 @@ fn prepare(database: &Database) -> Result<Option<u64>, redb::Error> {
     }
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);
-    transaction.open_table(META)?.insert(FORMAT_KEY, FORMAT)?;
+    transaction.open_table(META)?.insert(FORMAT_KEY, FORMAT_PLAIN)?;
     transaction.open_table(KEYS)?;
     transaction.commit()?;
-    Ok(Some(FORMAT))
-}
-
-fn snapshot_of(database: &Database) -> Result<ReadOnlyTable<&'static [u8], &'static [u8]>, redb::Error> {
-    Ok(database.begin_read()?.open_table(KEYS)?)
+    Ok(Some(FORMAT_PLAIN))
 }
 
 impl Ordered for RedbKeyValue {
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
         let snapshot = self.snapshot.load();
         let table = snapshot.as_ref().ok_or(KeyValueError::Closed)?;
-        let value = table.get(key).map_err(error::storage)?;
+        if table.is_expired(key).map_err(error::storage)? {
+            return Ok(None);
+        }
+        let value = table.keys.get(key).map_err(error::storage)?;
         Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
     }
 
     fn contains(&self, key: &[u8]) -> Result<bool, KeyValueError> {
         let snapshot = self.snapshot.load();
         let table = snapshot.as_ref().ok_or(KeyValueError::Closed)?;
-        Ok(table.get(key).map_err(error::storage)?.is_some())
+        let is_stored = table.keys.get(key).map_err(error::storage)?.is_some();
+        Ok(is_stored && !table.is_expired(key).map_err(error::storage)?)
+    }
+
+    fn read_time_left(&self, key: &[u8]) -> Result<Option<Duration>, KeyValueError> {
+        let snapshot = self.snapshot.load();
+        let table = snapshot.as_ref().ok_or(KeyValueError::Closed)?;
+        table.time_left(key).map_err(error::storage)
     }
 
     fn scan(
@@ -210,9 +211,11 @@ impl Ordered for RedbKeyValue {
         let snapshot = self.snapshot.load_full().ok_or(KeyValueError::Closed)?;
         // A cursor after the bucket's last key makes an empty range, on which redb would panic.
         if after < before {
-            for entry in snapshot.range(after..before).map_err(error::storage)? {
+            for entry in snapshot.keys.range(after..before).map_err(error::storage)? {
                 let (key, _) = entry.map_err(error::storage)?;
-                if key.value() != after && !visit(key.value()) {
+                let is_skipped =
+                    key.value() == after || snapshot.is_expired(key.value()).map_err(error::storage)?;
+                if !is_skipped && !visit(key.value()) {
                     break;
                 }
             }

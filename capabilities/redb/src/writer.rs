@@ -1,19 +1,21 @@
-//! The writer thread: commits waiting writes together, and acknowledges them when they are on disk.
+//! The writer thread: commits waiting writes together, and acknowledges them when they are on disk. It also
+//! removes expired keys.
 
 use std::io;
 use std::sync::Arc;
-use std::thread::JoinHandle;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{JoinHandle, Thread};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
-use redb::{Database, Durability, ReadableTable};
+use redb::{Database, Durability};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use weft_capabilities::KeyValueError;
-use weft_capabilities::ordered::{Table, Watchers, Write, Written};
+use weft_capabilities::ordered::{Watchers, Write, Written};
 
 use crate::error::WriteError;
-use crate::{KEYS, OpenError, Reopener, Snapshot, snapshot_of};
+use crate::tables::{Failed, Reading, Writing, now_ms};
+use crate::{OpenError, Reopener, Snapshot};
 
 /// The maximum number of writes in the queue: enough for several commits.
 const QUEUE_LEN_MAX: usize = 1_024;
@@ -25,11 +27,19 @@ const QUEUE_WAIT: Duration = Duration::from_secs(2);
 /// commit.
 const COMMIT_BYTES_MAX: usize = 16 << 20;
 
-/// How often the writer tries to reopen a file after an error of the disk. Until then it polls the queue.
+/// How often the writer tries to reopen a file after an error of the disk.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
-const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The least time between two log lines about a full disk.
 const FULL_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The maximum number of expired keys that one commit removes. Writes wait for that commit, which takes milliseconds.
+const SWEEP_LEN_MAX: usize = 2_000;
+/// The least time between two removals of expired keys, unless keys were left over. Each removal can cost a sync.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a failed removal, for example on a full disk.
+const SWEEP_RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// The longest wait for the next key to expire, because the wall clock can be changed meanwhile.
+const SWEEP_WAIT_MAX: Duration = Duration::from_secs(60);
 
 type Reply = oneshot::Sender<Result<Written, KeyValueError>>;
 
@@ -66,6 +76,7 @@ impl Writer {
                     snapshot,
                     watchers,
                     full_logged_at: None,
+                    no_sweep_before: Instant::now(),
                 };
                 serve(&mut file, queue);
                 // Close the file before `close` returns: the caller may reopen it at once.
@@ -142,16 +153,33 @@ struct OpenFile {
     watchers: Watchers,
     /// When the full disk was last logged.
     full_logged_at: Option<Instant>,
+    no_sweep_before: Instant,
 }
 
 impl OpenFile {
     fn commit(&mut self, writes: Vec<Write>) -> Result<Vec<Result<Written, KeyValueError>>, WriteError> {
         let database = self.database.as_ref().ok_or(WriteError::Closed)?;
-        let committed = commit(database, writes, &self.snapshot, &self.watchers);
-        if committed.is_err() {
-            self.reopen();
+        let sweeps = self.until_sweep() == Some(Duration::ZERO);
+        match commit(database, writes, sweeps, &self.snapshot, &self.watchers) {
+            Ok(committed) => {
+                if sweeps && !committed.has_expired_keys {
+                    self.no_sweep_before = Instant::now() + SWEEP_INTERVAL;
+                }
+                Ok(committed.answers)
+            }
+            Err(error) => {
+                self.no_sweep_before = Instant::now() + SWEEP_RETRY_PAUSE;
+                self.reopen();
+                Err(WriteError::Storage(error))
+            }
         }
-        committed.map_err(WriteError::Storage)
+    }
+
+    /// The time until expired keys must be removed; `None` if no key has a TTL.
+    fn until_sweep(&self) -> Option<Duration> {
+        let first_due = self.snapshot.load().as_ref()?.first_due?;
+        let until_due = Duration::from_millis(first_due.saturating_sub(now_ms())).min(SWEEP_WAIT_MAX);
+        Some(until_due.max(self.no_sweep_before.saturating_duration_since(Instant::now())))
     }
 
     fn reopen(&mut self) {
@@ -160,7 +188,7 @@ impl OpenFile {
         self.snapshot.store(None);
         drop(self.database.take());
         let opened = (self.reopener.open)().and_then(|database| {
-            let snapshot = snapshot_of(&database);
+            let snapshot = Reading::of(&database);
             let snapshot = snapshot.map_err(|source| OpenError::failed(&self.reopener.path, source))?;
             Ok((database, snapshot))
         });
@@ -196,19 +224,40 @@ impl OpenFile {
         usize::try_from(len).unwrap_or(usize::MAX)
     }
 
-    /// Returns the next write; `None` when the queue is closed and empty. Meanwhile it tries to reopen a closed file.
+    /// Returns the next write; `None` when the queue is closed and empty. Meanwhile it tries to reopen a closed file, and
+    /// removes expired keys.
     fn next(&mut self, queue: &mut mpsc::Receiver<Job>) -> Option<Job> {
-        while self.database.is_none() {
-            if self.tried.elapsed() >= REOPEN_INTERVAL {
+        let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+        loop {
+            if self.database.is_none() && self.tried.elapsed() >= REOPEN_INTERVAL {
                 self.reopen();
             }
-            match queue.try_recv() {
-                Ok(job) => return Some(job),
-                Err(mpsc::error::TryRecvError::Disconnected) => return None,
-                Err(mpsc::error::TryRecvError::Empty) => std::thread::sleep(QUEUE_POLL_INTERVAL),
+            if let Poll::Ready(job) = queue.poll_recv(&mut Context::from_waker(&waker)) {
+                return job;
+            }
+            match self.until_sweep() {
+                _ if self.database.is_none() => {
+                    std::thread::park_timeout(REOPEN_INTERVAL.saturating_sub(self.tried.elapsed()))
+                }
+                None => std::thread::park(),
+                Some(Duration::ZERO) => {
+                    if let Err(error) = self.commit(Vec::new()) {
+                        let (path, error) = (self.reopener.path.display(), &error as &dyn std::error::Error);
+                        tracing::warn!(%path, error, "failed to remove expired keys from the key-value store");
+                    }
+                }
+                Some(wait) => std::thread::park_timeout(wait),
             }
         }
-        queue.blocking_recv()
+    }
+}
+
+/// Wakes the writer thread when a write arrives.
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
     }
 }
 
@@ -248,70 +297,46 @@ fn serve(file: &mut OpenFile, mut queue: mpsc::Receiver<Job>) {
     }
 }
 
+struct Committed {
+    answers: Vec<Result<Written, KeyValueError>>,
+    /// Whether a sweep left expired keys behind.
+    has_expired_keys: bool,
+}
+
 /// Commits `writes` in their order, and notifies the watches. If it fails, none of the writes is acknowledged, visible
-/// to reads, or notified.
+/// to reads, or notified. If `sweeps` is set, the commit also removes expired keys.
 fn commit(
     database: &Database,
     writes: Vec<Write>,
+    sweeps: bool,
     snapshot: &Snapshot,
     watchers: &Watchers,
-) -> Result<Vec<Result<Written, KeyValueError>>, redb::Error> {
+) -> Result<Committed, redb::Error> {
     let mut transaction = database.begin_write()?;
     transaction.set_durability(Durability::Immediate)?;
     // Makes recovery after a crash independent of the file's size.
     transaction.set_quick_repair(true);
     let mut answers = Vec::with_capacity(writes.len());
     let mut effects = watchers.effects();
-    {
-        let mut table = Open(transaction.open_table(KEYS)?);
-        for write in writes {
-            answers.push(match write.apply(&mut table, &mut effects) {
-                Ok(written) => Ok(written),
-                Err(Failed::Refused(error)) => Err(error),
-                Err(Failed::Storage(error)) => return Err(error.into()),
-            });
-        }
+    let has_ttls = snapshot
+        .load()
+        .as_ref()
+        .is_some_and(|tables| tables.first_due.is_some());
+    let mut table = Writing::open(&transaction, has_ttls)?;
+    let has_expired_keys = sweeps && table.remove_expired(SWEEP_LEN_MAX)?;
+    for write in writes {
+        answers.push(match write.apply(&mut table, &mut effects) {
+            Ok(written) => Ok(written),
+            Err(Failed::Refused(error)) => Err(error),
+            Err(Failed::Storage(error)) => return Err(error),
+        });
     }
+    table.finish()?;
     transaction.commit()?;
-    snapshot.store(Some(Arc::new(snapshot_of(database)?)));
+    snapshot.store(Some(Arc::new(Reading::of(database)?)));
     watchers.tell(effects);
-    Ok(answers)
-}
-
-struct Open<'t>(redb::Table<'t, &'static [u8], &'static [u8]>);
-
-enum Failed {
-    /// Refuses this write only.
-    Refused(KeyValueError),
-    /// The file failed, and so does the whole transaction.
-    Storage(redb::StorageError),
-}
-
-impl From<KeyValueError> for Failed {
-    fn from(error: KeyValueError) -> Self {
-        Self::Refused(error)
-    }
-}
-
-impl Table for Open<'_> {
-    type Error = Failed;
-
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Failed> {
-        let value = self.0.get(key).map_err(Failed::Storage)?;
-        Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
-    }
-
-    fn set(&mut self, entries: &[(Vec<u8>, Bytes)]) -> Result<(), Failed> {
-        for (key, value) in entries {
-            self.0
-                .insert(key.as_slice(), &value[..])
-                .map_err(Failed::Storage)?;
-        }
-        Ok(())
-    }
-
-    fn remove(&mut self, key: &[u8]) -> Result<bool, Failed> {
-        let removed = self.0.remove(key).map_err(Failed::Storage)?;
-        Ok(removed.is_some())
-    }
+    Ok(Committed {
+        answers,
+        has_expired_keys,
+    })
 }

@@ -1,7 +1,8 @@
 //! The names of buckets and keys in Redis.
 //!
 //! `weft:{NAMESPACE/APP/BUCKET}:v:KEY` holds a value; `weft:{NAMESPACE/APP/BUCKET}:k` is the bucket's index, a sorted
-//! set of its keys. The part in braces is the hash tag. It determines the cluster slot, so a bucket is in one slot.
+//! set of its keys. `weft:{NAMESPACE/APP/BUCKET}:e` is a sorted set of the keys that have their own TTL, by the time at
+//! which they expire. The part in braces is the hash tag. It determines the cluster slot, so a bucket is in one slot.
 
 use std::fmt::Write as _;
 
@@ -43,6 +44,24 @@ impl Names {
 
     pub(crate) fn index(&self) -> Vec<u8> {
         format!("{}k", self.bucket).into_bytes()
+    }
+
+    /// The name of the sorted set of keys with their own TTL.
+    pub(crate) fn expiring(&self) -> Vec<u8> {
+        format!("{}e", self.bucket).into_bytes()
+    }
+
+    /// The names that a script about these keys uses: the index, [`Self::expiring`], and the name of each value.
+    pub(crate) fn with_sets(
+        &self,
+        bucket: &Bucket,
+        keys: &[impl AsRef<str>],
+    ) -> Result<Vec<Vec<u8>>, KeyValueError> {
+        let values = keys.iter().map(|key| self.value(bucket, key.as_ref()));
+        [Ok(self.index()), Ok(self.expiring())]
+            .into_iter()
+            .chain(values)
+            .collect()
     }
 
     /// The name of a key's value. Checks the limits on keys.

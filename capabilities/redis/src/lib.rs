@@ -9,6 +9,7 @@
 mod cluster;
 pub mod direct;
 mod error;
+mod expiry;
 mod key;
 mod link;
 mod pool;
@@ -32,7 +33,9 @@ use tokio_util::task::TaskTracker;
 use weft_capabilities::key_value::{
     BATCH_BYTES_MAX, BatchBytes, InFlight, PAGE_LEN_MAX, WatchSlots, check_buckets, check_value,
 };
-use weft_capabilities::{Bucket, Changes, KeyValue, KeyValueError, Page, Swap, Usage, Watch};
+use weft_capabilities::{
+    Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated, Usage, Watch,
+};
 pub use weft_tls::Identity;
 
 pub use crate::error::OpenError;
@@ -149,7 +152,8 @@ pub struct RedisKeyValue {
     servers: Arc<Servers>,
     in_flight: InFlight,
     timeout: Duration,
-    /// The TTL of values in milliseconds, in decimal; 0 for no TTL.
+    ttl: Option<Duration>,
+    /// `ttl` in milliseconds, in decimal; 0 for no TTL.
     ttl_ms: String,
     watch_slots: WatchSlots,
     watches: TaskTracker,
@@ -169,6 +173,7 @@ impl RedisKeyValue {
             servers: Arc::new(Servers::start(options)?),
             in_flight: InFlight::default(),
             timeout: options.timeout,
+            ttl: options.ttl,
             ttl_ms: options.ttl.map_or(0, |ttl| ttl.as_millis().max(1)).to_string(),
             watch_slots: WatchSlots::new(watch::WATCHES_MAX),
             watches: TaskTracker::new(),
@@ -229,6 +234,28 @@ fn bytes_of(answer: Value, command: &'static str) -> Result<Option<Bytes>, KeyVa
     }
 }
 
+/// The key in an entry of a bucket's index.
+fn key_of(entry: Value) -> Result<String, KeyValueError> {
+    match entry {
+        Value::BulkString(key) => {
+            String::from_utf8(key).map_err(|error| KeyValueError::Backend(Box::new(error)))
+        }
+        _ => Err(unexpected("a listing of keys")),
+    }
+}
+
+/// Reads the result of a script that incremented `key`.
+fn sum_of(answer: &[u8], key: &str) -> Result<i64, KeyValueError> {
+    match answer {
+        b"nan" => Err(KeyValueError::NotANumber { key: key.to_owned() }),
+        b"range" => Err(KeyValueError::OutOfRange { key: key.to_owned() }),
+        sum => std::str::from_utf8(sum)
+            .ok()
+            .and_then(|sum| sum.parse().ok())
+            .ok_or_else(|| unexpected("an increment")),
+    }
+}
+
 impl RedisKeyValue {
     async fn get(&self, bucket: &Bucket, key: &str) -> Result<Option<Bytes>, KeyValueError> {
         let key = Names::of(bucket)?.value(bucket, key)?;
@@ -245,7 +272,7 @@ impl RedisKeyValue {
             // An existing key is already in the index.
             let mut set = command("SET", stored.len() + value.len());
             set.arg(&stored).arg(&*value).arg("XX");
-            if self.has_ttl() {
+            if self.ttl.is_some() {
                 set.arg("PX").arg(&self.ttl_ms);
             }
             if self.send(&set, &stored, value.len()).await? != Value::Nil {
@@ -258,11 +285,7 @@ impl RedisKeyValue {
     }
 
     async fn delete_all(&self, bucket: &Bucket, keys: &[impl AsRef<str>]) -> Result<(), KeyValueError> {
-        let names = Names::of(bucket)?;
-        let mut stored = vec![names.index()];
-        for key in keys {
-            stored.push(names.value(bucket, key.as_ref())?);
-        }
+        let stored = Names::of(bucket)?.with_sets(bucket, keys)?;
         let args: Vec<_> = keys.iter().map(|key| key.as_ref().as_bytes()).collect();
         self.run(&script::DELETE, &stored, &args).await?;
         Ok(())
@@ -300,13 +323,9 @@ impl RedisKeyValue {
                 page.cursor = page.keys.last().cloned();
                 break;
             }
-            let Value::BulkString(key) = key else {
-                return Err(unexpected("ZRANGEBYLEX"));
-            };
-            page.keys
-                .push(String::from_utf8(key).map_err(|error| KeyValueError::Backend(Box::new(error)))?);
+            page.keys.push(key_of(key)?);
         }
-        if self.has_ttl() && !page.keys.is_empty() {
+        if !page.keys.is_empty() {
             page.keys = self.there(bucket, &page.keys).await?;
         }
         Ok(page)
@@ -314,26 +333,12 @@ impl RedisKeyValue {
 
     /// Returns the indexed `keys` that have not expired, and removes the others from the index.
     async fn there(&self, bucket: &Bucket, keys: &[String]) -> Result<Vec<String>, KeyValueError> {
-        let names = Names::of(bucket)?;
-        let mut stored = vec![names.index()];
-        for key in keys {
-            stored.push(names.value(bucket, key)?);
-        }
+        let stored = Names::of(bucket)?.with_sets(bucket, keys)?;
         let args: Vec<_> = keys.iter().map(String::as_bytes).collect();
         let Value::Array(there) = self.run(&script::THERE, &stored, &args).await? else {
             return Err(unexpected("the expiry check"));
         };
-        let key = |key| match key {
-            Value::BulkString(key) => {
-                String::from_utf8(key).map_err(|error| KeyValueError::Backend(Box::new(error)))
-            }
-            _ => Err(unexpected("the expiry check")),
-        };
-        there.into_iter().map(key).collect()
-    }
-
-    fn has_ttl(&self) -> bool {
-        self.ttl_ms != "0"
+        there.into_iter().map(key_of).collect()
     }
 
     async fn buckets(&self, scope: Option<(&str, &str)>) -> Result<Vec<Bucket>, KeyValueError> {
@@ -388,8 +393,7 @@ impl RedisKeyValue {
     }
 
     async fn increment(&self, bucket: &Bucket, key: &str, delta: i64) -> Result<i64, KeyValueError> {
-        let names = Names::of(bucket)?;
-        let keys = [names.index(), names.value(bucket, key)?];
+        let keys = Names::of(bucket)?.with_sets(bucket, &[key])?;
         let delta = delta.to_string();
         let answer = self
             .run(
@@ -398,16 +402,7 @@ impl RedisKeyValue {
                 &[self.ttl_ms.as_bytes(), key.as_bytes(), delta.as_bytes()],
             )
             .await?;
-        let answer = bytes_of(answer, "an increment")?.unwrap_or_default();
-        let key = key.to_owned();
-        match &*answer {
-            b"nan" => Err(KeyValueError::NotANumber { key }),
-            b"range" => Err(KeyValueError::OutOfRange { key }),
-            sum => std::str::from_utf8(sum)
-                .ok()
-                .and_then(|sum| sum.parse().ok())
-                .ok_or_else(|| unexpected("an increment")),
-        }
+        sum_of(&bytes_of(answer, "an increment")?.unwrap_or_default(), key)
     }
 
     async fn compare_and_swap(
@@ -554,6 +549,23 @@ impl KeyValue for RedisKeyValue {
             self.delete_all(bucket, keys).await
         }
         .boxed()
+    }
+
+    fn update<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a str,
+        update: KeyUpdate,
+    ) -> BoxFuture<'a, Result<Updated, KeyValueError>> {
+        self.update(bucket, key, update).boxed()
+    }
+
+    fn time_left<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<Option<Duration>>, KeyValueError>> {
+        self.time_left(bucket, keys).boxed()
     }
 
     fn buckets<'a>(

@@ -21,6 +21,69 @@ macro_rules! script {
     };
 }
 
+/// The start of scripts whose second key is the bucket's set of expiring keys.
+///
+/// A plain `SET` does not update that set. A key therefore has its own TTL only if the set and the key agree on the time,
+/// within the time that a script may take.
+macro_rules! own_ttl {
+    () => {
+        "local function now_ms()
+  local time = redis.call('TIME')
+  return time[1] * 1000 + math.floor(time[2] / 1000)
+end
+local function own_ttl(key, entry)
+  local left = redis.call('PTTL', key)
+  local due = left >= 0 and redis.call('ZSCORE', KEYS[2], entry)
+  return due and math.abs(due - now_ms() - left) < 100 and left
+end
+"
+    };
+}
+
+/// A function that adds to the number in the third key, and keeps the key's TTL. It returns `nan`, `range` or the sum, and
+/// whether the key was changed. The sum is a string, because Lua has no 64-bit integers.
+///
+/// Unlike other backends, Redis itself rejects a `+` sign and leading zeros.
+macro_rules! add {
+    () => {
+        "local function add(entry, delta)
+  local before = redis.call('GET', KEYS[3])
+  local left = redis.call('PTTL', KEYS[3])
+  local function rewrite(value)
+    redis.call('SET', KEYS[3], value)
+    if left >= 0 then
+      redis.call('PEXPIRE', KEYS[3], math.max(left, 1))
+    end
+  end
+  if before then
+    local sign, digits = before:match('^([+-]?)0*(%d+)$')
+    if not digits then
+      return 'nan'
+    end
+    local plain = digits
+    if sign == '-' and digits ~= '0' then
+      plain = '-' .. digits
+    end
+    if plain ~= before then
+      rewrite(plain)
+    end
+  end
+  local sum = redis.pcall('INCRBY', KEYS[3], delta)
+  if type(sum) == 'table' and sum.err then
+    if before then
+      rewrite(before)
+    end
+    return string.find(sum.err, 'overflow') and 'range' or 'nan'
+  end
+  if not before then
+    redis.call('ZADD', KEYS[1], 0, entry)
+  end
+  return redis.call('GET', KEYS[3]), true
+end
+"
+    };
+}
+
 impl Script {
     /// Runs it on a server that has cached it.
     pub(crate) fn by_hash(&self, keys: &[Vec<u8>], args: &[&[u8]]) -> Cmd {
@@ -57,25 +120,27 @@ pub(crate) static SET: Script = script!(
 end"
 );
 
-/// Keys: the index, then keys. Arguments: their entries in the index. Returns the entries of the keys that exist, and
-/// removes the others from the index.
+/// Keys: the index, the set of expiring keys, then keys. Arguments: their entries in the index. Returns the entries of the
+/// keys that exist, and removes the others from both sets.
 pub(crate) static THERE: Script = script!(
     "local there = {}
-for i = 2, #KEYS do
+for i = 3, #KEYS do
   if redis.call('EXISTS', KEYS[i]) == 1 then
-    table.insert(there, ARGV[i - 1])
+    table.insert(there, ARGV[i - 2])
   else
-    redis.call('ZREM', KEYS[1], ARGV[i - 1])
+    redis.call('ZREM', KEYS[1], ARGV[i - 2])
+    redis.call('ZREM', KEYS[2], ARGV[i - 2])
   end
 end
 return there"
 );
 
-/// Keys: the index, then the keys to delete. Arguments: their entries in the index.
+/// Keys: the index, the set of expiring keys, then the keys to delete. Arguments: their entries in the index.
 pub(crate) static DELETE: Script = script!(
-    "for i = 2, #KEYS do
+    "for i = 3, #KEYS do
   redis.call('DEL', KEYS[i])
-  redis.call('ZREM', KEYS[1], ARGV[i - 1])
+  redis.call('ZREM', KEYS[1], ARGV[i - 2])
+  redis.call('ZREM', KEYS[2], ARGV[i - 2])
 end"
 );
 
@@ -92,47 +157,73 @@ end
 return redis.call('MGET', unpack(KEYS))"
 );
 
-/// Keys: the index, the number's key. Arguments: the TTL in milliseconds (0: none), the key's entry in the index, the
-/// delta. Returns `nan`, `range` or the sum. The sum is a string, because Lua has no 64-bit integers.
+/// Keys: the index, the set of expiring keys, the number's key. Arguments: the store's TTL in milliseconds (0: none), the
+/// key's entry in the index, the delta. Returns `nan`, `range` or the sum.
+pub(crate) static INCREMENT: Script = script!(concat!(
+    own_ttl!(),
+    add!(),
+    "local sum, is_added = add(ARGV[2], ARGV[3])
+if is_added and ARGV[1] ~= '0' and not own_ttl(KEYS[3], ARGV[2]) then
+  redis.call('PEXPIRE', KEYS[3], ARGV[1])
+end
+return sum"
+));
+
+/// Keys: the index, the set of expiring keys, the key. Arguments: the kind of update, the key's entry in the index, the
+/// TTL in milliseconds, the new value or the delta, and the expected value if there is one.
 ///
-/// Unlike other backends, Redis itself rejects a `+` sign and leading zeros.
-pub(crate) static INCREMENT: Script = script!(
-    "local before = redis.call('GET', KEYS[2])
-local left = redis.call('PTTL', KEYS[2])
-if before then
-  local sign, digits = before:match('^([+-]?)0*(%d+)$')
-  if not digits then
-    return 'nan'
+/// Returns the outcome, which is `done`, `skipped` or the result of an increment. It is followed by entries of the index
+/// whose keys have probably expired, which the caller removes with [`THERE`]. Those entries are collected for a second, so
+/// that most updates take one round trip.
+pub(crate) static UPDATE: Script = script!(concat!(
+    own_ttl!(),
+    add!(),
+    "local kind, entry = ARGV[1], ARGV[2]
+local outcome, sets_ttl = 'done', true
+if kind == 'increment' then
+  local has_ttl = own_ttl(KEYS[3], entry)
+  outcome, sets_ttl = add(entry, ARGV[4])
+  sets_ttl = sets_ttl and not has_ttl
+elseif kind == 'expire' then
+  if redis.call('EXISTS', KEYS[3]) == 0 then
+    return {'skipped'}
   end
-  local plain = digits
-  if sign == '-' and digits ~= '0' then
-    plain = '-' .. digits
-  end
-  if plain ~= before then
-    redis.call('SET', KEYS[2], plain)
-  end
+elseif kind ~= 'set' and redis.call('GET', KEYS[3]) ~= (ARGV[5] or false) then
+  return {'skipped'}
+elseif kind == 'delete' then
+  redis.call('DEL', KEYS[3])
+  redis.call('ZREM', KEYS[1], entry)
+  redis.call('ZREM', KEYS[2], entry)
+  return {'done'}
+else
+  redis.call('SET', KEYS[3], ARGV[4])
+  redis.call('ZADD', KEYS[1], 0, entry)
 end
-local sum = redis.pcall('INCRBY', KEYS[2], ARGV[3])
-if type(sum) == 'table' and sum.err then
-  if before then
-    redis.call('SET', KEYS[2], before)
-    if left > 0 then
-      redis.call('PEXPIRE', KEYS[2], left)
-    end
-  end
-  if string.find(sum.err, 'overflow') then
-    return 'range'
-  end
-  return 'nan'
+local now = now_ms()
+if sets_ttl then
+  local due = string.format('%.0f', now + ARGV[3])
+  redis.call('PEXPIREAT', KEYS[3], due)
+  redis.call('ZADD', KEYS[2], due, entry)
 end
-if ARGV[1] ~= '0' then
-  redis.call('PEXPIRE', KEYS[2], ARGV[1])
+local first = redis.call('ZRANGE', KEYS[2], 0, 0, 'WITHSCORES')[2]
+if not first or first + 1000 > now then
+  return {outcome}
 end
-if not before then
-  redis.call('ZADD', KEYS[1], 0, ARGV[2])
+local expired = redis.call('ZRANGEBYSCORE', KEYS[2], '-inf', string.format('(%.0f', now), 'LIMIT', 0, 1000)
+redis.call('ZREM', KEYS[2], unpack(expired))
+return {outcome, unpack(expired)}"
+));
+
+/// Keys: the index, the set of expiring keys, then keys. Arguments: their entries in the index. Returns the milliseconds
+/// that each key has left, or -1 if it has no TTL of its own.
+pub(crate) static TIME_LEFT: Script = script!(concat!(
+    own_ttl!(),
+    "local left = {}
+for i = 3, #KEYS do
+  table.insert(left, own_ttl(KEYS[i], ARGV[i - 2]) or -1)
 end
-return redis.call('GET', KEYS[2])"
-);
+return left"
+));
 
 /// Keys: the index, the key. Arguments: the TTL in milliseconds (0: none), the key's entry in the index, the new value,
 /// and the expected one unless the key must not exist. Returns 1, or a list of the current value, which is empty if

@@ -332,6 +332,7 @@ tuple!(1: A 0);
 tuple!(2: A 0, B 1);
 tuple!(3: A 0, B 1, C 2);
 tuple!(4: A 0, B 1, C 2, D 3);
+tuple!(5: A 0, B 1, C 2, D 3, E 4);
 
 /// Implements both traits for a record. Its fields are in wire order: shorter names first.
 macro_rules! record {

@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use weft_capabilities::key_value::expiry::millis;
 use weft_capabilities::key_value::watch::changes;
 use weft_capabilities::key_value::{BatchBytes, CANNOT_LIST_BUCKETS, PAGE_LEN_MAX, check_value};
-use weft_capabilities::{Bucket, Changes, KeyValue, KeyValueError, Page, Swap, Watch};
+use weft_capabilities::{Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated, Watch};
 use weft_lattice::envelope::FailureKind;
 
 use crate::cbor::{Read, Write, encode};
@@ -68,6 +69,35 @@ impl RemoteKeyValue {
         };
         let run = self.run()?;
         self.call_at(&run, function).await
+    }
+
+    /// Calls one of the functions for expiry, which a provider need not have.
+    async fn call_optional<T: Read>(
+        &self,
+        name: &'static str,
+        bucket: &Bucket,
+        args: Bytes,
+    ) -> Result<T, KeyValueError> {
+        let reads = name == "time-left";
+        let function = Function {
+            interface: KEY_VALUE,
+            name,
+            deadline: Instant::now() + CALL_MAX,
+            reads,
+            args,
+        };
+        let run = self.run()?;
+        match self.remote.call(&run, function).await {
+            Ok((done,)) => done,
+            Err(NoAnswer::Failed(failure)) if failure.kind == FailureKind::NotFound => {
+                // A provider that is not open yet gives the same answer, but it also fails this call.
+                self.exists(bucket, "health").await?;
+                Err(KeyValueError::cannot_expire(&format!(
+                    "it does not implement the function `{name}`"
+                )))
+            }
+            Err(why) => Err(no_answer(why, reads)),
+        }
     }
 
     /// The run that serves the provider.
@@ -133,6 +163,15 @@ fn no_answer(why: NoAnswer, reads: bool) -> KeyValueError {
             KeyValueError::Unavailable(format!("{failure}; the change may have been written"))
         }
         _ => KeyValueError::Unavailable(failure.to_string()),
+    }
+}
+
+/// Adds the key to the error of an increment, because the answer does not repeat the key.
+fn with_key(error: KeyValueError, key: &str) -> KeyValueError {
+    match error {
+        KeyValueError::NotANumber { .. } => KeyValueError::NotANumber { key: key.to_owned() },
+        KeyValueError::OutOfRange { .. } => KeyValueError::OutOfRange { key: key.to_owned() },
+        error => error,
     }
 }
 
@@ -207,12 +246,7 @@ impl KeyValue for RemoteKeyValue {
         async move {
             check(bucket, key)?;
             let sum = self.write("increment", (bucket, key, delta)).await;
-            // The answer does not repeat the key.
-            sum.map_err(|error| match error {
-                KeyValueError::NotANumber { .. } => KeyValueError::NotANumber { key: key.to_owned() },
-                KeyValueError::OutOfRange { .. } => KeyValueError::OutOfRange { key: key.to_owned() },
-                error => error,
-            })
+            sum.map_err(|error| with_key(error, key))
         }
         .boxed()
     }
@@ -285,6 +319,60 @@ impl KeyValue for RemoteKeyValue {
             BatchBytes::of_keys(keys.len())?;
             keys.iter().try_for_each(|key| check(bucket, key))?;
             self.write("delete-many", (bucket, keys)).await
+        }
+        .boxed()
+    }
+
+    fn update<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a str,
+        update: KeyUpdate,
+    ) -> BoxFuture<'a, Result<Updated, KeyValueError>> {
+        async move {
+            check(bucket, key)?;
+            update.check(None)?;
+            let ttl = millis(update.ttl().unwrap_or_default());
+            let (name, args) = match update {
+                KeyUpdate::Set { value, .. } => {
+                    let args = encode(&(bucket, key, value, ttl)).into();
+                    return self
+                        .call_optional("set-expiring", bucket, args)
+                        .await
+                        .map(|()| Updated::Done);
+                }
+                KeyUpdate::Increment { delta, .. } => {
+                    let args = encode(&(bucket, key, delta, ttl)).into();
+                    let sum = self.call_optional("increment-expiring", bucket, args).await;
+                    return sum.map(Updated::Sum).map_err(|error| with_key(error, key));
+                }
+                KeyUpdate::Swap { expected, new, .. } => {
+                    ("swap-expiring", encode(&(bucket, key, expected, new, ttl)))
+                }
+                KeyUpdate::Expire { .. } => ("expire", encode(&(bucket, key, ttl))),
+                KeyUpdate::DeleteIf { expected } => ("delete-if", encode(&(bucket, key, expected))),
+            };
+            let is_done: bool = self.call_optional(name, bucket, args.into()).await?;
+            Ok(if is_done { Updated::Done } else { Updated::Skipped })
+        }
+        .boxed()
+    }
+
+    fn time_left<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<Option<Duration>>, KeyValueError>> {
+        async move {
+            BatchBytes::of_keys(keys.len())?;
+            keys.iter().try_for_each(|key| check(bucket, key))?;
+            let args = encode(&(bucket, keys)).into();
+            let left: Vec<Option<u64>> = self.call_optional("time-left", bucket, args).await?;
+            if left.len() != keys.len() {
+                let wrong = format!("the provider sent {} times for {} keys", left.len(), keys.len());
+                return Err(KeyValueError::Unavailable(wrong));
+            }
+            Ok(left.into_iter().map(|ms| ms.map(Duration::from_millis)).collect())
         }
         .boxed()
     }

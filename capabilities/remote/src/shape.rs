@@ -22,6 +22,7 @@ const LIMIT_NAMES: &[&str] = &[
     "result in bytes",
     "result in rows",
     "value in bytes",
+    weft_capabilities::key_value::expiry::TTL_LIMIT,
     "request",
 ];
 const REASONS: &[&str] = &[

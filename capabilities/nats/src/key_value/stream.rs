@@ -2,7 +2,8 @@
 //!
 //! Deleting a key purges its subject, and JetStream does not notify consumers of a purge. If keys are watched, a
 //! tombstone is therefore written first, to the subject `KEY.gone`. The server removes the tombstone after a while.
-//! Tombstones need the stream setting `allow_msg_ttl`, so that setting also tells all hosts that keys are watched.
+//! Tombstones need the stream setting `allow_msg_ttl`, so that setting also tells all hosts that keys may be watched.
+//! Keys with their own TTL need the same setting.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +15,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::BucketOptions;
+use super::expiry::Due;
 use super::name::gone;
 use crate::error::Reason;
 use crate::jetstream::{self, API, EXPECTED, Failure, StreamInfo, code, nanos};
@@ -45,6 +47,8 @@ pub(super) struct Stream {
     /// replica would return old values.
     is_alone: AtomicBool,
     bytes_max: usize,
+    /// How long the stream stores any value.
+    pub(super) ttl: Option<Duration>,
     /// Whether keys are watched.
     is_watched: AtomicBool,
     /// When that was last checked.
@@ -57,6 +61,8 @@ pub(super) struct Last {
     /// 0 if there is none.
     pub(super) sequence: u64,
     pub(super) value: Option<Bytes>,
+    /// When the value expires, if it has its own TTL.
+    pub(super) due: Option<Due>,
 }
 
 impl Stream {
@@ -116,6 +122,7 @@ impl Stream {
             name,
             is_alone: AtomicBool::new(config.is_alone()),
             bytes_max: usize::try_from(config.max_bytes).unwrap_or_default(),
+            ttl: (config.max_age > 0).then(|| Duration::from_nanos(config.max_age)),
             is_watched: AtomicBool::new(config.allow_msg_ttl),
             looked: Mutex::new(Instant::now()),
         })
@@ -125,8 +132,8 @@ impl Stream {
         &self.name
     }
 
-    /// Makes the stream accept tombstones.
-    pub(super) async fn enable_tombstones(&self, connection: &Connection) -> Result<(), Failure> {
+    /// Makes the stream accept tombstones and other messages with a TTL.
+    pub(super) async fn allow_message_ttl(&self, connection: &Connection) -> Result<(), Failure> {
         /// An update needs the whole configuration.
         #[derive(serde::Deserialize)]
         struct Config {
@@ -181,6 +188,7 @@ impl Stream {
             Some((sequence, headers, payload)) if is_of(&headers, &self.name) => Ok(Last {
                 sequence,
                 value: has_value(&headers).then_some(payload),
+                due: headers.get(Due::HEADER).and_then(|due| Due::parse(due.as_str())),
             }),
             // A mirror of the bucket may answer, too. It still has deleted keys, and may lack new values.
             _ => self.last_at_leader(connection, subject).await,
@@ -196,7 +204,12 @@ impl Stream {
             let (name, value) = line.split_once(':').unwrap_or_default();
             is_marker(name, value.trim())
         });
+        let due = message
+            .headers
+            .lines()
+            .find_map(|line| Due::parse(line.strip_prefix(Due::HEADER)?.strip_prefix(':')?));
         Ok(Last {
+            due,
             sequence: message.sequence,
             value: (!is_marker).then_some(message.payload),
         })
@@ -209,12 +222,18 @@ impl Stream {
         subject: &str,
         expected: Option<u64>,
         value: Bytes,
+        due: Option<Due>,
     ) -> Result<bool, Failure> {
-        let headers = expected.map(|sequence| {
-            let mut headers = HeaderMap::new();
-            headers.insert(EXPECTED, sequence.to_string());
+        let mut headers = None;
+        if let Some(sequence) = expected {
             headers
-        });
+                .get_or_insert_with(HeaderMap::new)
+                .insert(EXPECTED, sequence.to_string());
+        }
+        if let Some(due) = due {
+            self.allow_message_ttl(connection).await?;
+            due.add_to(headers.get_or_insert_with(HeaderMap::new));
+        }
         match jetstream::publish(connection, subject.to_owned(), headers, value).await {
             Ok(_) => Ok(true),
             Err(Failure::Refused(refusal)) if code::is_conflict(refusal.err_code) => Ok(false),
@@ -238,6 +257,19 @@ impl Stream {
         };
         // Values that were written after the tombstone stay, and are notified after it.
         jetstream::purge(connection, &self.name, subject, marked.flatten()).await
+    }
+
+    /// Removes the message `sequence` of `subject`, unless it was replaced or removed. Returns whether it did.
+    pub(super) async fn purge_one(
+        &self,
+        connection: &Connection,
+        subject: &str,
+        sequence: u64,
+    ) -> Result<bool, Failure> {
+        if self.is_watched(connection).await {
+            self.mark(connection, subject).await?;
+        }
+        Ok(jetstream::purge_counted(connection, &self.name, subject, Some(sequence + 1)).await? > 0)
     }
 
     /// Writes a tombstone for the key of `subject`, and returns its sequence. Returns `None` if the stream is full and

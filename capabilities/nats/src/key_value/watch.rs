@@ -89,7 +89,7 @@ impl WatchMember {
     /// Creates the consumer if it is missing, and subscribes. Changes arrive from when this returns.
     async fn join(&self) -> Result<Member, Failure> {
         let (connection, stream) = self.link.connection().await?;
-        stream.enable_tombstones(&connection).await?;
+        stream.allow_message_ttl(&connection).await?;
         let config = json!({
             "name": self.consumer,
             "durable_name": self.consumer,

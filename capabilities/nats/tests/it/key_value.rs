@@ -29,6 +29,20 @@ async fn passes_the_conformance_suite() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn expires_single_keys() {
+    let server = Nats::start_with_jetstream("");
+    let options = NatsOptions::new(server.url());
+    conformance::key_expiry(&open(&options)).await;
+    let ttl = std::time::Duration::from_secs(7_200);
+    let bucket = BucketOptions {
+        name: "with-ttl".to_owned(),
+        ttl: Some(ttl),
+        ..BucketOptions::default()
+    };
+    conformance::key_expiry_within_store_ttl(&NatsKeyValue::open(&options, bucket).unwrap(), ttl).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn reports_the_size_of_its_stream() {
     let server = Nats::start_with_jetstream("");
     let store = NatsKeyValue::open(&NatsOptions::new(server.url()), BucketOptions::default()).unwrap();

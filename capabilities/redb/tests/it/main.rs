@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod buckets;
+mod expiry;
 mod power_loss;
 
 use std::sync::Arc;
@@ -116,11 +117,11 @@ fn says_what_is_wrong_with_a_file() {
     let newer = Database::create(at("newer")).unwrap();
     let transaction = newer.begin_write().unwrap();
     let meta = TableDefinition::<&str, u64>::new("meta");
-    transaction.open_table(meta).unwrap().insert("format", 2).unwrap();
+    transaction.open_table(meta).unwrap().insert("format", 3).unwrap();
     transaction.commit().unwrap();
     drop(newer);
     let error = open(&at("newer")).err().unwrap();
-    assert!(matches!(error, OpenError::Newer { found: 2, .. }), "{error:?}");
+    assert!(matches!(error, OpenError::Newer { found: 3, .. }), "{error:?}");
     assert!(error.to_string().contains("use the version that wrote the file"));
 
     assert!(matches!(

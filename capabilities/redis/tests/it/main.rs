@@ -54,6 +54,49 @@ async fn passes_the_conformance_suite() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn expires_single_keys() {
+    let server = Redis::start();
+    conformance::key_expiry(&open(server.url())).await;
+    let (mut options, ttl) = (
+        RedisOptions::new(format!("{}/1", server.url())),
+        Duration::from_secs(7_200),
+    );
+    options.ttl = Some(ttl);
+    conformance::key_expiry_within_store_ttl(&RedisKeyValue::open(&options).unwrap(), ttl).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_keys_leave_the_index_without_a_listing() {
+    let server = Redis::start();
+    let (store, bucket) = (open(server.url()), Bucket::shared("b"));
+    let set = async |key: &str, ttl| {
+        let update = weft_capabilities::KeyUpdate::Set {
+            value: "v".into(),
+            ttl,
+        };
+        store.update(&bucket, key, update).await.unwrap();
+    };
+    for key in 0..1_100 {
+        set(&key.to_string(), Duration::from_millis(500)).await;
+    }
+    let mut bare = redis::Client::open(server.url())
+        .unwrap()
+        .get_connection()
+        .unwrap();
+    weft_servers::eventually("only the live key is left", async || {
+        set("live", Duration::from_secs(3_600)).await;
+        ["k", "e"].iter().all(|set| {
+            redis::cmd("ZCARD")
+                .arg(format!("weft:{{//b}}:{set}"))
+                .query::<u64>(&mut bare)
+                .unwrap()
+                == 1
+        })
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn expires_values_after_their_ttl() {
     let server = Redis::start();
     let count = AtomicU32::new(0);

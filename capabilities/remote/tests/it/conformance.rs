@@ -61,6 +61,7 @@ async fn files_conform(pair: Pair) {
 async fn remote_memory_key_value_passes_the_conformance_suite_in_process() {
     let pair = Pair::in_memory().await;
     conformance::key_value(|| pair.key_value(Arc::new(MemoryKeyValue::default()))).await;
+    conformance::key_expiry(&*pair.key_value(Arc::new(MemoryKeyValue::default()))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -84,7 +84,7 @@ impl BackendError for KeyValueError {
     fn backend_status(&self) -> BackendStatus {
         match self {
             Self::AccessDenied => BackendStatus::Denied,
-            Self::Unavailable(_) | Self::Backend(_) => BackendStatus::Unavailable,
+            Self::Unavailable(_) | Self::Backend(_) if !self.is_cannot_expire() => BackendStatus::Unavailable,
             _ => BackendStatus::Answers,
         }
     }
@@ -100,7 +100,7 @@ impl BackendError for KeyValueError {
 
     fn for_guest(self) -> Self {
         match self {
-            Self::Unavailable(_) => Self::Unavailable(BACKEND_FAILED.to_owned()),
+            Self::Unavailable(_) if !self.is_cannot_expire() => Self::Unavailable(BACKEND_FAILED.to_owned()),
             other => other,
         }
     }

@@ -3,11 +3,12 @@
 //! This module decides which keys a write changes. [`super::gate`] tracks and pauses the writes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use weft_capabilities::{Bucket, Changes, KeyValue, KeyValueError, Page, Swap, Watch};
+use weft_capabilities::{Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated, Watch};
 
 use super::gate::{self, WRITES_PAUSED};
 use super::health::BACKEND_FAILED;
@@ -154,6 +155,25 @@ impl KeyValue for Guarded {
         .boxed()
     }
 
+    fn update<'a>(&'a self, bucket: &'a Bucket, key: &'a str, update: KeyUpdate) -> Answer<'a, Updated> {
+        async move {
+            if !matches!(update, KeyUpdate::DeleteIf { .. } | KeyUpdate::Expire { .. }) {
+                self.0.health.check_room().map_err(KeyValueError::Unavailable)?;
+            }
+            let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
+            self.0.health.measure(store.update(bucket, key, update)).await
+        }
+        .boxed()
+    }
+
+    fn time_left<'a>(&'a self, bucket: &'a Bucket, keys: &'a [String]) -> Answer<'a, Vec<Option<Duration>>> {
+        async move {
+            let store = self.0.store_for_read()?;
+            self.0.health.measure(store.time_left(bucket, keys)).await
+        }
+        .boxed()
+    }
+
     fn buckets<'a>(&'a self, scope: Option<(&'a str, &'a str)>) -> Answer<'a, Vec<Bucket>> {
         async move {
             let store = self.0.store_for_read()?;
@@ -238,10 +258,15 @@ mod tests {
             .await
             .unwrap();
         store.delete_many(&bucket, &["f".to_owned()]).await.unwrap();
+        let ttl = Duration::from_secs(60);
+        store
+            .update(&bucket, "g", KeyUpdate::Expire { ttl })
+            .await
+            .unwrap();
         store.get(&bucket, "read").await.unwrap();
         let mut tracked: Vec<_> = gate.take_tracked().keys.into_iter().map(|(_, key)| key).collect();
         tracked.sort();
-        assert_eq!(tracked, ["a", "b", "c", "d", "e", "f"]);
+        assert_eq!(tracked, ["a", "b", "c", "d", "e", "f", "g"]);
         gate.end_migration();
         store.set(&bucket, "after", "1".into()).await.unwrap();
         assert!(gate.take_tracked().keys.is_empty());

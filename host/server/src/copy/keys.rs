@@ -1,20 +1,26 @@
 //! Copies keys and values from one store to another.
 //!
 //! The copy compares both stores page by page. It writes only keys that differ, and deletes keys that exist only in the
-//! new store. This module must not know why anything is copied.
+//! new store. A key with its own TTL keeps the time that it has left. This module must not know why anything is copied.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use weft_capabilities::key_value::expiry::TTL_LIMIT;
 use weft_capabilities::key_value::{BATCH_LEN_MAX, CANNOT_LIST_BUCKETS};
-use weft_capabilities::{Bucket, KeyValue, KeyValueError};
+use weft_capabilities::{Bucket, KeyUpdate, KeyValue, KeyValueError};
 use weft_runtime::provider::key_value::TrackedWrites;
 
 /// Keys that are copied at once.
 const PAGE_LEN: usize = 500;
+/// Keys with a TTL that are written at once. Each takes its own write.
+const EXPIRING_AT_ONCE: usize = 64;
+/// How much the times that a key has left in the two stores may differ, because the stores are read one after the other.
+const TTL_TOLERANCE: Duration = Duration::from_secs(1);
 
 /// The owner of the buckets or containers to copy: an app, as namespace and name, or `None` for the shared ones.
 pub(crate) type Scope = Option<(String, String)>;
@@ -168,27 +174,77 @@ async fn make_equal(
     copied: &Copied,
 ) -> Result<(), KeyValueError> {
     for keys in keys.chunks(PAGE_LEN.min(BATCH_LEN_MAX)) {
+        // The TTLs are read first. A key that expired between the two reads would otherwise be copied without its TTL.
+        let ttls = ttls(from, bucket, keys)
+            .await?
+            .into_iter()
+            .zip(ttls(to, bucket, keys).await?);
         let (old, new) = (values(from, bucket, keys).await?, values(to, bucket, keys).await?);
-        let (mut set, mut deleted) = (Vec::new(), Vec::new());
-        for ((key, old), new) in keys.iter().zip(old).zip(new) {
-            match old {
-                Some(value) if new.as_ref() != Some(&value) => set.push((key.clone(), value)),
-                None if new.is_some() => deleted.push(key.clone()),
-                _ => {}
+        let (mut set, mut expiring, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
+        for (((key, old), new), ttls) in keys.iter().zip(old).zip(new).zip(ttls) {
+            let is_same_ttl = match ttls {
+                (Some(old), Some(new)) => old.abs_diff(new) <= TTL_TOLERANCE,
+                (old, new) => old == new,
+            };
+            match (old, ttls.0) {
+                (Some(value), _) if is_same_ttl && new.as_ref() == Some(&value) => {}
+                (Some(value), Some(ttl)) => expiring.push((key.clone(), value, ttl)),
+                (Some(value), None) => set.push((key.clone(), value)),
+                (None, _) if new.is_some() => deleted.push(key.clone()),
+                (None, _) => {}
             }
         }
         copied.keys.fetch_add(keys.len() as u64, Relaxed);
         copied
             .changed
-            .fetch_add((set.len() + deleted.len()) as u64, Relaxed);
-        let bytes: usize = set.iter().map(|(_, value)| value.len()).sum();
+            .fetch_add((set.len() + expiring.len() + deleted.len()) as u64, Relaxed);
+        let written = set
+            .iter()
+            .map(|(_, value)| value)
+            .chain(expiring.iter().map(|(_, value, _)| value));
+        let bytes: usize = written.map(Bytes::len).sum();
         copied.bytes.fetch_add(bytes as u64, Relaxed);
         write(to, bucket, set).await?;
+        stream::iter(expiring)
+            .map(|(key, value, ttl)| write_expiring(to, bucket, key, value, ttl))
+            .buffer_unordered(EXPIRING_AT_ONCE)
+            .try_collect::<()>()
+            .await?;
         if !deleted.is_empty() {
             to.delete_many(bucket, &deleted).await?;
         }
     }
     Ok(())
+}
+
+/// The time that each key has left. No key has a TTL in a store that can't expire keys.
+async fn ttls(
+    store: &dyn KeyValue,
+    bucket: &Bucket,
+    keys: &[String],
+) -> Result<Vec<Option<Duration>>, KeyValueError> {
+    match store.time_left(bucket, keys).await {
+        Err(error) if error.is_cannot_expire() => Ok(vec![None; keys.len()]),
+        left => left,
+    }
+}
+
+async fn write_expiring(
+    to: &dyn KeyValue,
+    bucket: &Bucket,
+    key: String,
+    value: Bytes,
+    ttl: Duration,
+) -> Result<(), KeyValueError> {
+    let update = KeyUpdate::Set {
+        value: value.clone(),
+        ttl,
+    };
+    match to.update(bucket, &key, update).await {
+        // The new provider's `ttlSeconds` is shorter, and limits this key like all others.
+        Err(KeyValueError::TooLarge { what: TTL_LIMIT, .. }) => to.set(bucket, &key, value).await,
+        updated => updated.map(drop),
+    }
 }
 
 /// The values of keys, in as many batches as necessary.
@@ -292,6 +348,41 @@ mod tests {
                 assert_eq!(copied.changed.load(Relaxed), before);
             });
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn copied_keys_keep_the_time_that_they_have_left() {
+        let (minute, bucket) = (Duration::from_secs(60), Bucket::scoped("default", "shop", "a"));
+        let (from, to) = (
+            MemoryKeyValue::default(),
+            MemoryKeyValue::default().with_ttl(minute * 60),
+        );
+        let set = async |store: &MemoryKeyValue, key, ttl| {
+            store
+                .update(
+                    &bucket,
+                    key,
+                    KeyUpdate::Set {
+                        value: "v".into(),
+                        ttl,
+                    },
+                )
+                .await
+                .unwrap()
+        };
+        let keys = ["new", "renewed", "permanent", "longer", "expired"].map(str::to_owned);
+        for (key, minutes) in [("new", 10), ("renewed", 20), ("longer", 100), ("expired", 1)] {
+            set(&from, key, minute * minutes).await;
+        }
+        from.set(&bucket, "permanent", "v".into()).await.unwrap();
+        for key in ["renewed", "permanent", "expired"] {
+            set(&to, key, minute * 5).await;
+        }
+        tokio::time::advance(minute * 2).await;
+        copy_all(&from, &to, &scopes(), &Copied::default()).await.unwrap();
+        assert_eq!(all(&from).await, all(&to).await);
+        let left = to.time_left(&bucket, &keys).await.unwrap();
+        assert_eq!(left, [Some(minute * 8), Some(minute * 18), None, None, None]);
     }
 
     #[tokio::test]

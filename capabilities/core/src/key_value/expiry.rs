@@ -1,0 +1,212 @@
+//! Keys with their own time to live (TTL), and the conditional writes that locks need.
+//!
+//! [`KeyUpdate::decide`] defines the effect of each update, for the backends that apply updates in this process.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{KeyValueError, at_most, check_value};
+
+/// The longest TTL of a key: ten years.
+pub const TTL_MAX: Duration = Duration::from_secs(315_360_000);
+/// The error message of a backend that does not support a TTL for each key.
+pub const CANNOT_EXPIRE: &str = "this provider can't expire single keys";
+
+/// An atomic change of one key that involves the key's TTL.
+///
+/// A TTL has a resolution of one millisecond. A TTL of zero counts as one millisecond.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeyUpdate {
+    /// Sets the value and the TTL.
+    Set {
+        /// The new value.
+        value: Bytes,
+        /// The new TTL.
+        ttl: Duration,
+    },
+    /// Sets the value and the TTL, if the key has the expected value.
+    Swap {
+        /// The value that the key must have, or `None` if the key must not exist.
+        expected: Option<Bytes>,
+        /// The new value.
+        new: Bytes,
+        /// The new TTL.
+        ttl: Duration,
+    },
+    /// Adds to a number. A key that already has a TTL keeps it, so a counter expires `ttl` after its first increment.
+    Increment {
+        /// The amount to add.
+        delta: i64,
+        /// The TTL for a key that has none.
+        ttl: Duration,
+    },
+    /// Sets the TTL of a key, if the key exists.
+    Expire {
+        /// The new TTL.
+        ttl: Duration,
+    },
+    /// Deletes the key, if it has the expected value.
+    DeleteIf {
+        /// The value that the key must have.
+        expected: Bytes,
+    },
+}
+
+/// The outcome of a [`KeyUpdate`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Updated {
+    /// The key was changed.
+    Done,
+    /// Nothing was changed, because the update's condition did not hold.
+    Skipped,
+    /// The key was incremented, and contains this sum.
+    Sum(i64),
+}
+
+impl Updated {
+    /// The sum of a [`KeyUpdate::Increment`].
+    ///
+    /// # Errors
+    /// [`KeyValueError::Backend`] if the backend returned another outcome.
+    pub fn sum(self) -> Result<i64, KeyValueError> {
+        match self {
+            Self::Sum(sum) => Ok(sum),
+            Self::Done | Self::Skipped => Err(KeyValueError::Backend(
+                "the backend returned no sum for an increment".into(),
+            )),
+        }
+    }
+}
+
+/// The TTL that a write gives to a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Expiry {
+    /// The key has no TTL of its own. The TTL of the store applies, if the store has one.
+    Default,
+    /// The key keeps its own TTL. A key without one gets [`Expiry::Default`].
+    Keep,
+    /// The key expires after this time.
+    After(Duration),
+}
+
+/// The write that a [`KeyUpdate`] requires.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// The key stays as it is.
+    Nothing,
+    /// The key gets this value.
+    Put(Bytes, Expiry),
+    /// The key is deleted.
+    Delete,
+}
+
+impl KeyUpdate {
+    /// The TTL in the update, if it has one.
+    pub fn ttl(&self) -> Option<Duration> {
+        match self {
+            Self::Set { ttl, .. }
+            | Self::Swap { ttl, .. }
+            | Self::Increment { ttl, .. }
+            | Self::Expire { ttl } => Some(*ttl),
+            Self::DeleteIf { .. } => None,
+        }
+    }
+
+    /// The number of bytes in the update's values.
+    pub fn values_len(&self) -> usize {
+        match self {
+            Self::Set { value, .. } | Self::DeleteIf { expected: value } => value.len(),
+            Self::Swap { expected, new, .. } => new.len() + expected.as_ref().map_or(0, Bytes::len),
+            Self::Increment { .. } | Self::Expire { .. } => 0,
+        }
+    }
+
+    /// Checks the values and the TTL against the limits. `store_ttl` is the TTL that the store applies to all keys. No key
+    /// can outlive it.
+    ///
+    /// # Errors
+    /// [`KeyValueError::TooLarge`].
+    pub fn check(&self, store_ttl: Option<Duration>) -> Result<(), KeyValueError> {
+        match self {
+            Self::Set { value, .. } | Self::DeleteIf { expected: value } => check_value(value)?,
+            Self::Swap { expected, new, .. } => expected
+                .iter()
+                .chain([new])
+                .try_for_each(|value| check_value(value))?,
+            Self::Increment { .. } | Self::Expire { .. } => {}
+        }
+        let seconds = |ttl: Duration| usize::try_from(ttl.as_millis().div_ceil(1_000)).unwrap_or(usize::MAX);
+        let ttl = self.ttl().unwrap_or_default();
+        at_most(TTL_LIMIT, seconds(ttl), seconds(store_ttl.unwrap_or(TTL_MAX)))
+    }
+
+    /// Decides what to write to `key`, which now has the value `current`. `has_ttl` says whether it has its own TTL.
+    ///
+    /// # Errors
+    /// [`KeyValueError::NotANumber`] or [`KeyValueError::OutOfRange`].
+    pub fn decide(
+        &self,
+        key: &str,
+        current: Option<Bytes>,
+        has_ttl: bool,
+    ) -> Result<(Action, Updated), KeyValueError> {
+        let after = |ttl: &Duration| Expiry::After(Duration::from_millis(millis(*ttl)));
+        let put = |value: Bytes, ttl| (Action::Put(value, after(ttl)), Updated::Done);
+        Ok(match (self, current) {
+            (Self::Set { value, ttl }, _) => put(value.clone(), ttl),
+            (Self::Swap { expected, new, ttl }, current) if *expected == current => put(new.clone(), ttl),
+            (Self::Expire { ttl }, Some(value)) => put(value, ttl),
+            (Self::DeleteIf { expected }, Some(value)) if *expected == value => {
+                (Action::Delete, Updated::Done)
+            }
+            (Self::Increment { delta, ttl }, current) => {
+                let sum = add(key, current.as_deref(), *delta)?;
+                let expiry = if has_ttl { Expiry::Keep } else { after(ttl) };
+                (Action::Put(sum.to_string().into(), expiry), Updated::Sum(sum))
+            }
+            (Self::Swap { .. } | Self::Expire { .. } | Self::DeleteIf { .. }, _) => {
+                (Action::Nothing, Updated::Skipped)
+            }
+        })
+    }
+}
+
+/// The name of the limit on TTLs in [`KeyValueError::TooLarge`].
+pub const TTL_LIMIT: &str = "TTL in seconds";
+
+/// A TTL in whole milliseconds, rounded up, and at least one.
+pub fn millis(ttl: Duration) -> u64 {
+    u64::try_from(ttl.as_nanos().div_ceil(1_000_000))
+        .unwrap_or(u64::MAX)
+        .max(1)
+}
+
+/// Adds `delta` to the decimal number in the value of `key`. A missing value counts as 0.
+///
+/// # Errors
+/// [`KeyValueError::NotANumber`] or [`KeyValueError::OutOfRange`].
+pub fn add(key: &str, value: Option<&[u8]>, delta: i64) -> Result<i64, KeyValueError> {
+    let number: i64 = match value {
+        None => 0,
+        Some(value) => std::str::from_utf8(value)
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .ok_or_else(|| KeyValueError::NotANumber { key: key.to_owned() })?,
+    };
+    number
+        .checked_add(delta)
+        .ok_or_else(|| KeyValueError::OutOfRange { key: key.to_owned() })
+}
+
+impl KeyValueError {
+    /// The error of a backend that does not support a TTL for each key. `reason` completes the message.
+    pub fn cannot_expire(reason: &str) -> Self {
+        Self::Unavailable(format!("{CANNOT_EXPIRE}: {reason}"))
+    }
+
+    /// Whether the backend does not support a TTL for each key.
+    pub fn is_cannot_expire(&self) -> bool {
+        matches!(self, Self::Unavailable(message) if message.starts_with(CANNOT_EXPIRE))
+    }
+}

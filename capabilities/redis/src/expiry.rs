@@ -1,0 +1,69 @@
+//! Keys with their own TTL. Redis expires their values, and later updates remove the keys from the bucket's index.
+
+use std::time::Duration;
+
+use redis::Value;
+use weft_capabilities::key_value::BatchBytes;
+use weft_capabilities::key_value::expiry::millis;
+use weft_capabilities::{Bucket, KeyUpdate, KeyValueError, Updated};
+
+use crate::error::unexpected;
+use crate::key::Names;
+use crate::{RedisKeyValue, bytes_of, key_of, script, sum_of};
+
+impl RedisKeyValue {
+    pub(crate) async fn update(
+        &self,
+        bucket: &Bucket,
+        key: &str,
+        update: KeyUpdate,
+    ) -> Result<Updated, KeyValueError> {
+        update.check(self.ttl)?;
+        let names = Names::of(bucket)?.with_sets(bucket, &[key])?;
+        let ttl = millis(update.ttl().unwrap_or_default()).to_string();
+        let (kind, value, expected) = match update {
+            KeyUpdate::Set { value, .. } => ("set", value, None),
+            KeyUpdate::Swap { expected, new, .. } => ("swap", new, expected),
+            KeyUpdate::Increment { delta, .. } => ("increment", delta.to_string().into(), None),
+            KeyUpdate::Expire { .. } => ("expire", "".into(), None),
+            KeyUpdate::DeleteIf { expected } => ("delete", "".into(), Some(expected)),
+        };
+        let mut args: Vec<&[u8]> = vec![kind.as_bytes(), key.as_bytes(), ttl.as_bytes(), &value];
+        args.extend(expected.as_deref());
+        let Value::Array(answer) = self.run(&script::UPDATE, &names, &args).await? else {
+            return Err(unexpected("an update"));
+        };
+        let mut answer = answer.into_iter();
+        let outcome = bytes_of(answer.next().unwrap_or(Value::Nil), "an update")?.unwrap_or_default();
+        let expired: Vec<_> = answer.filter_map(|key| key_of(key).ok()).collect();
+        // The update is done, so this failure must not fail it. The next listing removes the entries instead.
+        if !expired.is_empty()
+            && let Err(error) = self.there(bucket, &expired).await
+        {
+            tracing::debug!(%error, "failed to remove expired keys from the index");
+        }
+        match &*outcome {
+            b"done" => Ok(Updated::Done),
+            b"skipped" => Ok(Updated::Skipped),
+            sum => sum_of(sum, key).map(Updated::Sum),
+        }
+    }
+
+    pub(crate) async fn time_left(
+        &self,
+        bucket: &Bucket,
+        keys: &[String],
+    ) -> Result<Vec<Option<Duration>>, KeyValueError> {
+        BatchBytes::of_keys(keys.len())?;
+        let names = Names::of(bucket)?.with_sets(bucket, keys)?;
+        let args: Vec<_> = keys.iter().map(String::as_bytes).collect();
+        let Value::Array(left) = self.run(&script::TIME_LEFT, &names, &args).await? else {
+            return Err(unexpected("PTTL"));
+        };
+        let duration = |left| match left {
+            Value::Int(ms) => Ok(u64::try_from(ms).ok().map(Duration::from_millis)),
+            _ => Err(unexpected("PTTL")),
+        };
+        left.into_iter().map(duration).collect()
+    }
+}
