@@ -456,8 +456,11 @@ pub fn put_link(
             revision: 0,
             target: target.clone(),
             declared: None,
+            options: crate::LinkOptions::default(),
             by: String::new(),
         });
+    link.options
+        .check_new_target(&target, link.declared.as_ref().unwrap_or(&link.target))?;
     write_link(
         current,
         LinkRecord {

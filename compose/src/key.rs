@@ -4,11 +4,12 @@
 //! `placement/NS/APP/NAME/HOST`, `move/NS/APP/NAME`, `home/NS/APP/NAME`, `backup/NS/APP/NAME`,
 //! `home-labels/NS/APP/NAME`, `secret/NS/APP/NAME`, `quota/NS`, `policy/NS`,
 //! `revision/NS/APP/NUMBER/PART`, `rollout/NS/APP`, `canary/NS/APP/PART`, `plan/NS/APP/NAME`, `cordon/HOST`, `gone/HOST`,
-//! `token/NAME`, `schedule/NS/APP/NAME`,
+//! `token/NAME`, `fault/NS/APP/NAME/INTERFACE`, `schedule/NS/APP/NAME`,
 //! `subscription/NS/APP/ACTOR/NS/APP/PROVIDER/SUBJECT`, `watch/NS/APP/ACTOR/NS/APP/PROVIDER/BUCKET/KEYS` and
 //! `route/HOST|PATH|METHOD|HEADERS`. Because a route's claim is its key, two apps cannot make the same claim: the
 //! second deploy finds that the key belongs to another app.
 
+use crate::interface::InterfacePattern;
 pub use crate::key_parts::{KEY_LEN_MAX, of};
 use crate::link::LinkKey;
 use crate::name::{ActorName, AppName, HostName, ProviderName, SecretName, is_label};
@@ -44,6 +45,7 @@ const GONE: &str = "gone/";
 const TOKENS: &str = "token/";
 const HOME_LABELS: &str = "home-labels/";
 const POLICIES: &str = "policy/";
+const FAULTS: &str = "fault/";
 
 /// A parsed key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,6 +88,8 @@ pub enum Key {
     Gone(HostName),
     /// The key of a [`crate::token::TokenRecord`], with the token's name.
     Token(String),
+    /// The key of a [`crate::injection::FaultRecord`].
+    Fault(ActorName, InterfacePattern),
     /// The key of a [`crate::Trigger`], with its kind, and with its app if the key contains the app's name.
     Trigger(TriggerKind, Option<AppName>),
 }
@@ -108,6 +112,11 @@ pub fn provider(name: &ProviderName) -> String {
 /// The key of a link's record.
 pub fn link(actor: &ActorName, link: &LinkKey) -> String {
     format!("{LINKS}{actor}/{link}")
+}
+
+/// The key of an injected fault.
+pub fn fault(actor: &ActorName, interface: &InterfacePattern) -> String {
+    format!("{FAULTS}{actor}/{interface}")
 }
 
 /// The key of a placement.
@@ -205,6 +214,10 @@ pub fn parse(key: &str) -> Option<Key> {
         LINKS => {
             let (at, _) = rest.match_indices('/').nth(2)?;
             Key::Link(rest[..at].parse().ok()?, rest[at + 1..].parse().ok()?)
+        }
+        FAULTS => {
+            let (at, _) = rest.match_indices('/').nth(2)?;
+            Key::Fault(rest[..at].parse().ok()?, rest[at + 1..].parse().ok()?)
         }
         PLACEMENTS => {
             let (actor, host) = rest.rsplit_once('/')?;

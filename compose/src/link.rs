@@ -1,5 +1,7 @@
 //! Keys of an actor's links, and checks that a link's target suits its import.
 
+pub mod options;
+
 use std::fmt;
 use std::str::FromStr;
 
@@ -46,6 +48,11 @@ impl LinkKey {
     /// The link's name.
     pub fn name(&self) -> &str {
         self.name.as_deref().unwrap_or(DEFAULT_LINK)
+    }
+
+    /// Whether it is for outgoing HTTP requests.
+    pub fn is_http(&self) -> bool {
+        self.interface.package() == "wasi:http"
     }
 
     /// Whether its name is [`DEFAULT_LINK`].
@@ -125,9 +132,12 @@ pub(crate) fn check_target(
     serves: Option<(Capability, &str)>,
 ) -> Result<(), FaultKind> {
     check_interface(interface)?;
-    let need = need(interface);
+    let (need, is_http) = (need(interface), interface.package() == "wasi:http");
     let needs = || match need {
         Need::Provider(capability) => format!("a provider of {capability}"),
+        Need::Http if is_http => {
+            "`allow`, a list of allowed destinations, or an actor that handles HTTP requests".to_owned()
+        }
         Need::Http => "`allow`, a list of allowed destinations".to_owned(),
         _ => "an actor that exports it".to_owned(),
     };
@@ -138,6 +148,7 @@ pub(crate) fn check_target(
                 None => Ok(()),
             };
         }
+        (Need::Http, LinkTarget::Actor { .. }) if is_http => return Ok(()),
         (Need::Http, LinkTarget::Http { .. })
         | (Need::Actor, LinkTarget::Actor { .. })
         | (_, LinkTarget::Removed) => {

@@ -21,6 +21,7 @@ use crate::call::ActorCall;
 use crate::capability::Capability;
 use crate::fault::{Fault, FaultKind, Span, Spanned};
 use crate::limits::Limits;
+use crate::link::options::LinkOptions;
 use crate::link::{DEFAULT_LINK, LinkKey, LinkTarget};
 use crate::mount::{Mount, key_of_files};
 use crate::name::{ActorName, AppName, DEFAULT_NAMESPACE, HostName, NameError, ProviderName};
@@ -112,6 +113,8 @@ pub struct Link {
     pub interface: Spanned<()>,
     /// Its target; never [`LinkTarget::Removed`]. The patterns of an allow-list are sorted and without duplicates.
     pub target: Spanned<LinkTarget>,
+    /// Its timeout, retries and other options.
+    pub options: LinkOptions,
 }
 
 /// A provider of an app.
@@ -348,6 +351,7 @@ impl Link {
         Self {
             interface: ().into(),
             target: target.into(),
+            options: LinkOptions::default(),
         }
     }
 }

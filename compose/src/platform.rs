@@ -43,7 +43,7 @@ pub enum Service {
     Provider(Capability),
     /// A link to a provider of this capability with this backend.
     ProviderOn(Capability, &'static str),
-    /// A link with the allowed destinations of HTTP requests.
+    /// A link with the allowed destinations of HTTP requests, or a link to an actor that handles them.
     Http,
     /// A link with the allowed destinations of connections.
     Network,
@@ -143,6 +143,7 @@ pub const INTERFACES: &[Interface] = &[
     wasi("wasi:http/types", BOTH, Service::BuiltIn),
     wasi("wasi:http/outgoing-handler", V0_2, Service::Http),
     wasi("wasi:http/client", V0_3, Service::Http),
+    wasi("wasi:http/handler", V0_3, Service::Http),
     wasi("wasi:io/error", V0_2, Service::BuiltIn),
     wasi("wasi:io/poll", V0_2, Service::BuiltIn),
     wasi("wasi:io/streams", V0_2, Service::BuiltIn),
@@ -182,12 +183,17 @@ pub const INTERFACES: &[Interface] = &[
     exact("wasmcloud:postgres/types", &["0.1.1-draft"], POSTGRES),
     exact("wasmcloud:secrets/store", SECRETS, Service::BuiltIn),
     exact("wasmcloud:secrets/reveal", SECRETS, Service::BuiltIn),
+    exact("weft:calls/failures", &["0.1.0"], Service::BuiltIn),
+    exact("weft:calls/jobs", &["0.1.0"], Service::BuiltIn),
+    // Its functions take a bucket of `wasi:keyvalue`, and use the link of that interface.
+    exact("weft:keyvalue/expiry", &["0.1.0"], Service::BuiltIn),
     exact("weft:passwords/hashing", &["0.1.0"], Service::BuiltIn),
     exact("weft:sql/database", &["0.1.0"], SQL),
     exact("weft:sql/types", &["0.1.0"], SQL),
 ];
 
-/// Package namespaces that are reserved for the platform. Actors cannot serve them to each other.
+/// Package namespaces that are reserved for the platform. Actors cannot serve them to each other, except
+/// that outgoing HTTP requests can go to an actor.
 const NAMESPACES: &[&str] = &["wasi", "weft"];
 
 impl Versions {
@@ -375,6 +381,7 @@ mod tests {
                 "wasi:blobstore",
                 "wasi:http/outgoing-handler",
                 "wasi:http/client",
+                "wasi:http/handler",
                 "wasi:keyvalue",
                 "wasi:sockets",
                 "wasmcloud:messaging/consumer",

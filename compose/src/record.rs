@@ -16,6 +16,7 @@ use crate::call::ActorCall;
 use crate::capability::Capability;
 use crate::encoding::known_version;
 use crate::limits::Limits;
+use crate::link::options::LinkOptions;
 use crate::link::{LinkKey, LinkTarget};
 use crate::name::{ActorName, AppName, HostName, ProviderName, SecretName};
 use crate::placement::{Placement, has_labels};
@@ -277,6 +278,9 @@ pub struct LinkRecord {
     /// The target in the manifest; if `target` differs, that is drift. `None` for a link that was created at run time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared: Option<LinkTarget>,
+    /// Its timeout, retries and other options. Older hosts ignore them, so a deploy refuses options beside such hosts.
+    #[serde(default, skip_serializing_if = "LinkOptions::is_empty")]
+    pub options: LinkOptions,
     /// The user who created the link or changed it last.
     pub by: String,
 }

@@ -32,6 +32,8 @@ struct Converter {
     routes: BTreeMap<String, Value>,
     /// The paths that a middleware may have guarded, each with its line.
     guarded: Vec<(String, u32)>,
+    /// The ids of the components that have an HTTP trigger, which service chaining can reach.
+    http_components: BTreeSet<String>,
     /// The offsets at which lines end.
     line_ends: Vec<usize>,
     /// The line of what is being converted.
@@ -52,6 +54,7 @@ pub fn convert(file: &str, text: &str) -> Result<(Manifest, Vec<Note>), Faults> 
         manifest: json!({ "apiVersion": "weft/v1" }),
         routes: BTreeMap::new(),
         guarded: Vec::new(),
+        http_components: BTreeSet::new(),
         line_ends: text.match_indices('\n').map(|(at, _)| at).collect(),
         line: 1,
         notes: BTreeMap::new(),
@@ -117,6 +120,17 @@ impl Converter {
                 self.manifest[key] = value.trim().into();
             }
         }
+        // A trigger with an unknown key may have a middleware, which a chained request must not bypass.
+        let of_http = app
+            .trigger
+            .get("http")
+            .into_iter()
+            .flatten()
+            .map(|trigger| trigger.get_ref());
+        let unguarded = of_http.filter(|trigger| trigger.others.keys().all(|key| key == "id"));
+        self.http_components = unguarded
+            .filter_map(|trigger| Some(trigger.component.as_ref()?.as_str()?.to_owned()))
+            .collect();
         for (id, component) in app.component {
             self.go_to(component.span().start);
             self.actor(&label_from(&id), component.into_inner())?;
@@ -168,10 +182,7 @@ impl Converter {
 
     fn route(&mut self, base: &str, trigger: Trigger) -> Option<()> {
         let Some(route) = trigger.route.as_ref().and_then(toml::Value::as_str) else {
-            self.task(
-                "a private route is left out: in Weft, actors call each other through links, or through the URL of a \
-                 route",
-            );
+            self.note("a private route needs no route in Weft: other actors reach its component through their links");
             return Some(());
         };
         if trigger
@@ -275,7 +286,18 @@ impl Converter {
             .into_iter()
             .flatten()
             .chain(of_http);
-        let allow: BTreeSet<_> = hosts.flat_map(|host| self.destinations(&host)).collect();
+        let mut allow = BTreeSet::new();
+        for host in hosts {
+            match self.chained(&host) {
+                Some(ids) => {
+                    for id in ids {
+                        actor["links"][format!("wasi:http/outgoing-handler#{id}")] =
+                            json!({ "actor": label_from(&id) });
+                    }
+                }
+                None => allow.extend(self.destinations(&host)),
+            }
+        }
         if !allow.is_empty() {
             actor["links"]["wasi:http/outgoing-handler"] = json!({ "allow": allow });
         }
@@ -349,6 +371,25 @@ impl Converter {
         format!("secret:{name}")
     }
 
+    /// The components that an entry of `allowed_outbound_hosts` allows service chaining to, if it is such an entry.
+    fn chained(&mut self, entry: &str) -> Option<Vec<String>> {
+        let text = self.expanded(entry)?.to_ascii_lowercase();
+        let host = text.split_once("://")?.1.split([':', '/']).next()?;
+        let id = host.strip_suffix(".spin.internal")?;
+        let ids: Vec<_> = self
+            .http_components
+            .iter()
+            .filter(|own| id == "*" || *own == id)
+            .cloned()
+            .collect();
+        if ids.is_empty() {
+            self.task(format!(
+                "{entry} is left out, because it names no component with a plain HTTP trigger"
+            ));
+        }
+        Some(ids)
+    }
+
     /// The patterns for an entry of `allowed_outbound_hosts`.
     fn destinations(&mut self, entry: &str) -> Vec<AllowPattern> {
         let text = self.expanded(entry).unwrap_or_default();
@@ -372,10 +413,10 @@ impl Converter {
         let port = range.as_deref().unwrap_or(port);
         let hosts = match host {
             "localhost" => vec![host, "127.0.0.1", "[::1]"],
-            _ if matches!(host, "self" | "self.alt") || host.ends_with(".spin.internal") => {
+            _ if matches!(host, "self" | "self.alt") => {
                 self.task(format!(
-                    "{entry} is left out: to send requests to the app itself, use the app's real address \
-                    in the code, and list that address in `allow`"
+                    "{entry} is left out: to send requests to an actor of this app, link \
+                     `wasi:http/outgoing-handler#NAME` to that actor, and use the address http://NAME in the code"
                 ));
                 return Vec::new();
             }

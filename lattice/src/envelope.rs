@@ -75,6 +75,8 @@ pub struct Trace {
     pub baggage: Bytes,
     /// Whether a probe of a rollout caused the call, instead of real traffic.
     pub is_probe: bool,
+    /// The bits that identify the injected faults whose header the original request had, or 0.
+    pub fault_marks: u32,
 }
 
 /// A call of one function.
@@ -234,9 +236,11 @@ impl Request {
             .map(|trace| &trace.baggage)
             .filter(|baggage| !baggage.is_empty());
         let is_probe = trace.is_some_and(|trace| trace.is_probe);
+        let fault_marks = trace.map(|trace| trace.fault_marks).filter(|marks| *marks != 0);
         let optional = [
             baggage.is_some(),
             is_probe,
+            fault_marks.is_some(),
             self.revision.is_some(),
             self.from.is_some(),
             self.echo_ms.is_some(),
@@ -266,6 +270,7 @@ impl Request {
         root.inspect(|root| out.bytes("root", root));
         out.number("sent", self.sent_ms);
         span.inspect(|span| out.number("span", *span));
+        fault_marks.inspect(|marks| out.number("marks", u64::from(*marks)));
         if is_probe {
             out.flag("probe", true);
         }
@@ -293,7 +298,9 @@ impl Request {
         let span = fields.optional_id("root")?.zip(fields.number("span")?);
         let baggage = fields.bytes("baggage")?.unwrap_or_default();
         let is_probe = fields.flag("probe")?.unwrap_or_default();
-        let is_traced = !parent.is_empty() || span.is_some() || !baggage.is_empty() || is_probe;
+        let fault_marks = fields.number("marks")?.unwrap_or_default();
+        let is_traced =
+            !parent.is_empty() || span.is_some() || !baggage.is_empty() || is_probe || fault_marks != 0;
         Ok(Self {
             id: InvocationId(fields.id("id")?),
             target: fields.required("to", fields.text("to")?)?,
@@ -311,6 +318,7 @@ impl Request {
                 span,
                 baggage,
                 is_probe,
+                fault_marks,
             }),
             caller: fields.required("by", fields.text("by")?)?,
             revision: fields.number("rev")?,

@@ -69,6 +69,8 @@ pub(crate) const WEFT_TLS_SERVER_NAME: &str = "weft.tls.server_name";
 pub(crate) const WEFT_LOG_DROPPED: &str = "weft.log.dropped";
 /// The actor that is called, `namespace/app/name`.
 pub(crate) const WEFT_CALLEE: &str = "weft.callee";
+pub(crate) const WEFT_LINK: &str = "weft.link";
+pub(crate) const WEFT_JOB_STATE: &str = "weft.job.state";
 /// The name of a host.
 pub(crate) const WEFT_HOST: &str = "weft.host";
 /// The name of a controller.

@@ -70,6 +70,8 @@ enum Part {
     Chaos,
     /// Eight faults in the console, `top`, `doctor`, traces and alerts, and export to the Collector's OTLP receiver
     Signals,
+    /// 10,000 transactions with durable calls, on SQLite and on Postgres, while hosts are killed at random
+    Jobs,
 }
 
 /// The longest time for which changes may be blocked while a majority of the controllers is available.
@@ -79,6 +81,7 @@ const ELECTION_MAX: Duration = Duration::from_secs(3);
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let tests = match args.only {
         Some(Part::Signals) => return test::signals(project),
+        Some(Part::Jobs) => return test::jobs(project),
         Some(Part::Chaos) => return chaos(project, args),
         Some(Part::Controllers | Part::Releases) => ExitCode::SUCCESS,
         Some(Part::Tests) | None => test::faults(project, args.seeds, &args.args)?,
@@ -92,6 +95,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     }
     let has_missed = args.only.is_none() && chaos(project, args)? != ExitCode::SUCCESS || has_missed;
     let has_missed = args.only.is_none() && test::signals(project)? != ExitCode::SUCCESS || has_missed;
+    let has_missed = args.only.is_none() && test::jobs(project)? != ExitCode::SUCCESS || has_missed;
     Ok(if has_missed { ExitCode::FAILURE } else { tests })
 }
 

@@ -70,6 +70,11 @@ pub(crate) fn signals(project: &Project) -> anyhow::Result<ExitCode> {
     run(project, &args.map(str::to_owned))
 }
 
+/// Runs the long tests of durable calls.
+pub(crate) fn jobs(project: &Project) -> anyhow::Result<ExitCode> {
+    run(project, &["--", "--ignored", "mesh::jobs::"].map(str::to_owned))
+}
+
 /// Runs the tests of secured lattices that take minutes or need cosign.
 pub(crate) fn access(project: &Project) -> anyhow::Result<ExitCode> {
     run(

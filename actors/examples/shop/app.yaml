@@ -1,7 +1,7 @@
-# A shop of five actors. README.md says what to try with it.
+# A shop of six actors. README.md says what to try with it.
 apiVersion: weft/v1
 name: shop
-description: Woven goods, sold by five actors
+description: Woven goods, sold by six actors
 
 actors:
   # Answers HTTP: the page and the API. It keeps nothing itself.
@@ -12,6 +12,8 @@ actors:
       shop:api/images: { actor: images }
       shop:api/orders: { actor: orders }
       shop:api/pricing: { actor: pricing }
+      # The shop keeps selling if the recommender fails or is slow.
+      shop:api/recommendations: { actor: recommender, timeout: 200ms, retries: 2, onFailure: error }
 
   # What the shop sells.
   catalog:
@@ -28,6 +30,12 @@ actors:
     component: ../../../target/guests/orders.wasm
     links:
       weft:sql: { provider: ledger }
+
+  # Suggests the best sellers.
+  recommender:
+    component: ../../../target/guests/recommender.wasm
+    links:
+      shop:api/orders: { actor: orders }
 
   # Pictures, and thumbnails of them.
   images:

@@ -4,6 +4,7 @@
 //! are written `$1`, `$2` and so on, which both SQLite and Postgres support.
 
 pub mod execution;
+pub mod jobs;
 pub mod lexer;
 pub mod schema;
 pub mod tables;
@@ -119,6 +120,12 @@ pub trait Sql: Send + Sync + 'static {
     fn run_script(&self, _script: Script, _deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
         let message = "this provider can't run migrations on this host".to_owned();
         Box::pin(std::future::ready(Err(SqlError::Unavailable { message })))
+    }
+
+    /// Receives the payloads of the notifications on the channel [`jobs::CHANNEL`], if the backend has notifications.
+    /// Notifications can be lost, so a caller must also poll.
+    fn job_notifications(&self) -> Option<tokio::sync::broadcast::Receiver<String>> {
+        None
     }
 
     /// The interface for copying tables, if supported.

@@ -42,7 +42,7 @@ use crate::error::is_refused;
 pub use crate::policy::{AllowAll, AllowList, Allowed, HostPattern, Policy, Verdict};
 use crate::pool::{Key, Pool};
 pub use crate::proxy::{Proxies, Proxy};
-use crate::replay::Replay;
+pub use crate::replay::Replay;
 use crate::resolve::Cache;
 pub use crate::resolve::{Resolve, SystemResolver};
 
@@ -51,7 +51,8 @@ pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The longest name of a host, with a dot at its end (RFC 1035).
 const NAME_LEN_MAX: usize = 254;
-pub(crate) type RequestBody = UnsyncBoxBody<Bytes, BodyError>;
+/// The body of a request.
+pub type RequestBody = UnsyncBoxBody<Bytes, BodyError>;
 
 /// Headers that apply to a single connection. The client sets them, not the caller.
 const CONNECTION_HEADERS: [&str; 6] = [

@@ -19,7 +19,8 @@ use crate::{BodyError, RequestBody};
 /// The maximum number of bytes of a body that are buffered for a retry. Most requests fit completely.
 const REPLAY_LEN_MAX: usize = 64 << 10;
 
-pub(crate) struct Replay {
+/// A request whose body is buffered up to 64 KiB, so that it can be sent again.
+pub struct Replay {
     method: Method,
     uri: Uri,
     headers: HeaderMap,
@@ -54,7 +55,8 @@ struct Attempt {
 }
 
 impl Replay {
-    pub(crate) fn new(request: Request<RequestBody>) -> Self {
+    /// Takes over a request.
+    pub fn new(request: Request<RequestBody>) -> Self {
         let (head, body) = request.into_parts();
         let source = Source {
             body,
@@ -72,18 +74,18 @@ impl Replay {
     }
 
     /// Whether sending the request twice has the same effect as sending it once (RFC 9110, section 9.2.2).
-    pub(crate) fn is_idempotent(&self) -> bool {
+    pub fn is_idempotent(&self) -> bool {
         self.method.is_idempotent()
     }
 
     /// Whether the request can be sent from its start.
-    pub(crate) fn is_replayable(&self) -> bool {
+    pub fn is_replayable(&self) -> bool {
         !self.source.lock().is_lost
     }
 
     /// Returns the request from its start, and a token that is cancelled when its body was sent or dropped. Returns
     /// `None` if the start of the body is lost.
-    pub(crate) fn request(&self) -> Option<(Request<RequestBody>, CancellationToken)> {
+    pub fn request(&self) -> Option<(Request<RequestBody>, CancellationToken)> {
         let mut source = self.source.lock();
         if source.is_lost {
             return None;

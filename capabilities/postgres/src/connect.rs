@@ -10,13 +10,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Handle;
+use tokio::sync::broadcast;
 use tokio::time::timeout;
 use tokio_postgres::config::{self, ChannelBinding, Host};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{CancelToken, Client, Config, NoTls};
+use tokio_postgres::{AsyncMessage, CancelToken, Client, Config, Connection, NoTls};
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
@@ -41,6 +42,8 @@ const CANCEL_WAIT: Duration = Duration::from_secs(2);
 const IDLE_TRUST: Duration = Duration::from_secs(10);
 /// The longest wait for the answer to that check.
 const CHECK_WAIT: Duration = Duration::from_secs(1);
+/// The number of notifications that wait for a subscriber. One that falls further behind learns that it has missed some.
+const NOTIFICATIONS_MAX: usize = 256;
 
 /// How Postgres and PgBouncer refuse a login that has TLS, or lacks it.
 const WRONG_ENCRYPTION: [SqlState; 2] = [
@@ -93,6 +96,8 @@ pub(crate) struct Connector {
     tls: TlsConnector,
     runtime: Handle,
     tasks: TaskTracker,
+    /// Gets the payloads of the notifications about jobs.
+    pub(crate) notifications: broadcast::Sender<String>,
 }
 
 impl Connector {
@@ -136,12 +141,18 @@ impl Connector {
             generation: AtomicUsize::new(0),
             tls,
             runtime: Handle::current(),
+            notifications: broadcast::Sender::new(NOTIFICATIONS_MAX),
             tasks,
         })
     }
 
+    /// Whether a host has turned out to be a pooler.
+    pub(crate) fn is_pooler(&self) -> bool {
+        self.is_pooler.load(Relaxed)
+    }
+
     /// Opens a session with the first host that is reachable and has the required role.
-    async fn session(self: Arc<Self>) -> Result<Session, SqlError> {
+    pub(crate) async fn session(self: Arc<Self>) -> Result<Session, SqlError> {
         let mut last = SqlError::Unavailable {
             message: "no Postgres host is configured".to_owned(),
         };
@@ -268,15 +279,33 @@ impl Connector {
                     .ssl_mode(config::SslMode::Disable)
                     .connect_raw(Bounded::new(stream, overrun.clone()), NoTls)
                     .await?;
-                (client, ServerRole::of(&driver), Box::pin(driver))
+                (client, ServerRole::of(&driver), self.drive(driver))
             }
             Some(tls) => {
                 let (client, driver) = login
                     .ssl_mode(config::SslMode::Require)
                     .connect_raw(stream, tls)
                     .await?;
-                (client, ServerRole::of(&driver), Box::pin(driver))
+                (client, ServerRole::of(&driver), self.drive(driver))
             }
+        })
+    }
+
+    /// Runs a connection, and passes on its notifications.
+    fn drive<S, T>(&self, mut connection: Connection<S, T>) -> Driver
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let notifications = self.notifications.clone();
+        Box::pin(async move {
+            while let Some(message) = std::future::poll_fn(|cx| connection.poll_message(cx)).await {
+                if let AsyncMessage::Notification(notification) = message? {
+                    // Sending fails only if nobody waits for notifications.
+                    let _ = notifications.send(notification.payload().to_owned());
+                }
+            }
+            Ok(())
         })
     }
 

@@ -18,6 +18,7 @@ mod bounded;
 mod connect;
 pub mod direct;
 mod error;
+mod notifications;
 mod param;
 mod plain;
 mod pool;
@@ -48,6 +49,7 @@ use weft_tls::Trust;
 use crate::address::{Address, SslMode};
 use crate::connect::{Connections, Connector};
 pub use crate::error::OpenError;
+use crate::notifications::Listener;
 use crate::pool::Pool;
 use crate::session::{Failure, Lease};
 use crate::transaction::Transaction;
@@ -140,6 +142,7 @@ pub struct PostgresSql {
     connector: Arc<Connector>,
     tasks: TaskTracker,
     isolation: Isolation,
+    listener: Listener,
 }
 
 impl PostgresSql {
@@ -169,6 +172,7 @@ impl PostgresSql {
             connector,
             tasks,
             isolation: options.isolation,
+            listener: Listener::default(),
         })
     }
 
@@ -247,6 +251,7 @@ impl Sql for PostgresSql {
 
     fn close(&self) -> BoxFuture<'_, ()> {
         async move {
+            self.listener.close();
             self.pool.close();
             self.tasks.close();
             if tokio::time::timeout(CLOSE_WAIT, self.tasks.wait()).await.is_err() {
@@ -254,6 +259,10 @@ impl Sql for PostgresSql {
             }
         }
         .boxed()
+    }
+
+    fn job_notifications(&self) -> Option<tokio::sync::broadcast::Receiver<String>> {
+        Some(self.listener.subscribe(&self.connector))
     }
 
     fn tables(&self) -> Option<&dyn SqlTables> {

@@ -38,7 +38,7 @@ const FUNCTIONS: &str = "
     last_value lead least left length ln localtime localtimestamp log lower lpad ltrim make_date make_interval
     make_time make_timestamp make_timestamptz max md5 min mod mode nextval now nth_value ntile nullif
     octet_length overlay percent_rank percentile_cont percentile_disc pg_backend_pid pg_get_constraintdef
-    pg_get_expr pg_sleep pg_typeof plainto_tsquery position power random rank regexp_match regexp_matches
+    pg_get_expr pg_notify pg_sleep pg_typeof plainto_tsquery position power random rank regexp_match regexp_matches
     regexp_replace regexp_split_to_array regexp_split_to_table repeat replace reverse right round row_number
     row_to_json rpad rtrim sha224 sha256 sha384 sha512 sign split_part sqrt starts_with statement_timestamp
     stddev stddev_pop stddev_samp string_agg string_to_array strpos substr substring sum to_char to_date
@@ -54,7 +54,7 @@ const BEFORE_TABLE: &str = "from join lateral using";
 /// writable, and `pg_temp`.
 const OF_SERVER: &str = "
     pg_am pg_attrdef pg_attribute pg_backend_pid pg_catalog pg_class pg_constraint pg_get_constraintdef pg_get_expr
-    pg_index pg_indexes pg_namespace pg_sleep pg_stat_activity pg_stat_ssl pg_tables pg_trigger pg_type pg_typeof
+    pg_index pg_indexes pg_namespace pg_notify pg_sleep pg_stat_activity pg_stat_ssl pg_tables pg_trigger pg_type pg_typeof
     pg_views";
 
 /// Whether the statement leaves nothing on its connection.

@@ -118,6 +118,7 @@ pub fn texts(text: &str) {
         Some(Key::Actor(name)) => assert_eq!(key::actor(&name), text),
         Some(Key::Provider(name)) => assert_eq!(key::provider(&name), text),
         Some(Key::Link(actor, interface)) => assert_eq!(key::link(&actor, &interface), text),
+        Some(Key::Fault(actor, interface)) => assert_eq!(key::fault(&actor, &interface), text),
         Some(Key::Placement(actor, host)) => assert_eq!(key::placement(&actor, &host), text),
         Some(Key::Migration(provider)) => assert_eq!(key::migration(&provider), text),
         Some(Key::Home(provider)) => assert_eq!(key::home(&provider), text),

@@ -123,6 +123,7 @@ pub(super) fn links(manifest: &Manifest, by: &str) -> BTreeMap<String, LinkRecor
             interface: interface.clone(),
             revision: 0,
             declared: Some(target.clone()),
+            options: link.options.clone(),
             target,
             by: by.to_owned(),
         };
@@ -209,10 +210,14 @@ impl Record for LinkRecord {
     }
 
     fn changes(&self, before: &Self) -> Vec<String> {
-        if self.target == before.target {
-            return vec!["declared".to_owned()];
+        let target = (self.target != before.target)
+            .then(|| format!("{} -> {}", text(&before.target), text(&self.target)));
+        let options =
+            (self.options != before.options).then(|| format!("{} -> {}", before.options, self.options));
+        match target.into_iter().chain(options).collect::<Vec<_>>() {
+            changes if changes.is_empty() => vec!["declared".to_owned()],
+            changes => changes,
         }
-        vec![format!("{} -> {}", text(&before.target), text(&self.target))]
     }
 }
 

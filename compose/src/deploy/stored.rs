@@ -44,9 +44,13 @@ impl CurrentApp {
         }
         for link in self.links.values().map(|stored| &stored.record) {
             if let (Some(actor), Some(declared)) = (actors.get_mut(link.actor.name()), &link.declared) {
-                actor
-                    .links
-                    .insert(link.interface.clone(), Link::new(declared.clone()));
+                actor.links.insert(
+                    link.interface.clone(),
+                    Link {
+                        options: link.options.clone(),
+                        ..Link::new(declared.clone())
+                    },
+                );
             }
         }
         let providers = self.providers.values().map(|stored| &stored.record);

@@ -2,6 +2,7 @@
 //!
 //! Each `about` is what an editor shows to authors of manifests: a noun phrase or an imperative, with default and unit.
 
+use crate::link::options::{CONCURRENT, ON_FAILURE, QUEUE, RETRIES, TIMEOUT};
 use crate::trigger::{route, schedule, subscription, watch};
 use crate::yaml::shape::{Key, Object, Shape, optional, required};
 use crate::{call, limits as range, placement, rollout};
@@ -255,7 +256,18 @@ pub(crate) static LIMITS: Object = Object {
 /// A link whose kind is not known yet.
 pub(crate) static LINK: Object = Object {
     place: "a link",
-    keys: &[TO_PROVIDER, BUCKET, SHARED, TO_ACTOR, TO_HTTP],
+    keys: &[
+        TO_PROVIDER,
+        BUCKET,
+        SHARED,
+        TO_ACTOR,
+        TO_HTTP,
+        TIMEOUT,
+        RETRIES,
+        ON_FAILURE,
+        QUEUE,
+        CONCURRENT,
+    ],
 };
 pub(crate) static PROVIDER_LINK: Object = Object {
     place: "a link to a provider",
@@ -263,11 +275,11 @@ pub(crate) static PROVIDER_LINK: Object = Object {
 };
 pub(crate) static ACTOR_LINK: Object = Object {
     place: "a link to an actor",
-    keys: &[TO_ACTOR],
+    keys: &[TO_ACTOR, TIMEOUT, RETRIES, ON_FAILURE, QUEUE, CONCURRENT],
 };
 pub(crate) static HTTP_LINK: Object = Object {
     place: "a link to HTTP",
-    keys: &[TO_HTTP],
+    keys: &[TO_HTTP, TIMEOUT, RETRIES],
 };
 
 const TO_PROVIDER: Key = required(

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, btree_map as map};
 use crate::capability::{BACKENDS, Capability, OUTSIDE, OptionValue, backend};
 use crate::fault::{Collector, FaultKind, Faults, Spanned, Suggestion};
 use crate::limits::Limits;
+use crate::link::options::LinkOptions;
 use crate::link::{LinkKey, LinkTarget, check_interface, check_link_conflict};
 use crate::manifest::keys::{self, ACTOR_LINK, HTTP_LINK, LINK, MANIFEST, PROVIDER_LINK};
 use crate::manifest::layers::{self, Layer};
@@ -364,11 +365,14 @@ impl Reader {
         match key.and_then(|key| check_interface(&key.interface).map(|()| key)) {
             Ok(key) => {
                 let at = Spanned::new((), entry.key_span);
+                let (target, fields) = target?;
+                let options = LinkOptions::read(self, &key, &fields);
                 Some((
                     key,
                     Link {
                         interface: at,
-                        target: target?,
+                        target,
+                        options,
                     },
                 ))
             }
@@ -379,7 +383,7 @@ impl Reader {
         }
     }
 
-    fn target(&mut self, entry: &Entry) -> Option<Spanned<LinkTarget>> {
+    fn target<'n>(&mut self, entry: &'n Entry) -> Option<(Spanned<LinkTarget>, Fields<'n>)> {
         let entries = self.entries(Some(entry));
         let kind = |entry: &Entry| match entry.key.as_str() {
             "provider" => Some(&PROVIDER_LINK),
@@ -430,7 +434,7 @@ impl Reader {
                 }
             }
         };
-        Some(Spanned::new(target, to.node.span))
+        Some((Spanned::new(target, to.node.span), fields))
     }
 
     fn provider(&mut self, entry: &Entry) -> Option<Provider> {

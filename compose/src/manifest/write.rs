@@ -106,7 +106,7 @@ fn of_actor(app: &AppName, actor: &Actor) -> Yaml {
         "links",
         links
             .iter()
-            .map(|(interface, link)| (interface.to_string(), of_target(app, &link.target.value))),
+            .map(|(interface, link)| (interface.to_string(), of_link(app, link))),
     );
     keys.map(
         "secrets",
@@ -134,9 +134,9 @@ fn of_limits(limits: &Limits) -> Vec<(String, Yaml)> {
         .collect()
 }
 
-fn of_target(app: &AppName, target: &LinkTarget) -> Yaml {
+fn of_link(app: &AppName, link: &super::Link) -> Yaml {
     let mut keys = Keys::default();
-    match target {
+    match &link.target.value {
         LinkTarget::Provider { name, bucket, shared } => {
             keys.text(
                 "provider",
@@ -157,6 +157,7 @@ fn of_target(app: &AppName, target: &LinkTarget) -> Yaml {
         }
         LinkTarget::Removed => {}
     }
+    link.options.write(&mut keys);
     Map(keys.0)
 }
 

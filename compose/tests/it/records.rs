@@ -75,6 +75,7 @@ fn app() -> AppRecord {
 
 fn link(target: LinkTarget, declared: Option<LinkTarget>) -> LinkRecord {
     LinkRecord {
+        options: weft_compose::LinkOptions::default(),
         v: VERSION,
         actor: "default/shop/catalog".parse().unwrap(),
         interface: "wasi:keyvalue".parse().unwrap(),

@@ -140,6 +140,9 @@ pub struct Link {
     /// The target that the manifest declares; null if the manifest does not declare the link.
     #[schemars(with = "Option<Target>")]
     pub declared: Option<LinkTarget>,
+    /// The link's timeout, retries and other options in words; null if it has none.
+    #[serde(default)]
+    pub options: Option<String>,
     /// Whether the link was created or changed at run time, so that it differs from the manifest.
     pub drift: bool,
     /// Whether calls through the link reach the target on this host.

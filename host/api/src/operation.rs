@@ -322,6 +322,24 @@ pub fn operations() -> Vec<Operation> {
         post("/v1/messages/retry", "Delivers dead messages again")
             .takes::<RetryMessages>()
             .answers::<Retried>("The messages are queued for delivery again."),
+        get("/v1/jobs", "Lists queues and their jobs")
+            .query::<JobQuery>()
+            .answers::<Jobs>("The queues and jobs."),
+        post("/v1/jobs/retry", "Makes dead or scheduled jobs due at once")
+            .takes::<ChangeJobs>()
+            .answers::<ChangedJobs>("The jobs are due."),
+        post("/v1/jobs/cancel", "Deletes jobs that are not running")
+            .takes::<ChangeJobs>()
+            .answers::<ChangedJobs>("The jobs are deleted."),
+        get("/v1/faults", "Lists the injected faults that have not ended")
+            .query::<ByName>()
+            .answers::<InjectedFaults>("The faults."),
+        put("/v1/faults", "Injects delays or failures into the calls of an actor, for a limited time")
+            .takes::<PutFault>()
+            .answers::<Changed>("The fault is injected, and this host has applied the change."),
+        delete("/v1/faults", "Ends injected faults")
+            .takes::<DeleteFault>()
+            .answers::<Changed>("The faults have ended, and this host has applied the change."),
         get("/v1/diagnostics", "Checks NATS, clocks, disks, swap, builds and certificates of all hosts")
             .query::<DiagnosticsQuery>()
             .answers::<Diagnostics>("The findings."),

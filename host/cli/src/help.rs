@@ -67,6 +67,8 @@ pub(crate) const GROUPS: [(&str, &[&str]); 4] = [
             "provider",
             "schedule",
             "messages",
+            "jobs",
+            "fault",
             "kv",
             "sql",
             "blob",

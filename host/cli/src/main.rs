@@ -27,7 +27,8 @@ use self::commands::deploy::{artifacts, delete, link, plan, push, revision, roll
 use self::commands::develop::{call, completions, import, inspect, preinitialize, project, validate};
 use self::commands::observe::{console, doctor, events, get, logs, profile, spy, top, trace};
 use self::commands::operate::{
-    actor, controller, cordon, drain, lattice, messages, policy, provider, quota, schedule, stores, token,
+    actor, controller, cordon, drain, fault, jobs, lattice, messages, policy, provider, quota, schedule,
+    stores, token,
 };
 use self::commands::serve::{host, run, settings_file, up};
 use self::failure::{Exit, Failure};
@@ -142,6 +143,15 @@ enum Command {
     ///
     /// A namespace is a group of apps. Its quota limits the resources that these apps can use on each host.
     Quota(quota::QuotaArgs),
+    /// Retry or cancel jobs.
+    ///
+    /// A job is a call that a link with `queue` has stored. `weft get jobs` lists the jobs.
+    #[command(subcommand)]
+    Jobs(jobs::Command),
+    /// Inject delays or failures into the calls of an actor.
+    ///
+    /// Use this to test how an actor behaves when a store, a server or another actor is slow or fails.
+    Fault(fault::Fault),
     /// Change what the deployers of a namespace may use.
     ///
     /// A policy limits the routes, secrets, backends, destinations and resources that a manifest may name. It does not
@@ -267,6 +277,8 @@ fn main() -> ExitCode {
         Command::Policy(command) => policy::run(command, output),
         Command::Lattice(command) => lattice::run(command, output),
         Command::Quota(quota) => quota::run(&quota, output),
+        Command::Jobs(command) => jobs::run(&command, output),
+        Command::Fault(command) => fault::run(&command, output),
         Command::Delete(delete) => delete::run(&delete, output),
         Command::Push(push) => push::run(&push, output),
         Command::Artifacts(artifacts) => artifacts::run(&artifacts, output),

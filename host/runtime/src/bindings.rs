@@ -10,6 +10,7 @@ mod descriptors;
 pub(crate) mod function;
 pub mod http_body;
 pub(crate) mod http_client;
+mod jobs;
 pub mod key_value;
 pub mod lattice;
 pub mod logging;
@@ -90,6 +91,8 @@ pub(crate) fn add_imported(
             _ if matches!(provision(name), Provision::Actor | Provision::Missing) => {}
             "wasi:keyvalue" if interface == "batch" => key_value::add_batch_of_spin(linker, name, ty)?,
             "wasi:otel" => otel::add(&mut linker.instance(name)?, interface)?,
+            "weft:calls" if interface == "jobs" => jobs::add(&mut linker.instance(name)?)?,
+            "weft:keyvalue" => key_value::expiry::add(&mut linker.instance(name)?)?,
             "weft:passwords" => passwords::add(&mut linker.instance(name)?)?,
             "wasmcloud:secrets" => secrets::add(&mut linker.instance(name)?, interface, version)?,
             "wasmcloud:messaging" if version == "0.3.0" => {

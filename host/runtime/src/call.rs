@@ -3,9 +3,11 @@
 //! This module defines the host functions behind imports that are linked to an actor. Each function runs the callee in
 //! an instance on this host, or forwards the call to another host ([`remote`]). On this host, values are passed without
 //! serialization: bytes and strings in typed form ([`typed`]), and other values by reflection. This module must not
-//! know where a link comes from (see [`crate::link`]).
+//! know where a link comes from (see [`crate::link`]). A call through a link with options takes the path in `handled`.
 
 pub mod command;
+pub mod failure;
+mod handled;
 mod observed;
 pub mod remote;
 mod typed;
@@ -14,6 +16,7 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Instant;
 
 use bytes::Bytes;
 use serde_json::Value as Json;
@@ -49,28 +52,26 @@ pub(crate) struct ImportedFunction {
 }
 
 /// A step that can also run on another host.
-pub(crate) trait SerializableStep: Step {
+pub(crate) trait SerializableStep: Step + Clone + Sync {
     /// Encodes the arguments for a callee on another host.
     ///
     /// # Errors
     /// If the wire format can't represent them.
     fn encode(&self, types: &Signature) -> Result<Bytes, WireError>;
 
-    /// Decodes the result of a callee on another host.
-    ///
-    /// # Errors
-    /// If the bytes are not of the result's type.
-    fn decode(self, types: &Signature, result: &[u8]) -> Result<Self::Output, WireError>;
+    /// Converts the result of the function, which is `None` if it has none. Returns `None` if the value has another type.
+    fn output_of(&self, result: Option<Value>) -> Option<Self::Output>;
 }
 
 /// A call whose values are only known by reflection. Each byte of a `list<u8>` takes 40 bytes here.
+#[derive(Clone, Copy)]
 struct Reflected<'a> {
     params: &'a [Val],
-    results: &'a mut [Val],
+    has_result: bool,
 }
 
-impl<'a> Step for Reflected<'a> {
-    type Output = Option<&'a Val>;
+impl Step for Reflected<'_> {
+    type Output = Option<Val>;
 
     fn answer(result: &Self::Output) -> Answer {
         Answer::of_result(matches!(result, Some(Val::Result(Err(_)))))
@@ -81,7 +82,7 @@ impl<'a> Step for Reflected<'a> {
     }
 
     fn show_result(result: &Self::Output) -> Option<Json> {
-        result.map(json_of_val)
+        result.as_ref().map(json_of_val)
     }
 
     async fn run(
@@ -93,8 +94,11 @@ impl<'a> Step for Reflected<'a> {
         let function = instance.get_func(&mut *store, export).ok_or_else(|| {
             wasmtime::format_err!("the called actor does not export the requested function")
         })?;
-        function.call_async(store, self.params, self.results).await?;
-        Ok(self.results.first())
+        let mut result = self.has_result.then_some(Val::Bool(false));
+        function
+            .call_async(store, self.params, result.as_mut_slice())
+            .await?;
+        Ok(result)
     }
 }
 
@@ -104,14 +108,8 @@ impl SerializableStep for Reflected<'_> {
         types.encode_args(&args)
     }
 
-    fn decode(self, types: &Signature, result: &[u8]) -> Result<Self::Output, WireError> {
-        let value = types.decode_result(result)?;
-        match (&mut *self.results, value) {
-            ([result], Some(value)) => *result = val_of(value),
-            ([], None) => {}
-            _ => return Err(ValueError::Mismatch.into()),
-        }
-        Ok(self.results.first())
+    fn output_of(&self, result: Option<Value>) -> Option<Self::Output> {
+        (result.is_some() == self.has_result).then(|| result.map(val_of))
     }
 }
 
@@ -144,12 +142,10 @@ impl Step for ByValue {
         instance: &Instance,
         export: &ComponentExportIndex,
     ) -> wasmtime::Result<Option<Val>> {
-        let function = instance
-            .get_func(&mut *store, export)
-            .ok_or_else(|| wasmtime::format_err!("the component has no such function"))?;
-        let mut results = vec![Val::Bool(false); usize::from(self.has_result)];
-        function.call_async(store, &self.params, &mut results).await?;
-        Ok(results.pop())
+        let (params, has_result) = (&self.params[..], self.has_result);
+        Reflected { params, has_result }
+            .run(store, instance, export)
+            .await
     }
 }
 
@@ -288,24 +284,45 @@ impl ReflectedImport {
             {
                 fallback.answer(&caller, params, results)
             }
-            _ => call(caller, *at, signature, Reflected { params, results })
-                .await
-                .map(drop),
+            _ => {
+                let has_result = !results.is_empty();
+                let result = call(caller, *at, signature, Reflected { params, has_result }).await?;
+                if let (Some(place), Some(result)) = (results.first_mut(), result) {
+                    *place = result;
+                }
+                Ok(())
+            }
         }
     }
 }
 
-/// Makes a call on behalf of a guest. A failure traps the guest, because the imported interface cannot return it.
+/// Makes a call on behalf of a guest. A failure traps the guest, unless the link's options say otherwise.
 async fn call<S: SerializableStep>(
     caller: Arc<Invocation>,
     at: ImportedFunction,
     signature: &LazySignature,
     step: S,
 ) -> wasmtime::Result<S::Output> {
-    let mut observed = Observed::start(&caller, at);
-    let result = resolve_and_run(&caller, at, signature, step, &mut observed).await;
-    observed.end(result.as_ref().err());
+    let result = match caller.links(Import::actor(at.import)).handling(at.import) {
+        None => attempt(&caller, at, signature, step, caller.deadline).await,
+        // Boxing keeps the future of a plain call small.
+        Some(handling) => Box::pin(handled::call(&caller, handling, at, signature, step)).await,
+    };
     result.map_err(wasmtime::Error::new)
+}
+
+/// Calls the linked actor once. The call ends at `due` at the latest.
+async fn attempt<S: SerializableStep>(
+    caller: &Invocation,
+    at: ImportedFunction,
+    signature: &LazySignature,
+    step: S,
+    due: Instant,
+) -> Result<S::Output, CallError> {
+    let mut observed = Observed::start(caller, at);
+    let result = resolve_and_run(caller, at, signature, step, due, &mut observed).await;
+    observed.end(result.as_ref().err());
+    result
 }
 
 async fn resolve_and_run<'a, S: SerializableStep>(
@@ -313,6 +330,7 @@ async fn resolve_and_run<'a, S: SerializableStep>(
     at: ImportedFunction,
     signature: &LazySignature,
     step: S,
+    due: Instant,
     observed: &mut Observed<'a>,
 ) -> Result<S::Output, CallError> {
     let links = caller.links(Import::actor(at.import));
@@ -354,11 +372,11 @@ async fn resolve_and_run<'a, S: SerializableStep>(
             let called = remote::run(
                 caller,
                 remote,
-                &import.interface,
-                function,
+                (&import.interface, function),
                 signature,
                 &observed.span,
                 step,
+                due,
             );
             // Boxing keeps the future of a local call small.
             let called = without_cpu_charge(caller, Box::pin(called)).await;
@@ -372,7 +390,7 @@ async fn resolve_and_run<'a, S: SerializableStep>(
             })
         }
         (None, Linked::Local(target, function)) => {
-            let call = caller.child(target, &observed.span, observed.name)?;
+            let call = caller.child(target, &observed.span, observed.name, Some(due))?;
             let ran = within_deadline(caller, &call, function, step).await;
             if call.causes.reports_failure() {
                 observed.answer_failed(call.causes.dependency());

@@ -8,6 +8,11 @@ pub fn unix_seconds(time: SystemTime) -> u64 {
         .map_or(0, |since| since.as_secs())
 }
 
+/// The seconds from 1970 to now.
+pub fn seconds_now() -> u64 {
+    unix_seconds(SystemTime::now())
+}
+
 /// The processor time that this process has used.
 pub fn process_cpu_time() -> Duration {
     read(libc::CLOCK_PROCESS_CPUTIME_ID)

@@ -39,12 +39,7 @@ pub struct RemoteActor {
 impl RemoteActor {
     /// Whether a call of a function may be retried if its outcome is unknown.
     pub fn is_idempotent(&self, interface: &str, function: &str) -> bool {
-        let is_it = |known: &String| {
-            known
-                .rsplit_once('.')
-                .is_some_and(|(of, name)| name == function && interface.starts_with(of))
-        };
-        self.idempotent.iter().any(is_it)
+        is_listed(&self.idempotent, interface, function)
     }
 
     /// Records a call that failed within `span`, if the call reached no host. No other host can count such a call, and
@@ -78,6 +73,16 @@ impl RemoteActor {
     pub fn limits(&self) -> &Limits {
         &self.info.limits
     }
+}
+
+/// Whether a list of entries of the form `INTERFACE.FUNCTION` contains a function.
+pub(crate) fn is_listed(functions: &[String], interface: &str, function: &str) -> bool {
+    let is_it = |known: &String| {
+        known
+            .rsplit_once('.')
+            .is_some_and(|(of, name)| name == function && interface.starts_with(of))
+    };
+    functions.iter().any(is_it)
 }
 
 /// How to reach the hosts of a group.

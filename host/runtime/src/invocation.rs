@@ -6,6 +6,7 @@
 
 mod causes;
 mod guest_spans;
+mod jobs;
 mod log;
 mod nested;
 
@@ -16,13 +17,13 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use weft_compose::Limits;
 use weft_observability::metrics::nanos;
 pub use weft_observability::trace::InvocationId;
 use weft_observability::trace::{Kind, Name, Span, Tracer};
 
 pub use self::causes::Causes;
 pub(crate) use self::guest_spans::GuestSpans;
+pub use self::jobs::{CurrentJob, JobContext};
 pub use self::log::LogLine;
 use self::nested::{NestedCalls, NewCalls};
 use crate::actor_info::ActorInfo;
@@ -92,6 +93,8 @@ pub struct Invocation {
     pub causes: Causes,
     /// The links that it selected by name.
     pub selected: SelectedLinks,
+    /// Its part in durable calls.
+    pub jobs: JobContext,
     /// The number of bytes that the guest has written to bodies and that have not been read yet.
     pub unread_bytes: AtomicUsize,
     /// The spans that its guest records itself.
@@ -165,7 +168,7 @@ impl Invocation {
     ///
     /// # Errors
     /// [`ErrorKind::Denied`] when the chain is [`HOPS_MAX`] long.
-    pub(crate) fn next_hop(&self) -> Result<u8, CallError> {
+    pub fn next_hop(&self) -> Result<u8, CallError> {
         if self.hops >= HOPS_MAX {
             let cause =
                 wasmtime::format_err!("calls between actors can't be nested more than {HOPS_MAX} deep");
@@ -174,16 +177,17 @@ impl Invocation {
         Ok(self.hops + 1)
     }
 
-    /// The deadline for a nested call, starting now, to an actor with `limits`.
-    pub(crate) fn child_deadline(&self, limits: &Limits) -> Instant {
-        self.deadline.min(Instant::now() + limits.timeout)
-    }
-
-    /// Creates a nested call to the actor at `at`. Its deadline is no later than this invocation's deadline.
+    /// Creates a nested call to the actor at `at`. Its deadline is no later than `due`.
     ///
     /// # Errors
     /// [`ErrorKind::Denied`] when the chain is [`HOPS_MAX`] long.
-    pub(crate) fn child(&self, at: ActorIndex, parent: &Span, name: &Name) -> Result<Arc<Self>, CallError> {
+    pub fn child(
+        &self,
+        at: ActorIndex,
+        parent: &Span,
+        name: &Name,
+        due: Option<Instant>,
+    ) -> Result<Arc<Self>, CallError> {
         let hops = self.next_hop()?;
         let span = parent.child(
             Kind::Server,
@@ -194,7 +198,7 @@ impl Invocation {
         Ok(Arc::new(Self {
             hops,
             caller: Some(Caller::Actor(self.actor.clone())),
-            ..Self::new(self.state.clone(), at, Some(self.deadline), span)
+            ..Self::new(self.state.clone(), at, due, span)
         }))
     }
 
@@ -207,6 +211,7 @@ impl Invocation {
             cpu: CpuAccount::new(actor.limits.cpu_time),
             causes: Causes::default(),
             selected: SelectedLinks::default(),
+            jobs: JobContext::default(),
             unread_bytes: AtomicUsize::new(0),
             actor,
             state,
@@ -234,6 +239,19 @@ impl Invocation {
     /// The links that the guest's calls of `import` currently use.
     pub fn links(&self, import: Import) -> &Links {
         self.target().links.by(self.selected.of(import))
+    }
+
+    /// Counts a failure of `callee` that this invocation handles, if both actors are in an app that is being rolled out. The
+    /// request succeeds in spite of the failure, so the rollout would otherwise promote a broken callee.
+    pub(crate) fn count_for_rollout(&self, callee: &str) {
+        if callee.starts_with(self.actor.name.app_prefix())
+            && let Some(split) = self.state.split(&self.actor.name)
+        {
+            split
+                .stats
+                .begin(self.target().app_revision == split.revision)
+                .end(true);
+        }
     }
 
     /// Records that the invocation is about to be dropped because of its deadline, not because its caller left.

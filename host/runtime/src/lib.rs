@@ -16,6 +16,7 @@
 //! - [`call`]: runs an invocation, including calls between actors. [`reclaim`]: releases idle instances and memory.
 
 pub mod actor;
+pub mod actor_http;
 pub mod actor_info;
 pub mod admission;
 pub mod artifact;

@@ -2,10 +2,14 @@
 //!
 //! Each actor has one link table in each snapshot ([`crate::snapshot`]), which is built from link records. A table is
 //! immutable: changing a link creates a new table in a new snapshot. See [`check`] for how types are compared, and
-//! `selected` for links that a guest selects by name.
+//! `selected` for links that a guest selects by name. [`handling`] applies the options of a link.
 
+pub mod breaker;
 pub mod check;
+pub mod fault;
+pub mod handling;
 mod http;
+pub mod queue;
 mod selected;
 
 use std::collections::{BTreeMap, HashMap};
@@ -20,7 +24,10 @@ use weft_compose::{
 use weft_http::HttpClient;
 use weft_secrets::Secret;
 
-pub use self::http::HttpLink;
+use self::fault::Fault;
+use self::handling::Handling;
+pub use self::http::{HTTP_IMPORTS, HttpActor, HttpLink, HttpRoute};
+use self::queue::QueueLink;
 pub use self::selected::{Import, NameIndex, SelectedLinks};
 use crate::callee::{ActorIndex, Callee, RemoteIndex};
 use crate::component::description::Description;
@@ -50,6 +57,10 @@ pub struct LinkTable {
     pub args: Vec<String>,
     /// Configuration, sorted by key: the actor's own, and one entry for each link with its target.
     pub config: Arc<[(String, String)]>,
+    /// The injected faults of the actor.
+    pub faults: Vec<Arc<Fault>>,
+    /// The queues of the actor's links.
+    pub(crate) queues: Vec<Arc<QueueLink>>,
 }
 
 /// The targets of imports under one link name.
@@ -57,6 +68,8 @@ pub struct LinkTable {
 pub struct Links {
     /// Interfaces of other actors, by the component's own numbering of its actor imports.
     actors: Vec<Option<ActorLink>>,
+    /// The options of the links in `actors`. The list is empty if none of them has options.
+    handlings: Vec<Option<Arc<Handling>>>,
     /// `wasi:keyvalue`.
     pub key_value: Option<KeyValueLink>,
     /// `weft:sql`.
@@ -67,6 +80,8 @@ pub struct Links {
     pub messaging: Option<MessagingLink>,
     /// Outgoing requests and connections, which are denied without a link.
     pub http: Option<HttpLink>,
+    /// The actors and options for the requests of each of the [`HTTP_IMPORTS`].
+    pub http_routes: [HttpRoute; HTTP_IMPORTS.len()],
     /// Links to another app that does not allow calls from this app.
     denied: Vec<InterfacePattern>,
 }
@@ -190,6 +205,15 @@ impl LinkTable {
         named.map(|named| &named.links)
     }
 
+    /// The links whose name is `name` in any letter case, except for the default links.
+    pub(crate) fn named_like(&self, name: &str) -> Option<&Links> {
+        let named = self
+            .named
+            .iter()
+            .find(|named| named.name.eq_ignore_ascii_case(name));
+        named.map(|named| &named.links)
+    }
+
     /// Whether a link that can be selected leads to a key-value store.
     pub(crate) fn has_named_store(&self) -> bool {
         self.named.iter().any(|named| named.links.key_value.is_some())
@@ -216,6 +240,41 @@ impl LinkTable {
                 &mut named.links
             };
             links.denied.push(interface.clone());
+        }
+    }
+
+    /// Adds options and faults to the links. `records` are all of the actor's links, and `handling` returns the options of
+    /// a link for one import, or `None` if calls of that import need no handling.
+    pub fn add_handling(
+        &mut self,
+        component: &Description,
+        records: &[LinkRecord],
+        mut handling: impl FnMut(&LinkRecord, &str) -> Option<Arc<Handling>>,
+    ) {
+        let named = self
+            .named
+            .iter_mut()
+            .map(|named| (named.name.as_str(), &mut named.links));
+        for (name, links) in [(DEFAULT_LINK, &mut self.default)].into_iter().chain(named) {
+            let imports = component
+                .actor_imports
+                .iter()
+                .map(|import| import.interface.as_str());
+            let handlings: Vec<_> = imports
+                .map(|import| handling(record_of(records, name, import)?, import))
+                .collect();
+            self.queues.extend(
+                handlings
+                    .iter()
+                    .filter_map(|handling| handling.as_ref()?.queue.clone()),
+            );
+            if handlings.iter().any(Option::is_some) {
+                links.handlings = handlings;
+            }
+            for (route, import) in links.http_routes.iter_mut().zip(HTTP_IMPORTS) {
+                route.handling =
+                    http::record_of(records, name, import).and_then(|record| handling(record, import));
+            }
         }
     }
 
@@ -322,6 +381,12 @@ impl Links {
             .any(|link| need(link) == Need::Provider(capability))
     }
 
+    /// The options of the link of an import from an actor, if that link has any.
+    #[inline]
+    pub(crate) fn handling(&self, import: usize) -> Option<&Arc<Handling>> {
+        self.handlings.get(import)?.as_ref()
+    }
+
     /// The target of an imported function.
     pub fn function(&self, import: usize, function: usize) -> Option<Linked> {
         Some(match self.actors.get(import)?.as_ref()? {
@@ -392,13 +457,24 @@ impl Links {
                     let interface = &link.interface.interface;
                     // If several links match `outgoing-handler`, the last link wins. Links of other interfaces add
                     // destinations.
-                    if interface.package() == "wasi:http" && interface.interface() != Some("client") {
+                    if interface.package() == "wasi:http"
+                        && !matches!(interface.interface(), Some("client" | "handler"))
+                    {
                         of_handler = allow
                     } else {
                         of_others.extend_from_slice(allow)
                     }
                 }
                 LinkTarget::Actor { .. } | LinkTarget::Removed => {}
+            }
+        }
+        for (route, import) in resolved.http_routes.iter_mut().zip(HTTP_IMPORTS) {
+            if let Some(LinkTarget::Actor { name }) =
+                http::record_of(links, name, import).map(|link| &link.target)
+            {
+                let (actor, fault) = HttpActor::resolve(name, targets);
+                faults.extend(fault.filter(|fault| !faults.contains(fault)));
+                route.actor = Some(actor);
             }
         }
         let allow = [of_handler, &of_others].concat();
@@ -467,9 +543,12 @@ pub fn scope_of(actor: &ActorName, shared: bool) -> Scope {
 
 /// Returns the target of the most specific link that is named `name` and matches `import`.
 pub fn linked<'a>(links: &'a [LinkRecord], name: &str, import: &str) -> Option<&'a LinkTarget> {
-    let links = of_name(links, name);
+    record_of(links, name, import).map(|link| &link.target)
+}
+
+fn record_of<'a>(links: &'a [LinkRecord], name: &str, import: &str) -> Option<&'a LinkRecord> {
     best(
-        links.map(|link| (&link.interface.interface, &link.target)),
+        of_name(links, name).map(|link| (&link.interface.interface, link)),
         import,
     )
 }

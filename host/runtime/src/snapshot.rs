@@ -5,17 +5,21 @@
 //! and a replaced actor or provider is closed when its last invocation ends.
 
 use std::borrow::Borrow;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use weft_compose::{ActorName, AppName, AppPattern};
 
 use crate::actor::Actor;
+use crate::actor_http::ActorHttp;
 use crate::actor_info::ActorInfo;
 use crate::callee::{ActorIndex, Callee, RemoteIndex};
 use crate::group::RemoteActor;
 use crate::link::LinkTable;
+use crate::link::fault::Fault;
+use crate::link::handling::LinkState;
+use crate::link::queue::{QueueLink, QueueName};
 use crate::rollout::{Revisions, Split};
 use crate::routes::Routes;
 
@@ -55,6 +59,14 @@ pub struct Snapshot {
     splits: HashMap<String, Split>,
     /// Which actor answers which request.
     pub routes: Routes,
+    /// The injected faults of all actors, including the actors on other hosts.
+    pub faults: Vec<Arc<Fault>>,
+    /// The queues of all apps.
+    pub queues: BTreeMap<QueueName, Arc<QueueLink>>,
+    /// The state of each link with options.
+    pub link_states: Vec<Arc<LinkState>>,
+    /// Delivers the HTTP requests of actors to other actors.
+    pub actor_http: Option<Arc<dyn ActorHttp>>,
 }
 
 impl Snapshot {
@@ -72,7 +84,16 @@ impl Snapshot {
             revisions: HashMap::new(),
             splits: HashMap::new(),
             routes,
+            ..Self::default()
         }
+    }
+
+    /// The marks of the faults whose header is among the `headers` of a request.
+    #[inline]
+    pub fn fault_marks(&self, headers: &http::HeaderMap) -> u32 {
+        self.faults
+            .iter()
+            .fold(0, |marks, fault| marks | fault.mark_of(headers))
     }
 
     /// The indices that [`Snapshot::add_actors`] gives to actors with these names.
@@ -173,6 +194,11 @@ impl Snapshot {
     /// All actors that are called on other hosts.
     pub fn remotes(&self) -> &[Arc<RemoteActor>] {
         &self.remotes
+    }
+
+    /// Like [`Self::actors`], to complete the actors' links.
+    pub fn actors_mut(&mut self) -> &mut [ActorState] {
+        &mut self.actors
     }
 
     /// All actors that run here, of all revisions.

@@ -19,6 +19,7 @@ pub fn wire_trace(span: &Span) -> Trace {
             .map(|baggage| baggage.to_owned().into())
             .unwrap_or_default(),
         is_probe: span.is_probe(),
+        fault_marks: span.fault_marks(),
     }
 }
 
@@ -33,6 +34,33 @@ pub fn parent_of(trace: Option<&Trace>) -> Parent {
         at: trace.and_then(|trace| trace.span).map(position),
         baggage: trace.and_then(|trace| baggage_of(str::from_utf8(&trace.baggage).ok()?)),
         is_probe: trace.is_some_and(|trace| trace.is_probe),
+        fault_marks: trace.map_or(0, |trace| trace.fault_marks),
+    }
+}
+
+/// The trace of a job that is stored within `span`: the request's id, the span's id, and the W3C context if there is one.
+pub(crate) fn stored_trace(span: &Span) -> String {
+    let (at, parent) = (span.at(), span.context().map(|context| context.to_string()));
+    format!(
+        "{:032x} {:016x} {}",
+        at.root.0,
+        at.span_id,
+        parent.unwrap_or_default()
+    )
+}
+
+/// The parent of a job with the trace `stored`. Invalid parts are ignored.
+pub fn parent_of_stored(stored: &str) -> Parent {
+    let mut parts = stored.split(' ');
+    let root = parts.next().and_then(|root| u128::from_str_radix(root, 16).ok());
+    let span_id = parts.next().and_then(|span| u64::from_str_radix(span, 16).ok());
+    Parent {
+        at: root.zip(span_id).map(|(root, span_id)| Position {
+            root: InvocationId(root),
+            span_id,
+        }),
+        trace: parts.next().and_then(|parent| context_of(parent, "")),
+        ..Parent::default()
     }
 }
 

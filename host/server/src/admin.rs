@@ -21,9 +21,11 @@ mod controllers;
 pub mod currency;
 mod diagnostics;
 mod events;
+mod faults;
 pub mod forward;
 mod hosts;
 mod invoke;
+mod jobs;
 pub mod lattice;
 mod lines;
 mod logs;
@@ -355,6 +357,12 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(Method::POST, "/v1/schema", changes::migrate_schema),
         route(Method::GET, "/v1/messages/dead", messages::list),
         route(Method::POST, "/v1/messages/retry", messages::retry),
+        route(Method::GET, "/v1/jobs", jobs::list),
+        route(Method::POST, "/v1/jobs/retry", jobs::retry),
+        route(Method::POST, "/v1/jobs/cancel", jobs::cancel),
+        route(Method::GET, "/v1/faults", faults::list),
+        route(Method::PUT, "/v1/faults", faults::put),
+        route(Method::DELETE, "/v1/faults", faults::delete),
         route(Method::GET, "/v1/diagnostics", diagnostics::read),
     ]
 }

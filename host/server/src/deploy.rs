@@ -8,7 +8,9 @@
 //! app's records, and the submodule `secrets` writes them.
 
 pub mod check;
+mod faults;
 mod history;
+mod jobs;
 mod links;
 mod outcome;
 pub(crate) mod placements;
@@ -244,6 +246,7 @@ impl Deployer {
         };
         let desired = self.desired().await?;
         self.check(manifest, &components, &desired, &options).await?;
+        let stranded_jobs = self.stranded_jobs(manifest, &components).await;
         let digests = components
             .iter()
             .map(|(actor, component)| (actor.clone(), component.digest.to_string()))
@@ -320,6 +323,7 @@ impl Deployer {
         deployed.changed |= !migrated.summary.is_empty();
         deployed.summary.splice(..0, migrated.summary);
         deployed.warnings.extend(migrated.warnings);
+        deployed.warnings.extend(stranded_jobs);
         deployed
             .warnings
             .extend(backups_beside_their_data(manifest, &homes, &desired));

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use weft_compose::backup::{BackupPolicy, BackupRecord};
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::encoding::{RecordError, decode};
+use weft_compose::injection::FaultRecord;
 use weft_compose::key::{self, Key};
 use weft_compose::migration::MigrationRecord;
 use weft_compose::placement::{CordonRecord, GoneRecord, PlanRecord};
@@ -80,6 +81,8 @@ pub struct Desired {
     /// Parts of replaced revisions of apps, by the numbers of revision and part. Without their manifests, which only the
     /// control store has.
     pub revisions: BTreeMap<(AppName, u64, u32), Arc<RevisionRecord>>,
+    /// Injected faults by their keys, including those whose time is up.
+    pub faults: BTreeMap<String, Arc<FaultRecord>>,
     /// Keys whose record can't be decoded, with the reason.
     pub unreadable: BTreeMap<String, String>,
 }
@@ -181,6 +184,7 @@ impl Desired {
             Key::HomeLabels(name) => put(&mut self.home_labels, name, key, value),
             Key::Policy(namespace) => put(&mut self.policies, namespace, key, value),
             Key::Backup(name) => put(&mut self.backups, name, key, value),
+            Key::Fault(..) => put(&mut self.faults, key.to_owned(), key, value),
             Key::Quota(namespace) => put(&mut self.quotas, namespace, key, value),
             Key::Revision(app, revision, part) => {
                 let name = (app, revision, part);
@@ -290,6 +294,7 @@ impl Desired {
             home_labels: of(&self.home_labels, |name, _| name.namespace() == namespace),
             policies: of(&self.policies, |name, _| name == namespace),
             backups: of(&self.backups, |name, _| name.namespace() == namespace),
+            faults: of(&self.faults, |_, fault| fault.actor.namespace() == namespace),
             quotas: of(&self.quotas, |name, _| name == namespace),
             revisions: of(&self.revisions, |(app, ..), _| app.namespace() == namespace),
             // The rest is about the whole lattice, which clients of one namespace don't see.

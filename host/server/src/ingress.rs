@@ -2,8 +2,10 @@
 //!
 //! This module owns the listeners and connections, and handles a request until it reaches an actor. It must not depend
 //! on how a component runs, beyond passing a [`weft_runtime::invocation::Invocation`]. See [`listener`] for connections,
-//! [`handler`] for requests, [`invoke`] for the call into the guest, and [`triggers`] for messages and key changes.
+//! [`handler`] for requests, [`invoke`] for the call into the guest, [`triggers`] for messages and key changes,
+//! [`jobs`] for durable calls, and [`actor_http`] for requests from other actors.
 
+pub(crate) mod actor_http;
 pub mod answer;
 pub mod body;
 pub(crate) mod busy;
@@ -14,6 +16,7 @@ pub mod handler;
 pub(crate) mod invoke;
 pub(crate) mod invoker;
 pub mod io;
+pub(crate) mod jobs;
 pub(crate) mod listener;
 mod revision;
 mod spin_headers;

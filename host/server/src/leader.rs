@@ -6,6 +6,7 @@
 
 mod backups;
 mod evidence;
+mod faults;
 mod hosts;
 mod outages;
 mod placements;
@@ -58,6 +59,7 @@ impl Leader {
                 self.tick_schedules(),
                 self.make_backups(),
                 self.record_outages(),
+                self.end_faults(),
                 self.trim_events()
             )
         };

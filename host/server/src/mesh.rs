@@ -61,7 +61,9 @@ use self::control_store::{Records, RecordsState};
 use self::controllers::Controllers;
 pub(crate) use self::controllers::silence;
 pub use self::details::Details;
-pub(crate) use self::details::{KNOWS_BACKUPS, KNOWS_PASSWORDS, KNOWS_POLICIES, KNOWS_WASI_0_3, LEVEL};
+pub(crate) use self::details::{
+    KNOWS_BACKUPS, KNOWS_PASSWORDS, KNOWS_POLICIES, KNOWS_RESILIENCE, KNOWS_WASI_0_3, LEVEL,
+};
 use self::homes::Homes;
 pub use self::identity::DuplicateHost;
 use self::identity::{Identity, IdentityState};

@@ -7,7 +7,7 @@
 //! 1. It opens providers within the quota on [`connections`], and applies the current step of [`migrations`].
 //! 2. It loads actors, and the new revisions of [`rollouts`]. [`placing`] decides which hosts get an actor's calls.
 //! 3. It links everything into a new [`snapshot`] and swaps that in. [`scope`] checks links into other apps.
-//! 4. It starts [`probes`] and [`triggers`], closes unused providers, and publishes its [`Progress`].
+//! 4. It starts [`probes`], [`triggers`] and the workers of queues, closes unused providers, and publishes its [`Progress`].
 //!
 //! Providers and actors that already match are kept. Anything that fails becomes a condition and is retried with
 //! backoff, while the rest is served. [`conditions`] adds the problems that arise between rounds.
@@ -15,6 +15,7 @@
 mod conditions;
 mod connections;
 mod files;
+mod handling;
 mod migrations;
 mod placing;
 mod probes;
@@ -120,6 +121,8 @@ pub(crate) struct Reconciler {
     rollouts: Rollouts,
     invoker: Invoker,
     triggers: Triggers,
+    /// The context of triggers, which the workers of queues use too.
+    context: Arc<Context>,
     quotas: Arc<Quotas>,
     commands: Option<Arc<ProviderProcesses>>,
     mesh: Option<Arc<Mesh>>,
@@ -196,6 +199,7 @@ impl Reconciler {
             placing: PlacementTracker::new(),
             rollouts: Rollouts::default(),
             invoker,
+            context: triggers.clone(),
             triggers: Triggers::new(triggers),
             quotas: Arc::default(),
             commands,
@@ -327,6 +331,7 @@ impl Reconciler {
         self.open_new_servers(&desired).await;
         self.probe_canaries(&desired);
         self.run_triggers(&desired, &before, &mut found).await;
+        crate::ingress::jobs::start_workers(&self.context);
         let gone = self
             .providers
             .extract_if(|name, _| !desired.providers.contains_key(name));
@@ -371,6 +376,7 @@ impl Reconciler {
                 commands: self.commands.clone(),
                 mesh: self.mesh.as_ref().map(Arc::downgrade),
                 schedules: self.invoker.schedules.clone(),
+                state: self.state.clone(),
                 started: self.started,
             })),
         });

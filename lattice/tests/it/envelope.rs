@@ -36,6 +36,7 @@ pub(crate) fn request() -> Request {
         trace: Some(Trace {
             baggage: Bytes::new(),
             is_probe: false,
+            fault_marks: 0,
             parent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".to_owned(),
             state: "vendor=1".to_owned(),
             span: None,
@@ -272,6 +273,7 @@ fn requests() -> impl Strategy<Value = Request> {
                     vec![b'b'; 2_000].into()
                 },
                 is_probe: hops % 3 == 0,
+                fault_marks: u32::from(hops % 4),
                 span: (parent.is_empty() || hops % 2 == 0).then_some((id, sent_ms)),
                 parent,
                 state,

@@ -8,6 +8,7 @@ import { actor } from "./views/actor.js";
 import { app, apps } from "./views/apps.js";
 import { host } from "./views/host.js";
 import { hosts } from "./views/hosts.js";
+import { jobs } from "./views/jobs.js";
 import { events, messages, schedules } from "./views/lists.js";
 import { logs } from "./views/logs.js";
 import { overview } from "./views/overview.js";
@@ -19,7 +20,7 @@ const REFRESH_MS = 2000;
 const LATE_MS = 5000;
 /** The name of the time zone in which the page shows all times. */
 const ZONE = new Intl.DateTimeFormat("en", { timeZoneName: "short" }).formatToParts().at(-1)?.value;
-const MENU = { overview, hosts, apps, traces, logs, schedules, messages, events };
+const MENU = { overview, hosts, apps, traces, logs, schedules, jobs, messages, events };
 const VIEWS = new Map(Object.entries({ ...MENU, app, actor, provider, host, trace }));
 
 const page = {

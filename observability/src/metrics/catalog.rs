@@ -162,6 +162,21 @@ catalog! {
         QUOTA_REFUSED: Counter, count("{operation}"), "weft.quota.refused", [WEFT_NAMESPACE, WEFT_QUOTA],
             "Operations refused by the quota of their namespace, since it was set: `messages` published, `object-bytes` written. At most 1,024 namespaces have series.";
     }
+    "Links and jobs" {
+        LINK_CALLS: Counter, count("{call}"), "weft.link.interventions", [WEFT_ACTOR, WEFT_LINK, WEFT_OUTCOME],
+            "Calls through a link with options that were `retried`, `rejected` by the circuit breaker, or whose failure was \
+             `returned` to the caller as an error.";
+        FAULTS_INJECTED: Counter, count("{call}"), "weft.fault.injected", [WEFT_ACTOR, WEFT_LINK, WEFT_OUTCOME],
+            "Calls that `weft fault` has `delayed` or `failed`, while the fault lasts.";
+        JOBS_STORED: Gauge, count("{job}"), "weft.jobs.stored", [WEFT_APP, WEFT_ACTOR, WEFT_PROVIDER, WEFT_JOB_STATE],
+            "Jobs in a queue: `ready`, `scheduled`, `running` or `dead`. Every host counts the same table, about every 15 s, \
+             so take the maximum over hosts.";
+        JOBS_OLDEST_AGE: Gauge, SECONDS, "weft.jobs.oldest.age", [WEFT_APP, WEFT_ACTOR, WEFT_PROVIDER],
+            "How long the oldest job that is ready has waited since it became due.";
+        JOB_ATTEMPTS: Counter, count("{attempt}"), "weft.jobs.attempts", [WEFT_APP, WEFT_ACTOR, WEFT_PROVIDER, WEFT_OUTCOME],
+            "Attempts of jobs on this host: `done`, `failed` (to be retried), `dead` (failed for the last time) or \
+             `postponed` (the actor could not take the job).";
+    }
     "Instances and components" {
         POOL_SLOTS: Gauge, count("{slot}"), "weft.pool.slots", [WEFT_POOL_STATE],
             "Slots of the instance pool: `limit` (all), `live` (in use), `kept` (held by instances that are reused), `restored` (held by restored instances until a call needs them).";

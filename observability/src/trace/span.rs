@@ -30,6 +30,8 @@ pub struct Parent {
     pub baggage: Option<Arc<str>>,
     /// Whether a probe of a rollout caused it, instead of real traffic.
     pub is_probe: bool,
+    /// The bits that identify the injected faults whose header the original request had, or 0.
+    pub fault_marks: u32,
 }
 
 impl From<Option<TraceContext>> for Parent {
@@ -59,6 +61,7 @@ struct Inherited {
     propagators: Propagators,
     /// The revision of the actor's app, or 0 if it is unknown.
     revision: u32,
+    fault_marks: u32,
     is_probe: bool,
     /// Whether hosts decide which requests are sampled. They do so only if they export spans.
     has_sampler: bool,
@@ -96,6 +99,7 @@ impl Span {
                 propagators,
                 revision: 0,
                 is_probe: parent.is_probe,
+                fault_marks: parent.fault_marks,
                 has_sampler: export.is_some(),
             },
             start,
@@ -273,6 +277,11 @@ impl Span {
     #[inline]
     pub fn is_probe(&self) -> bool {
         self.inherited.is_probe
+    }
+
+    /// See [`Parent::fault_marks`].
+    pub fn fault_marks(&self) -> u32 {
+        self.inherited.fault_marks
     }
 
     /// Adds attributes, if it is sampled or has turned out to be worth retaining. Call it after it has ended.

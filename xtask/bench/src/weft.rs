@@ -157,6 +157,7 @@ pub(crate) fn provider_name(name: &str) -> Result<ProviderName> {
 
 fn link_record((actor, interface, target): &Link<'_>) -> Result<LinkRecord> {
     Ok(LinkRecord {
+        options: weft_compose::LinkOptions::default(),
         v: VERSION,
         actor: actor_name(actor)?,
         interface: interface.parse()?,

@@ -51,9 +51,19 @@ impl Reader {
             Link {
                 interface: at,
                 target,
+                options,
             },
         ) in actors.values().flat_map(|actor| &actor.links)
         {
+            if let Some(queue) = &options.queue {
+                self.known_provider(queue.name(), at.span);
+                let provider = providers.get(queue.name());
+                if let Some(Err(kind)) = provider
+                    .map(|provider| options.check_queue((provider.capability, &provider.backend.value)))
+                {
+                    self.faults.push(at.span, || kind);
+                }
+            }
             let mut serves = None;
             match &target.value {
                 LinkTarget::Actor { name } if own(name.app_name()) => {

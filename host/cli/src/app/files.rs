@@ -165,7 +165,8 @@ pub(crate) fn one(
 }
 
 /// Checks a manifest against its components, without a host and without compiling them. Reports all errors at once.
-pub(crate) fn check(deployment: &Deployment, text: &str) -> Result<(), Failure> {
+/// Returns notes about links whose options do not apply to all of their functions.
+pub(crate) fn check(deployment: &Deployment, text: &str) -> Result<Vec<String>, Failure> {
     let manifest = &deployment.manifest;
     // Several actors may run the same component.
     let mut known = HashMap::new();
@@ -178,14 +179,9 @@ pub(crate) fn check(deployment: &Deployment, text: &str) -> Result<(), Failure> 
         let description = known.get(&component.digest)?.as_ref()?;
         Some((actor.clone(), description))
     });
-    let mut faults = Collector::new(manifest.file.clone());
-    check::manifest(
-        manifest,
-        &descriptions.collect(),
-        |_| OtherActor::Unknown,
-        &mut faults,
-    );
-    let checked = faults.finish(Some(()));
+    let (descriptions, mut faults) = (descriptions.collect(), Collector::new(manifest.file.clone()));
+    check::manifest(manifest, &descriptions, |_| OtherActor::Unknown, &mut faults);
+    let checked = faults.finish(Some(check::notes(manifest, &descriptions)));
     checked.map_err(|faults| Failure::text(Exit::Input, faults.render(text)))
 }
 

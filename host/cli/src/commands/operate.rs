@@ -4,6 +4,8 @@ pub(crate) mod actor;
 pub(crate) mod controller;
 pub(crate) mod cordon;
 pub(crate) mod drain;
+pub(crate) mod fault;
+pub(crate) mod jobs;
 pub(crate) mod lattice;
 pub(crate) mod messages;
 pub(crate) mod policy;

@@ -32,6 +32,7 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 /// compile.
 pub(crate) mod guests {
     pub(crate) const BLOB: &str = "blob";
+    pub(crate) const BROKEN_RECOMMENDER: &str = "broken-recommender";
     pub(crate) const CALLEE: &str = "callee";
     pub(crate) const CALLER: &str = "caller";
     pub(crate) const CANDIDATE: &str = "candidate";
@@ -55,8 +56,10 @@ pub(crate) mod guests {
     pub(crate) const MESSENGER: &str = "messenger";
     pub(crate) const MESSENGER_RESOURCES: &str = "messenger-resources";
     pub(crate) const MESSENGER_STREAMS: &str = "messenger-streams";
+    pub(crate) const MIDDLEWARE: &str = "middleware";
     pub(crate) const POSTGRES: &str = "postgres";
     pub(crate) const REPLY: &str = "reply";
+    pub(crate) const RESILIENT: &str = "resilient";
     pub(crate) const SECRET: &str = "secret";
     pub(crate) const SERVICE: &str = "service";
     pub(crate) const SPIN_ASYNC: &str = "spin-async";
@@ -586,6 +589,13 @@ pub(crate) async fn get(address: SocketAddr, path: &str) -> Reply {
 
 pub(crate) async fn send(address: SocketAddr, request: Request<Body>) -> Reply {
     try_send(address, request).await.expect("the host answers")
+}
+
+/// The response to a GET request, or `None` if the host is down or dies meanwhile.
+pub(crate) async fn try_get(address: SocketAddr, path: &str) -> Option<Reply> {
+    try_send(address, request("GET", path).body(empty()).unwrap())
+        .await
+        .ok()
 }
 
 /// The complete response, or the error that ended the connection before.

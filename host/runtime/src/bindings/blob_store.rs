@@ -15,7 +15,7 @@ use weft_capabilities::{BlobError, BlobStore, Container, Object};
 use weft_compose::{Capability, platform};
 use weft_observability::metrics::Operation;
 
-use super::operation::observed;
+use super::operation::on_provider;
 use crate::clock::unix_seconds;
 use crate::invocation::Invocation;
 use crate::link::{Import, NameIndex};
@@ -184,7 +184,7 @@ fn create_container<'a>(mut context: Context<'a>, (name,): (String,)) -> Answer<
             Ok(opened)
         };
         Ok((
-            match observed(&call, Operation::BlobCreateContainer, create).await {
+            match on_provider(&call, Operation::BlobCreateContainer, create).await {
                 Ok(at) => Ok(push(&mut context, &call, name, at)?),
                 Err(error) => Err(error_text(error)),
             },
@@ -200,10 +200,12 @@ fn get_container<'a>(mut context: Context<'a>, (name,): (String,)) -> Answer<'a,
             opened.store.container_info(&opened.container).await?;
             Ok(opened)
         };
-        Ok((match observed(&call, Operation::BlobContainerInfo, find).await {
-            Ok(at) => Ok(push(&mut context, &call, name, at)?),
-            Err(error) => Err(error_text(error)),
-        },))
+        Ok((
+            match on_provider(&call, Operation::BlobContainerInfo, find).await {
+                Ok(at) => Ok(push(&mut context, &call, name, at)?),
+                Err(error) => Err(error_text(error)),
+            },
+        ))
     })
 }
 
@@ -213,7 +215,7 @@ macro_rules! of_store {
         fn $name<'a>(mut context: Context<'a>, ($($argument,)*): ($($type,)*)) -> Answer<'a, $output> {
             let $call = current_call(&mut context);
             Box::new(async move {
-                let result = observed(&$call, Operation::$operation, async { $body }).await;
+                let result = on_provider(&$call, Operation::$operation, async { $body }).await;
                 Ok((result.map_err(error_text),))
             })
         }
@@ -263,7 +265,7 @@ macro_rules! of_container {
                     let $at = at?;
                     $body
                 };
-                let result = observed(&call, Operation::$operation, done).await;
+                let result = on_provider(&call, Operation::$operation, done).await;
                 Ok((result.map_err(error_text),))
             })
         }

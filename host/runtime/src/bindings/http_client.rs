@@ -1,17 +1,19 @@
-//! Implements `wasi:http/outgoing-handler` and `wasi:http/client`, for the destinations that the actor's link allows.
+//! Implements `wasi:http/outgoing-handler`, `wasi:http/client` and the import of `wasi:http/handler`.
 //!
 //! This module passes a guest's request to the platform's client, and converts the client's errors for the guest.
-//! Without a link, every request is denied.
+//! Without a link, every request is denied. [`linked`] handles links to actors and links with options.
+
+mod linked;
 
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use futures::TryFutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
 use http::{HeaderName, Request, Uri};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use wasmtime::component::Linker;
+use wasmtime::component::{Linker, LinkerInstance};
 use wasmtime_wasi_http::p3::bindings::http::client::HostWithStore as _;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttp, WasiHttpHooks, WasiHttpView};
 use weft_compose::AllowPattern;
@@ -22,11 +24,17 @@ use weft_observability::trace::Span;
 use super::function::begin_async;
 use super::operation::Running;
 use crate::invocation::Invocation;
-use crate::link::{HttpLink, Import};
+use crate::link::handling::within;
+use crate::link::{HttpLink, Import, Links};
 use crate::store::InstanceState;
 
-const HANDLER: Import = Import::of_platform("wasi:http/outgoing-handler");
-const CLIENT: Import = Import::of_platform("wasi:http/client");
+/// An import by which a guest sends requests, with its position in [`crate::link::HTTP_IMPORTS`].
+#[derive(Clone, Copy)]
+struct HttpImport(Import, usize);
+
+const OUTGOING: HttpImport = HttpImport(Import::of_platform("wasi:http/outgoing-handler"), 0);
+const CLIENT: HttpImport = HttpImport(Import::of_platform("wasi:http/client"), 1);
+const HANDLER: HttpImport = HttpImport(Import::of_platform("wasi:http/handler"), 2);
 /// Bytes of a body of WASI 0.3 that are taken from its guest at once.
 const CHUNK_LEN_MAX: usize = 64 << 10;
 
@@ -36,11 +44,23 @@ type SendFuture = Box<dyn Future<Output = Result<(Response, Done), Error>> + Sen
 
 /// Replaces wasmtime's `send` with a version that tells the hooks which invocation sends the request.
 pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
-    let mut client = linker.instance("wasi:http/client@0.3.0")?;
-    client.func_wrap_concurrent("send", |accessor, (request,)| {
+    add_send(&mut linker.instance("wasi:http/client@0.3.0")?, "send", CLIENT)?;
+    add_send(
+        &mut linker.instance("wasi:http/handler@0.3.0")?,
+        "handle",
+        HANDLER,
+    )
+}
+
+fn add_send(
+    instance: &mut LinkerInstance<'_, InstanceState>,
+    name: &str,
+    import: HttpImport,
+) -> wasmtime::Result<()> {
+    instance.func_wrap_concurrent(name, move |accessor, (request,)| {
         Box::pin(async move {
             let (call, _held) = begin_async(accessor, &())?;
-            accessor.with(|mut store| store.data_mut().hooks.sender = Some(call));
+            accessor.with(|mut store| store.data_mut().hooks.sender = Some((call, import)));
             let sent = WasiHttp::send(&accessor.with_getter::<WasiHttp>(WasiHttpView::http), request).await;
             accessor.with(|mut store| store.data_mut().hooks.sender = None);
             Ok((match sent {
@@ -90,8 +110,8 @@ impl Policy for HttpLink {
 pub(crate) struct HttpHooks {
     /// The invocation that the instance serves; `None` while it is idle.
     call: Option<Arc<Invocation>>,
-    /// The invocation whose `wasi:http/client.send` is about to reach these hooks.
-    sender: Option<Arc<Invocation>>,
+    /// The invocation whose request of WASI 0.3 is about to reach these hooks, and the import that it called.
+    sender: Option<(Arc<Invocation>, HttpImport)>,
 }
 
 impl HttpHooks {
@@ -130,42 +150,72 @@ impl WasiHttpHooks for HttpHooks {
 
     fn send_request(
         &mut self,
-        mut request: Request<WasiBody>,
+        request: Request<WasiBody>,
         options: Option<RequestOptions>,
         _done: Done,
     ) -> SendFuture {
         let (call, import) = self
             .sender
             .take()
-            .map_or_else(|| (self.call().clone(), HANDLER), |call| (call, CLIENT));
+            .unwrap_or_else(|| (self.call().clone(), OUTGOING));
         // This marks the body as passed on. The guest's writes will be read as soon as a connection exists.
         let _ = request.body().is_end_stream();
-        let to = request.uri().clone();
-        let sent = async move {
-            let running = Running::start(&call, Operation::HttpRequest);
-            running.span.inject(request.headers_mut());
-            describe(&running.span, &call, request.method(), &to);
-            let failed = |error| RequestFailure { to: &to, error };
-            let response = running
-                .run(send(&call, import, request, options).map_err(failed))
-                .await;
-            if let Ok((response, _)) = &response {
-                let status = response.status();
-                running.span.respond(status.as_u16(), std::time::Instant::now());
-                if status.is_server_error() {
-                    let cause = format!("{} responded with {status}", server(&to));
-                    running.span.set_cause(&cause);
-                    call.causes.dependency_failed(&cause);
+        // The guest may select another link before the future is polled.
+        let selected = call.selected.of(import.0);
+        Box::new(async move {
+            let table = &call.target().links;
+            let links =
+                linked::links_of_host(table, import, request.uri()).unwrap_or_else(|| table.by(selected));
+            let response = match &links.http_routes[import.1] {
+                route if route.actor.is_none() && route.handling.is_none() => {
+                    let to = request.uri().clone();
+                    let sent = attempt(&call, links, request, options, None).await;
+                    sent.map_err(|error| denied_or_failed(&call, &to, error))?
                 }
-            }
-            let response = response.map_err(|failure| failure.error);
-            response.map_err(|error| {
-                log_denial(&call, &to, &error);
-                to_guest(error)
-            })
-        };
-        Box::new(sent)
+                route => Box::pin(linked::send(&call, links, route, request, options)).await?,
+            };
+            Ok((response, Box::new(async { Ok(()) }) as Done))
+        })
     }
+}
+
+/// Sends a request to the network once, within its own span. The response's head must arrive before `due`.
+async fn attempt(
+    call: &Invocation,
+    links: &Links,
+    mut request: Request<WasiBody>,
+    options: Option<RequestOptions>,
+    due: Option<std::time::Instant>,
+) -> Result<Response, HttpError> {
+    let (running, to) = (
+        Running::start(call, Operation::HttpRequest),
+        request.uri().clone(),
+    );
+    running.span.inject(request.headers_mut());
+    describe(&running.span, call, request.method(), &to);
+    let sent = within(due, send(call, links, request, options))
+        .map(|sent| sent.unwrap_or(Err(HttpError::ConnectionReadTimeout)));
+    let response = running
+        .run(sent.map_err(|error| RequestFailure { to: &to, error }))
+        .await;
+    let response = response.map_err(|failure| failure.error)?;
+    note_status(call, &running.span, &server(&to), response.status());
+    Ok(response)
+}
+
+/// Records the status with which `who` has responded.
+fn note_status(call: &Invocation, span: &Span, who: &str, status: http::StatusCode) {
+    span.respond(status.as_u16(), std::time::Instant::now());
+    if status.is_server_error() {
+        let cause = format!("{who} responded with {status}");
+        span.set_cause(&cause);
+        call.causes.dependency_failed(&cause);
+    }
+}
+
+fn denied_or_failed(call: &Invocation, to: &Uri, error: HttpError) -> Error {
+    log_denial(call, to, &error);
+    to_guest(error)
 }
 
 /// A request that got no response. Its text names the server.
@@ -214,11 +264,11 @@ fn describe(span: &Span, call: &Invocation, method: &http::Method, to: &Uri) {
 
 async fn send(
     call: &Invocation,
-    import: Import,
+    links: &Links,
     request: Request<WasiBody>,
     options: Option<RequestOptions>,
-) -> Result<(Response, Done), HttpError> {
-    let Some(link) = call.links(import).http.clone() else {
+) -> Result<Response, HttpError> {
+    let Some(link) = &links.http else {
         return Err(HttpError::HttpRequestDenied);
     };
     let defaults = Options::default();
@@ -234,14 +284,13 @@ async fn send(
         .clone()
         .try_acquire_owned()
         .map_err(|_| HttpError::ConnectionLimitReached)?;
-    let response = link.client.send(&link, request, options).await?;
+    let response = link.client.send(link, request, options).await?;
     // The permit is held for as long as the body, which holds a connection.
     let to_guest = move |error| {
         let _held = &slot;
         to_guest(error)
     };
-    let response = response.map(|body| body.map_err(to_guest).boxed_unsync());
-    Ok((response, Box::new(async { Ok(()) })))
+    Ok(response.map(|body| body.map_err(to_guest).boxed_unsync()))
 }
 
 /// Logs how to allow a denied request. The guest only learns that it was denied.

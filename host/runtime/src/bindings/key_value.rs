@@ -1,7 +1,8 @@
 //! Implements both drafts of `wasi:keyvalue` on the store that the actor is linked to.
 //!
 //! 0.2.0-draft numbers its pages and has unsigned counters. 0.2.0-draft2 identifies a page by the last key seen, and
-//! has signed counters and compare-and-swap. All other functions are identical in both drafts.
+//! has signed counters and compare-and-swap. All other functions are identical in both drafts. [`expiry`] adds
+//! `weft:keyvalue` for the same buckets.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use weft_capabilities::key_value::{Bucket, KeyValue, KeyValueError, Page, Swap};
 use weft_compose::{Capability, platform};
 use weft_observability::metrics::Operation;
 
-use super::operation::observed;
+use super::operation::on_provider;
 use super::spin;
 use crate::invocation::Invocation;
 use crate::link::{Import, Links, NameIndex};
@@ -286,12 +287,14 @@ macro_rules! operation {
                     let $at = at?;
                     $body
                 };
-                let result = observed(&call, Operation::$operation, done).await;
+                let result = on_provider(&call, Operation::$operation, done).await;
                 Ok((result.map_err(Error::from),))
             })
         }
     };
 }
+
+pub(super) mod expiry;
 
 operation!(STORE, get, KeyValueGet, (key: String) -> Option<Vec<u8>>, |at| {
     Ok::<_, KeyValueError>(at.store.get(&at.bucket, &key).await?.map(Vec::from))
@@ -383,7 +386,7 @@ fn new_cas<'a>(
             let value = bucket.store.get(&bucket.bucket, &key).await?;
             Ok::<_, KeyValueError>((bucket, value))
         };
-        Ok((match observed(&call, Operation::KeyValueGet, read).await {
+        Ok((match on_provider(&call, Operation::KeyValueGet, read).await {
             Ok((bucket, value)) => Ok(context.data_mut().table().push(CasValue { bucket, key, value })?),
             Err(error) => Err(error.into()),
         },))
@@ -412,7 +415,7 @@ fn swap<'a>(mut context: Context<'a>, (handle, value): (Resource<CasValue>, Vec<
         let swapping = bucket
             .store
             .compare_and_swap(&bucket.bucket, &key, seen, value.into());
-        let swapped = observed(&call, Operation::KeyValueSwap, swapping).await;
+        let swapped = on_provider(&call, Operation::KeyValueSwap, swapping).await;
         Ok((match swapped {
             Ok(Swap::Done) => Ok(()),
             Ok(Swap::Changed(value)) => {

@@ -176,6 +176,7 @@ where
     });
     running
         .run(async {
+            super::operation::inject::<MessagingError>(call, operation).await?;
             let link = links.messaging.as_ref().ok_or_else(|| {
                 if links.denies(Capability::Messaging) {
                     SendError::Denied
@@ -237,6 +238,6 @@ pub fn parent_of(message: &Message) -> Parent {
         trace: context_of(header(TRACEPARENT), header(TRACESTATE)),
         at: Position::parse(header(SPAN)),
         baggage: baggage_of(header(BAGGAGE)),
-        is_probe: false,
+        ..Parent::default()
     }
 }

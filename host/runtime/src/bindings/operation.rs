@@ -11,6 +11,7 @@ use weft_observability::trace::{Kind, Name, Span, current};
 use weft_remote::called_by;
 
 use crate::invocation::Invocation;
+use crate::link::fault::Injectable;
 use crate::provider::usage::{Noted, noting};
 
 /// Runs one operation of `call`. A provider on another host gets the caller's name.
@@ -22,6 +23,36 @@ pub(super) async fn observed<T, E: Display>(
     let running = Running::start(call, operation);
     let mut future = std::pin::pin!(called_by(call.actor.caller.clone(), future));
     running.run(future.as_mut()).await
+}
+
+/// Like [`observed`], for an operation of a linked provider, which an injected fault can delay or fail.
+pub(super) async fn on_provider<T, E: Display + Injectable>(
+    call: &Invocation,
+    operation: Operation,
+    future: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let future = std::pin::pin!(future);
+    observed(call, operation, async {
+        inject(call, operation).await?;
+        future.await
+    })
+    .await
+}
+
+/// Applies the faults of the operation's capability. The end of a transaction is exempt, because a backend may already have
+/// begun it.
+pub(super) async fn inject<E: Injectable>(call: &Invocation, operation: Operation) -> Result<(), E> {
+    for fault in &call.target().links.faults {
+        if fault.is_for_capability(operation.capability())
+            && !matches!(operation, Operation::SqlCommit | Operation::SqlRollback)
+        {
+            // Boxing keeps the timer out of the future of every operation.
+            Box::pin(fault.apply(call.span.fault_marks()))
+                .await
+                .map_err(E::injected)?;
+        }
+    }
+    Ok(())
 }
 
 /// A database server that a guest has named by its address, instead of using a provider.
@@ -53,15 +84,15 @@ impl Server {
 }
 
 /// An operation that has started.
-pub(super) struct Running<'a> {
+pub(crate) struct Running<'a> {
     call: &'a Invocation,
     operation: Operation,
-    pub(super) span: Span,
+    pub(crate) span: Span,
 }
 
 impl<'a> Running<'a> {
-    pub(super) fn start(call: &'a Invocation, operation: Operation) -> Self {
-        let kind = if operation == Operation::MessagingPublish {
+    pub(crate) fn start(call: &'a Invocation, operation: Operation) -> Self {
+        let kind = if matches!(operation, Operation::MessagingPublish | Operation::JobEnqueue) {
             Kind::Producer
         } else {
             Kind::Client
@@ -75,7 +106,7 @@ impl<'a> Running<'a> {
     }
 
     /// Runs `future` within its span, and records how it ends.
-    pub(super) async fn run<T, E: Display>(
+    pub(crate) async fn run<T, E: Display>(
         &self,
         future: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {

@@ -19,7 +19,7 @@ use self::wit::wasmcloud::postgres::prepared::{
 };
 use self::wit::wasmcloud::postgres::query::Host as Query;
 use self::wit::wasmcloud::postgres::types::{PgValue, QueryError, ResultRowEntry};
-use super::operation::observed;
+use super::operation::on_provider;
 use super::sql::control::Control;
 use super::sql::database;
 use crate::invocation::Invocation;
@@ -66,6 +66,12 @@ enum Failure {
     Sql(SqlError),
 }
 
+impl crate::link::fault::Injectable for Failure {
+    fn injected(failure: weft_compose::injection::InjectedFailure) -> Self {
+        Self::Sql(SqlError::injected(failure))
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -107,7 +113,7 @@ impl Query for InstanceState {
                 .await?;
             entries(rows)
         };
-        Ok(observed(&call, Operation::SqlQuery, asked).await?)
+        Ok(on_provider(&call, Operation::SqlQuery, asked).await?)
     }
 
     async fn query_batch(&mut self, query: String) -> Result<(), QueryError> {
@@ -120,7 +126,7 @@ impl Query for InstanceState {
             }
             execute_all(&*database, &call, &batch::statements(&query)).await
         };
-        Ok(observed(&call, Operation::SqlExecute, asked).await?)
+        Ok(on_provider(&call, Operation::SqlExecute, asked).await?)
     }
 }
 
@@ -149,7 +155,7 @@ impl Prepared for InstanceState {
                 .await?;
             Ok::<_, Failure>(done.rows_affected)
         };
-        let done = observed(&call, Operation::SqlExecute, asked).await;
+        let done = on_provider(&call, Operation::SqlExecute, asked).await;
         done.map_err(|failure| PreparedStatementExecError::QueryError(failure.into()))
     }
 }

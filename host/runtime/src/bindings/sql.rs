@@ -13,7 +13,7 @@ use weft_capabilities::sql::{ConstraintKind, Rows, Sql, SqlError, SqlTransaction
 use weft_compose::{Capability, platform};
 use weft_observability::metrics::Operation;
 
-use super::operation::observed;
+use super::operation::on_provider;
 use crate::invocation::Invocation;
 use crate::link::Import;
 use crate::store::{InstanceState, current_call};
@@ -155,7 +155,7 @@ fn query<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value>)
                 .query(&statement, values(params), Some(call.deadline))
                 .await
         };
-        let rows = observed(&call, Operation::SqlQuery, asked).await;
+        let rows = on_provider(&call, Operation::SqlQuery, asked).await;
         Ok((rows.map(ResultSet::from).map_err(Error::from),))
     })
 }
@@ -168,7 +168,7 @@ fn execute<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value
                 .execute(&statement, values(params), Some(call.deadline))
                 .await
         };
-        let executed = observed(&call, Operation::SqlExecute, asked).await;
+        let executed = on_provider(&call, Operation::SqlExecute, asked).await;
         Ok((executed.map(|done| done.rows_affected).map_err(Error::from),))
     })
 }
@@ -176,8 +176,8 @@ fn execute<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value
 fn begin<'a>(mut context: Context<'a>, (): ()) -> Answer<'a, Resource<Transaction>> {
     let (call, database) = linked(&mut context);
     Box::new(async move {
-        let asked = async { database?.begin(Some(call.deadline)).await };
-        Ok((match observed(&call, Operation::SqlBegin, asked).await {
+        let asked = async { call.begin_transaction(&database?).await };
+        Ok((match on_provider(&call, Operation::SqlBegin, asked).await {
             Ok(transaction) => Ok(context.data_mut().table().push(Transaction(Some(transaction)))?),
             Err(error) => Err(error.into()),
         },))
@@ -205,7 +205,7 @@ fn query_within<'a>(
         let call = current_call(&mut context);
         let mut transaction = take(&mut context, &handle)?;
         let asked = transaction.query(&statement, values(params));
-        let rows = observed(&call, Operation::SqlQuery, asked).await;
+        let rows = on_provider(&call, Operation::SqlQuery, asked).await;
         context.data_mut().table().get_mut(&handle)?.0 = Some(transaction);
         Ok((rows.map(ResultSet::from).map_err(Error::from),))
     })
@@ -219,7 +219,7 @@ fn execute_within<'a>(
         let call = current_call(&mut context);
         let mut transaction = take(&mut context, &handle)?;
         let asked = transaction.execute(&statement, values(params));
-        let executed = observed(&call, Operation::SqlExecute, asked).await;
+        let executed = on_provider(&call, Operation::SqlExecute, asked).await;
         context.data_mut().table().get_mut(&handle)?.0 = Some(transaction);
         Ok((executed.map(|done| done.rows_affected).map_err(Error::from),))
     })
@@ -230,7 +230,7 @@ fn commit<'a>(mut context: Context<'a>, (handle,): (Resource<Transaction>,)) -> 
         let call = current_call(&mut context);
         let transaction = take(&mut context, &handle)?;
         context.data_mut().table().delete(handle)?;
-        let done = observed(&call, Operation::SqlCommit, transaction.commit()).await;
+        let done = on_provider(&call, Operation::SqlCommit, transaction.commit()).await;
         Ok((done.map_err(Error::from),))
     })
 }
@@ -240,7 +240,7 @@ fn rollback<'a>(mut context: Context<'a>, (handle,): (Resource<Transaction>,)) -
         let call = current_call(&mut context);
         let transaction = take(&mut context, &handle)?;
         context.data_mut().table().delete(handle)?;
-        let done = observed(&call, Operation::SqlRollback, transaction.rollback()).await;
+        let done = on_provider(&call, Operation::SqlRollback, transaction.rollback()).await;
         Ok((done.map_err(Error::from),))
     })
 }

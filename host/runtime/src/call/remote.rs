@@ -3,6 +3,8 @@
 //! This module converts between failures on the wire and the errors of callers. [`weft_lattice::rpc`] selects the host
 //! to call, and retries after a failure.
 
+use std::time::Instant;
+
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{self, Ring};
 use weft_observability::metrics::{CallPath, ShedReason};
@@ -13,6 +15,7 @@ use crate::error::{CallError, ErrorKind};
 use crate::group::RemoteActor;
 use crate::invocation::Invocation;
 use crate::trace_context::wire_trace;
+use crate::value::ValueError;
 use crate::value::wire::LazySignature;
 
 /// Calls `function` of `interface` of an actor on another host.
@@ -22,11 +25,11 @@ use crate::value::wire::LazySignature;
 pub(super) async fn run<S: SerializableStep>(
     caller: &Invocation,
     callee: &RemoteActor,
-    interface: &str,
-    function: &str,
+    (interface, function): (&str, &str),
     signature: &LazySignature,
     span: &Span,
     step: S,
+    due: Instant,
 ) -> Result<(S::Output, rpc::Answer), CallError> {
     let types = signature
         .get()
@@ -40,7 +43,7 @@ pub(super) async fn run<S: SerializableStep>(
         interface: interface.to_owned(),
         function: function.to_owned(),
         body,
-        deadline: caller.child_deadline(&callee.info.limits).into(),
+        deadline: due.min(Instant::now() + callee.info.limits.timeout).into(),
         hops,
         trace: Some(wire_trace(span)),
         caller: caller.actor.name.as_str().to_owned(),
@@ -52,7 +55,10 @@ pub(super) async fn run<S: SerializableStep>(
     let reach = callee.reach()?;
     // The callee's time is charged to its own account, and nothing is computed here meanwhile.
     let answer = reach.client.call(&reach.targets, call).await.map_err(failed)?;
-    let output = step.decode(types, &answer.body).map_err(|error| CallError {
+    let output = types
+        .decode_result(&answer.body)
+        .and_then(|result| step.output_of(result).ok_or(ValueError::Mismatch.into()));
+    let output = output.map_err(|error| CallError {
         source: Some(error.into()),
         ..CallError::started(ErrorKind::Unavailable)
     })?;

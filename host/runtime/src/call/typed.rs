@@ -32,6 +32,15 @@ struct Typed<P, R> {
     results: std::marker::PhantomData<fn() -> R>,
 }
 
+impl<P: Clone, R> Clone for Typed<P, R> {
+    fn clone(&self) -> Self {
+        Self {
+            params: self.params.clone(),
+            results: self.results,
+        }
+    }
+}
+
 impl<P, R> Step for Typed<P, R>
 where
     P: ComponentNamedList + Lower + CodecValues + Send + Sync + 'static,
@@ -76,9 +85,8 @@ where
         types.encode_args(&self.params.clone().into_values())
     }
 
-    fn decode(self, types: &Signature, result: &[u8]) -> Result<R, WireError> {
-        let values = types.decode_result(result)?.into_iter().collect();
-        R::of_values(values).ok_or_else(|| ValueError::Mismatch.into())
+    fn output_of(&self, result: Option<Value>) -> Option<R> {
+        R::of_values(result.into_iter().collect())
     }
 }
 

@@ -1,10 +1,74 @@
-//! The destinations to which an actor may connect.
+//! The destinations to which an actor may connect, and the actors that get its HTTP requests.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use weft_compose::AllowPattern;
+use weft_compose::{ActorName, AllowPattern, LinkRecord};
 use weft_http::HttpClient;
+
+use super::Targets;
+use super::handling::Handling;
+use crate::callee::Callee;
+
+/// The imports by which a guest sends requests. `handler` is the import of a middleware.
+pub const HTTP_IMPORTS: [&str; 3] = [
+    "wasi:http/outgoing-handler@0.2.12",
+    "wasi:http/client@0.3.0",
+    "wasi:http/handler@0.3.0",
+];
+
+/// Where the requests of one import go.
+#[derive(Default)]
+pub struct HttpRoute {
+    /// The actor that gets the requests. Without one, they go to the network.
+    pub actor: Option<HttpActor>,
+    /// The options of the link.
+    pub handling: Option<Arc<Handling>>,
+}
+
+/// An actor that a link sends HTTP requests to.
+pub struct HttpActor {
+    /// Its name.
+    pub name: ActorName,
+    /// Where it runs; `None` if it does not exist or handles no requests.
+    pub callee: Option<Callee>,
+}
+
+impl HttpActor {
+    /// Finds the actor `name`. Also returns why it can't get requests, if that is so.
+    pub(super) fn resolve(name: &ActorName, targets: &Targets<'_>) -> (Self, Option<String>) {
+        let callee = match (targets.actors.get(name), targets.remotes.get(name)) {
+            (Some((at, component)), _) if component.http => Ok(Callee::Local(*at)),
+            (Some(_), _) => Err("exports no HTTP handler"),
+            (None, Some(at)) => Ok(Callee::Remote(*at)),
+            (None, None) => Err("does not exist"),
+        };
+        let fault = callee
+            .err()
+            .map(|reason| format!("wasi:http is linked to {name}, which {reason}"));
+        let (name, callee) = (name.clone(), callee.ok());
+        (Self { name, callee }, fault)
+    }
+}
+
+/// The link named `name` that applies to one of the [`HTTP_IMPORTS`]. If the import has no link of its own, the link of
+/// `outgoing-handler` or `client` applies, so that a manifest need not know which version of WASI a component uses.
+pub(super) fn record_of<'a>(links: &'a [LinkRecord], name: &str, import: &str) -> Option<&'a LinkRecord> {
+    [import, HTTP_IMPORTS[0], HTTP_IMPORTS[1]]
+        .into_iter()
+        .find_map(|import| {
+            // The version in a link's key does not matter, because every release of an interface is served alike.
+            let interface = import.split(['/', '@']).nth(1);
+            let of_http = super::of_name(links, name).filter(|link| link.interface.is_http());
+            let matching = of_http.filter(|link| {
+                link.interface
+                    .interface
+                    .interface()
+                    .is_none_or(|own| Some(own) == interface)
+            });
+            matching.max_by_key(|link| link.interface.interface.specificity())
+        })
+}
 
 /// The destinations that an actor's requests may have, and the client that sends them.
 #[derive(Clone)]

@@ -129,6 +129,10 @@ impl Sql for Guarded {
         .boxed()
     }
 
+    fn job_notifications(&self) -> Option<tokio::sync::broadcast::Receiver<String>> {
+        self.0.store().job_notifications()
+    }
+
     fn close(&self) -> BoxFuture<'_, ()> {
         async move { self.0.store().close().await }.boxed()
     }

@@ -46,6 +46,7 @@ pub fn is_deduplicated(method: &Method, path: &str) -> bool {
         "/v1/placements",
         "/v1/secrets",
         "/v1/quotas",
+        "/v1/faults",
         "/v1/deploy",
         "/v1/rollback",
         "/v1/rollouts",

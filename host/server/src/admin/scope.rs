@@ -118,6 +118,9 @@ pub(super) fn is_open(method: &Method, path: &str) -> bool {
         ("GET", "/v1/stats" | "/v1/traces" | "/v1/trace" | "/v1/profile")
         | ("POST", "/v1/messages/retry") => true,
         ("PUT" | "DELETE", "/v1/links" | "/v1/placements" | "/v1/secrets") => true,
+        ("GET", "/v1/jobs")
+        | ("POST", "/v1/jobs/retry" | "/v1/jobs/cancel")
+        | ("GET" | "PUT" | "DELETE", "/v1/faults") => true,
         ("DELETE", path) => path == "/v1/moves" || path.starts_with("/v1/apps/"),
         // These handlers hide the artifacts of other apps.
         ("HEAD" | "PUT", path) => path.starts_with("/v1/artifacts/"),

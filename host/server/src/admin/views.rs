@@ -343,6 +343,7 @@ pub(super) async fn links(
         target: link.target.clone(),
         declared: link.declared.clone(),
         drift: link.is_drift(),
+        options: (!link.options.is_empty()).then(|| link.options.to_string()),
         served: served(&state, link, all),
         condition: link_fault(&progress, link),
         by: link.by.clone(),
@@ -532,6 +533,10 @@ fn served(state: &Snapshot, link: &LinkRecord, all: &[LinkRecord]) -> bool {
             let sql = links.sql.as_ref().map(|link| &link.provider.name);
             let messaging = links.messaging.as_ref().map(|link| &link.provider.name);
             [key_value, blob_store, sql, messaging].contains(&Some(name))
+        }
+        LinkTarget::Actor { name } if link.interface.is_http() => {
+            let mut actors = links.http_routes.iter().filter_map(|route| route.actor.as_ref());
+            actors.any(|actor| actor.name == *name && actor.callee.is_some())
         }
         LinkTarget::Actor { name } => {
             let target = state.callee(name);

@@ -12,7 +12,8 @@ use weft_compose::LinkTarget;
 use weft_compose::fault::Collector;
 use weft_compose::platform::is_for_spin;
 use weft_compose::{ActorName, FaultKind, LinkKey, Manifest};
-use weft_runtime::component::description::Description;
+use weft_runtime::call::failure::can_be_returned_by;
+use weft_runtime::component::description::{Description, Function};
 use weft_runtime::component::inspect::{Provision, is_replaceable, provision};
 use weft_runtime::link::check::exports;
 
@@ -48,16 +49,20 @@ pub fn manifest<'a>(
         }
     };
     for (name, actor) in &manifest.actors {
-        for link in actor.links.values() {
-            if let LinkTarget::Actor { name: target } = &link.target.value
-                && let OtherActor::Missing = target_of(target)
-            {
-                faults.push(link.target.span, || {
-                    FaultKind::Found(format!(
-                        "the actor {target}, which {name} is linked to, is not deployed"
-                    ))
-                });
-            }
+        for (key, link) in &actor.links {
+            let LinkTarget::Actor { name: target } = &link.target.value else {
+                continue;
+            };
+            let fault = match target_of(target) {
+                OtherActor::Missing => {
+                    format!("the actor {target}, which {name} is linked to, is not deployed")
+                }
+                OtherActor::Deployed(component) if key.is_http() && !component.http => {
+                    no_http_handler(name, target)
+                }
+                _ => continue,
+            };
+            faults.push(link.target.span, || FaultKind::Found(fault));
         }
     }
     for (name, actor) in &manifest.actors {
@@ -80,6 +85,7 @@ pub fn manifest<'a>(
             .links
             .iter()
             .filter(|(key, _)| !key.is_default() && !chooses && !is_for_spin(&key.interface.package()))
+            .filter(|(key, link)| !is_selected_by_host(key, &link.target.value))
         {
             faults.push(link.interface.span, || {
                 FaultKind::Found(unselectable_link(name, key))
@@ -174,4 +180,62 @@ pub(super) fn unselectable_link(actor: &str, link: &LinkKey) -> String {
         weft_runtime::component::description::LINK_CHOICE,
         link.name()
     )
+}
+
+/// Whether a request selects this link by the host in its address, without `wasmcloud:bus`.
+pub(super) fn is_selected_by_host(link: &LinkKey, target: &LinkTarget) -> bool {
+    link.is_http() && matches!(target, LinkTarget::Actor { .. })
+}
+
+pub(super) fn no_http_handler(actor: &str, target: &ActorName) -> String {
+    format!("{actor} can't send HTTP requests to {target}, which exports no HTTP handler")
+}
+
+/// Names the functions to which an option of their link does not apply. Such a link is valid, because it may cover other
+/// functions too.
+pub fn notes(manifest: &Manifest, components: &BTreeMap<String, &Description>) -> Vec<String> {
+    let mut notes = Vec::new();
+    for (name, actor) in &manifest.actors {
+        let imports = components
+            .get(name)
+            .into_iter()
+            .flat_map(|component| &component.actor_imports);
+        for (import, link_name) in
+            imports.flat_map(|import| actor.link_names().into_iter().map(move |link| (import, link)))
+        {
+            let Some((key, link)) = actor.link_named(link_name, &import.interface) else {
+                continue;
+            };
+            let is_durable =
+                |function: &Function| link.options.queue.is_some() && !function.signature.contains(") -> ");
+            let mut note = |is_affected: &dyn Fn(&Function) -> bool, text: &str| {
+                let names: Vec<_> = import
+                    .functions
+                    .iter()
+                    .filter(|function| is_affected(function))
+                    .map(|function| format!("`{}`", function.name))
+                    .collect();
+                if !names.is_empty() {
+                    notes.push(format!(
+                        "actor `{name}`, link {key}: {text}: {}",
+                        names.join(", ")
+                    ));
+                }
+            };
+            if link.options.returns_failures {
+                note(
+                    &|function| !is_durable(function) && !can_be_returned_by(&function.signature),
+                    "a failure of these functions still ends the caller, because they return no `result` whose error is a string \
+                     or contains the `failure` of weft:calls/failures",
+                );
+            }
+            if link.options.queue.is_some() {
+                note(
+                    &|function| !is_durable(function),
+                    "these functions are called at once instead of through the queue, because they have a result",
+                );
+            }
+        }
+    }
+    notes
 }

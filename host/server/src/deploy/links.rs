@@ -6,9 +6,10 @@ use weft_compose::{ActorName, FaultKind, LinkKey};
 use weft_runtime::component::description::Interface;
 use weft_runtime::link::check::exports;
 
-use super::check::unselectable_link;
+use super::check::{is_selected_by_host, no_http_handler, unselectable_link};
 use super::{DeployError, Deployed, Deployer};
 use crate::desired::Desired;
+use crate::mesh::KNOWS_RESILIENCE;
 
 impl Deployer {
     /// Links an import of an actor, until the app's next changed deploy.
@@ -27,7 +28,9 @@ impl Deployer {
             let refused = FaultKind::not_allowed(actor, target.name().unwrap_or_default());
             return Err(DeployError::Refused(refused));
         }
+        self.check_http_link_level(interface, &target)?;
         if !interface.is_default()
+            && !is_selected_by_host(interface, &target)
             && let Some(component) = self.deployed(actor, &desired).await?
             && !component.description.selects_links()
         {
@@ -61,6 +64,20 @@ impl Deployer {
         self.write(&actor.app_name(), by, plan).await
     }
 
+    /// Refuses a link that sends HTTP requests to an actor while an older host is present, which would deny the requests.
+    pub(super) fn check_http_link_level(
+        &self,
+        link: &LinkKey,
+        target: &LinkTarget,
+    ) -> Result<(), DeployError> {
+        match (&self.mesh, target) {
+            (Some(mesh), LinkTarget::Actor { .. }) if link.is_http() => mesh
+                .check_level_from(KNOWS_RESILIENCE, "links that send HTTP requests to an actor")
+                .map_err(DeployError::refused),
+            _ => Ok(()),
+        }
+    }
+
     /// Checks a link from one deployed actor to another.
     async fn check_link(
         &self,
@@ -81,6 +98,13 @@ impl Deployer {
                 Err(refused(format!("the actor {target} is not deployed")))
             };
         };
+        if link.is_http() {
+            return callee
+                .description
+                .http
+                .then_some(())
+                .ok_or_else(|| refused(no_http_handler(actor.name(), target)));
+        }
         let taken: Vec<&Interface> = caller
             .description
             .actor_imports

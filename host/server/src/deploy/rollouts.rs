@@ -17,7 +17,7 @@ use weft_runtime::provider::health::HealthState;
 
 use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
 use crate::desired::Desired;
-use crate::mesh::{KNOWS_BACKUPS, KNOWS_PASSWORDS, KNOWS_WASI_0_3};
+use crate::mesh::{KNOWS_BACKUPS, KNOWS_PASSWORDS, KNOWS_RESILIENCE, KNOWS_WASI_0_3};
 
 /// How long a deploy waits for a provider's new server. A slower server is checked in a rollout, which waits longer.
 const SERVER_WAIT: Duration = Duration::from_secs(3);
@@ -82,12 +82,26 @@ impl Deployer {
                 mesh.check_level_from(KNOWS_BACKUPS, "the provider setting `backup`")
                     .map_err(DeployError::refused)?;
             }
-            if components
-                .values()
-                .any(|component| component.description.imports_package("weft:passwords"))
-            {
-                mesh.check_level_from(KNOWS_PASSWORDS, "the interface weft:passwords")
-                    .map_err(DeployError::refused)?;
+            for (package, level) in [
+                ("weft:passwords", KNOWS_PASSWORDS),
+                ("weft:keyvalue", KNOWS_RESILIENCE),
+                ("weft:calls", KNOWS_RESILIENCE),
+            ] {
+                if components
+                    .values()
+                    .any(|component| component.description.imports_package(package))
+                {
+                    mesh.check_level_from(level, &format!("the interface {package}"))
+                        .map_err(DeployError::refused)?;
+                }
+            }
+            for (key, link) in manifest.actors.values().flat_map(|actor| &actor.links) {
+                if !link.options.is_empty() {
+                    let feature = "the options of a link, such as `timeout` or `onFailure`";
+                    mesh.check_level_from(KNOWS_RESILIENCE, feature)
+                        .map_err(DeployError::refused)?;
+                }
+                self.check_http_link_level(key, &link.target.value)?;
             }
             match mesh.check_level("rollouts, probes, placements or schedules") {
                 Err(reason) if is_asked_for || has_schedules => return Err(DeployError::refused(reason)),

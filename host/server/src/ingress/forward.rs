@@ -3,6 +3,8 @@
 //! Owns the conversion of a received request to the call that carries it, and back. The actor's limits are applied
 //! where it runs; here, the call itself only enforces the deadline.
 
+use std::time::Instant;
+
 use http::{Request, Response};
 use weft_lattice::rpc;
 use weft_observability::trace::Span;
@@ -14,6 +16,25 @@ use weft_runtime::trace_context::wire_trace;
 use super::body::{RequestBody, ResponseBody};
 use crate::lattice_http::{HTTP, send};
 
+/// The origin of a forwarded request.
+pub(crate) struct Sender<'a> {
+    /// The name of the calling actor, or `http` for a client.
+    pub(crate) name: &'a str,
+    /// The number of calls that led to the request.
+    pub(crate) hops: u8,
+    /// The sender's own deadline.
+    pub(crate) due: Option<Instant>,
+}
+
+impl Sender<'_> {
+    /// A client of this host's listeners.
+    pub(crate) const CLIENT: Self = Self {
+        name: "http",
+        hops: 0,
+        due: None,
+    };
+}
+
 /// Sends `request` to `remote`. Dropping the future ends the guest there: hyper does so when the client disconnects.
 ///
 /// # Errors
@@ -21,19 +42,21 @@ use crate::lattice_http::{HTTP, send};
 pub(crate) async fn forward(
     remote: &RemoteActor,
     span: &Span,
+    sender: Sender<'_>,
     secure: bool,
     request: Request<RequestBody>,
 ) -> Result<Response<ResponseBody>, CallError> {
     let reach = remote.reach()?;
+    let deadline = span.started() + remote.limits().timeout;
     let call = rpc::Call {
         target: remote.info.name.as_str().to_owned(),
         interface: HTTP.to_owned(),
         function: "handle".to_owned(),
         body: bytes::Bytes::new(),
-        deadline: (span.started() + remote.limits().timeout).into(),
-        hops: 0,
+        deadline: sender.due.map_or(deadline, |due| due.min(deadline)).into(),
+        hops: sender.hops,
         trace: Some(wire_trace(span)),
-        caller: "http".to_owned(),
+        caller: sender.name.to_owned(),
         // An actor may not be idempotent even if the HTTP method is (RFC 9110, section 9.2.2).
         idempotent: false,
         revision: remote.revision,

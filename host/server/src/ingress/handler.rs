@@ -27,7 +27,7 @@ use weft_runtime::snapshot::Snapshot;
 
 use super::answer::{failed, problem};
 use super::body::{RequestBody, ResponseBody, without_forbidden_content};
-use super::forward::forward;
+use super::forward::{Sender, forward};
 use super::forwarded::Peer;
 use super::invoke::{GuestTasks, answer};
 use super::revision::Choice;
@@ -187,7 +187,8 @@ impl Handler {
         }
         let target = RequestTarget::of(state, route.target);
         let info = target.info(state);
-        let parent = self.tracer.extract(&head.headers);
+        let mut parent = self.tracer.extract(&head.headers);
+        parent.fault_marks = state.fault_marks(&head.headers);
         let mut span = self.tracer.start(
             parent,
             Kind::Server,
@@ -240,7 +241,7 @@ async fn forwarded(
     secure: bool,
     request: Request<RequestBody>,
 ) -> Response<ResponseBody> {
-    match forward(remote, span, secure, request).await {
+    match forward(remote, span, Sender::CLIENT, secure, request).await {
         Ok(response) => {
             span.end(Outcome::Ok, Instant::now());
             response
@@ -301,7 +302,7 @@ fn is_host(text: &[u8]) -> bool {
 }
 
 /// Where a request is handled.
-enum RequestTarget<'a> {
+pub(super) enum RequestTarget<'a> {
     /// An actor on this host.
     Local(ActorIndex),
     /// An actor on other hosts.
@@ -310,7 +311,7 @@ enum RequestTarget<'a> {
 
 impl<'a> RequestTarget<'a> {
     /// Prefers this host, but chooses another host if the local actor's queue is full.
-    fn of(state: &'a Snapshot, callee: Callee) -> Self {
+    pub(super) fn of(state: &'a Snapshot, callee: Callee) -> Self {
         match callee {
             Callee::Remote(at) => Self::Remote(state.remote(at)),
             Callee::Local(at) => {

@@ -287,11 +287,11 @@ async fn invoke(
 ) -> Result<Response<ResponseBody>, CallError> {
     let mut record = Record::new(call.clone());
     let admission = &call.target().actor.admission;
-    let slot = if let Some(slot) = admission.try_admit(true) {
+    let slot = if let Some(slot) = admission.try_admit(call.hops == 0) {
         record.admitted = Some(Duration::ZERO);
         slot
     } else {
-        match admission.admit(true).await {
+        match admission.admit(call.hops == 0).await {
             Ok(slot) => {
                 record.admitted = Some(call.arrived.elapsed());
                 slot

@@ -21,8 +21,10 @@ pub(crate) const KNOWS_BACKUPS: u32 = 6;
 pub(crate) const KNOWS_POLICIES: u32 = 7;
 /// The feature level that added the interface `weft:passwords`.
 pub(crate) const KNOWS_PASSWORDS: u32 = 8;
+/// The feature level that added keys that expire, the policies of links, injected faults and durable calls.
+pub(crate) const KNOWS_RESILIENCE: u32 = 9;
 /// The level of this version.
-pub(crate) const LEVEL: u32 = KNOWS_PASSWORDS;
+pub(crate) const LEVEL: u32 = KNOWS_RESILIENCE;
 
 /// The details of one host, as JSON. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -236,6 +236,20 @@ impl HostService {
             .ok_or_else(not_here)
     }
 
+    /// Like [`Self::find`] in the current snapshot, but also checks that the caller may call the actor.
+    async fn find_allowed(
+        &self,
+        invocation: &rpc::Invocation,
+    ) -> Result<(Arc<Snapshot>, ActorIndex), Failure> {
+        let allowed = retry_while_denied(invocation.deadline, || {
+            let state = self.state.load_full();
+            let at = self.find(&state, invocation)?;
+            may_call(state.actor(at), &invocation.caller)?;
+            Ok((state, at))
+        });
+        allowed.await
+    }
+
     /// Starts the span of a call that has arrived.
     pub(super) fn span_of(&self, invocation: &rpc::Invocation, actor: &Arc<str>, name: Name) -> Span {
         self.invoker.tracer.start(
@@ -275,8 +289,7 @@ impl HostService {
     }
 
     async fn http(self: Arc<Self>, mut invocation: rpc::Invocation) -> Result<Bytes, Failure> {
-        let state = self.state.load_full();
-        let at = self.find(&state, &invocation)?;
+        let (state, at) = self.find_allowed(&invocation).await?;
         let IncomingRequest {
             request,
             secure,
@@ -340,13 +353,7 @@ impl HostService {
     }
 
     pub(super) async fn actor(self: Arc<Self>, invocation: rpc::Invocation) -> Result<Bytes, Failure> {
-        let allowed = retry_while_denied(invocation.deadline, || {
-            let state = self.state.load_full();
-            let at = self.find(&state, &invocation)?;
-            may_call(state.actor(at), &invocation.caller)?;
-            Ok((state, at))
-        });
-        let (state, at) = allowed.await?;
+        let (state, at) = self.find_allowed(&invocation).await?;
         let component = state.actor(at).actor.component.clone();
         let export = component
             .description

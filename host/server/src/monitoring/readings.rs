@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use weft_capabilities::sql::jobs::JobState;
 use weft_compose::AppName;
 use weft_observability::metrics::catalog::*;
 use weft_observability::metrics::{Readings, nanos};
 use weft_runtime::clock::process_cpu_time;
+use weft_runtime::snapshot::Snapshot;
 use weft_runtime::system::SystemFacts;
 
 use super::{Disk, Monitoring, resident_memory};
@@ -20,6 +23,7 @@ impl Monitoring {
         self.report_host(&progress, out);
         report_process(system, Disk::of(&self.data), out);
         report_conditions(&progress, out);
+        report_links_and_jobs(&self.deployer.invoker.state.load(), out);
         for (name, app) in &progress.desired.apps {
             out.add(&APP_REVISION, [name.as_str()], app.revision);
         }
@@ -133,6 +137,67 @@ fn report_conditions(progress: &Progress, out: &mut Readings) {
             [kind, subject, app.as_ref().map_or("", AppName::as_str)],
             *count,
         );
+    }
+}
+
+fn report_links_and_jobs(state: &Snapshot, out: &mut Readings) {
+    // During a rollout, a link has one state for each revision.
+    let mut interventions = BTreeMap::<_, u64>::new();
+    for link in &state.link_states {
+        for (outcome, count) in [
+            ("retried", &link.retried),
+            ("rejected", &link.rejected),
+            ("returned", &link.returned),
+        ] {
+            *interventions
+                .entry((&link.actor, &link.link, outcome))
+                .or_default() += count.load(Relaxed);
+        }
+    }
+    for ((actor, link, outcome), count) in interventions {
+        out.add(&LINK_CALLS, [actor.as_str(), &link.to_string(), outcome], count);
+    }
+    for fault in &state.faults {
+        let (actor, interface) = (fault.record.actor.as_str(), fault.record.interface.to_string());
+        for (outcome, count) in [("delayed", &fault.delayed), ("failed", &fault.failed)] {
+            out.add(
+                &FAULTS_INJECTED,
+                [actor, &interface, outcome],
+                count.load(Relaxed),
+            );
+        }
+    }
+    for queue in state.queues.values().map(|queue| &queue.state) {
+        let [app, actor, provider] = [
+            queue.app.as_str(),
+            queue.name.actor.as_str(),
+            queue.name.provider.as_str(),
+        ];
+        let attempts = &queue.attempts;
+        for (outcome, count) in [
+            ("done", &attempts.done),
+            ("failed", &attempts.failed),
+            ("dead", &attempts.dead),
+            ("postponed", &attempts.postponed),
+        ] {
+            out.add(
+                &JOB_ATTEMPTS,
+                [app, actor, provider, outcome],
+                count.load(Relaxed),
+            );
+        }
+        // The last counts of a table that can't be read would look like a healthy queue.
+        let counts = *queue.counts.lock();
+        if let Some(counts) = counts.filter(|_| queue.error.lock().is_none()) {
+            for state in JobState::ALL {
+                out.add(
+                    &JOBS_STORED,
+                    [app, actor, provider, state.as_str()],
+                    counts.of(state),
+                );
+            }
+            out.add(&JOBS_OLDEST_AGE, [app, actor, provider], nanos(counts.oldest));
+        }
     }
 }
 

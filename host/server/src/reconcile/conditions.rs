@@ -2,10 +2,12 @@
 
 use std::sync::{Arc, Weak};
 
+use arc_swap::ArcSwap;
 use jiff::Timestamp;
 use weft_compose::{HostName, LinkTarget};
 use weft_lattice::transport::nats::Exposure;
 use weft_runtime::provider::health::HealthState;
+use weft_runtime::snapshot::Snapshot;
 
 use super::link_subject;
 use crate::command::ProviderProcesses;
@@ -18,6 +20,7 @@ pub(super) struct LiveConditions {
     pub(super) commands: Option<Arc<ProviderProcesses>>,
     pub(super) mesh: Option<Weak<Mesh>>,
     pub(super) schedules: Arc<ScheduleState>,
+    pub(super) state: Arc<ArcSwap<Snapshot>>,
     /// When this host started, in seconds since 1970.
     pub(super) started: u64,
 }
@@ -64,6 +67,7 @@ impl ConditionSource for LiveConditions {
         }
         conditions.extend(self.unplaced(progress));
         conditions.extend(backup_conditions(progress));
+        conditions.extend(super::handling::conditions(&self.state.load()));
         conditions.extend(progress.pending_hosts.iter().map(|(name, pending_hosts)| {
             let hosts: Vec<&str> = pending_hosts.hosts.iter().map(HostName::as_str).collect();
             Condition {

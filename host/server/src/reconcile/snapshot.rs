@@ -84,6 +84,7 @@ impl Reconciler {
         );
         let mut state = Snapshot::new(states, remotes.into_values().collect(), routes);
         self.add_rollouts(&mut state, desired, &targets, found);
+        self.add_handling(&mut state, desired, &providers);
         state
     }
 

@@ -9,6 +9,7 @@ use crate::shop::api::catalog;
 use crate::shop::api::images;
 use crate::shop::api::orders::{self, Receipt};
 use crate::shop::api::pricing::{self, Line, Offer, PricedLine};
+use crate::shop::api::recommendations;
 
 const ORDERS_SHOWN: u32 = 20;
 
@@ -42,6 +43,18 @@ pub(crate) fn rule() -> Answer {
 
 pub(crate) fn quote(body: &[u8]) -> Result<Answer, Problem> {
     Ok(Answer::json(200, &quoted(&input::cart(body)?)?))
+}
+
+/// Prices a cart, and recommends further products. The customer gets the price even if the recommender fails.
+pub(crate) fn cart(body: &[u8]) -> Result<Answer, Problem> {
+    let wanted = input::cart(body)?;
+    let quote = quoted(&wanted)?;
+    let products: Vec<_> = wanted.into_iter().map(|wanted| wanted.product).collect();
+    let cart = match recommendations::recommend(&products) {
+        Ok(recommended) => json!({ "quote": quote, "recommended": recommended }),
+        Err(reason) => json!({ "quote": quote, "recommended": [], "note": reason }),
+    };
+    Ok(Answer::json(200, &cart))
 }
 
 pub(crate) fn place_order(body: &[u8]) -> Result<Answer, Problem> {

@@ -1,4 +1,4 @@
-//! The shop's front end: a page, a JSON API, and pictures. It stores nothing; the other four actors do the work.
+//! The shop's front end: a page, a JSON API, and pictures. It stores nothing; the other five actors do the work.
 //!
 //! `route.rs` maps requests to operations, `api.rs` carries them out, `http.rs` reads requests and sends responses.
 
@@ -51,6 +51,7 @@ fn answer(request: &IncomingRequest) -> Result<Answer, Problem> {
         Route::PutProduct(id) => api::put_product(id, &json()?),
         Route::Rule => Ok(api::rule()),
         Route::Quote => api::quote(&json()?),
+        Route::Cart => api::cart(&json()?),
         Route::PlaceOrder => api::place_order(&json()?),
         Route::Order(id) => api::order(id),
         Route::Orders => api::orders(),

@@ -73,10 +73,13 @@ pub(crate) fn files(files: &[PathBuf], output: Output) -> Result<(), Failure> {
                 )),
             }
         }
-        if faults.len() == before
-            && let Err(failure) = files::check(&deployment, &text)
-        {
-            faults.push(failure.message);
+        if faults.len() == before {
+            match files::check(&deployment, &text) {
+                Ok(notes) => notes
+                    .iter()
+                    .for_each(|note| print_stderr(&format!("weft: note: {}: {note}", file.display()))),
+                Err(failure) => faults.push(failure.message),
+            }
         }
         if faults.len() == before {
             let manifest = &deployment.manifest;

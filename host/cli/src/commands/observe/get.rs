@@ -9,16 +9,16 @@ use clap::ValueEnum;
 use serde::de::DeserializeOwned;
 use weft_api::{
     Actor, Actors, App, Apps, Artifact, Artifacts, Capacity, Condition, Conditions, Controller, Controllers,
-    DeadMessageQuery, DeployedManifest, Host, Hosts, Link, Links, Provider, Providers, Quota, Quotas,
-    Rollouts, Schedules, Secret, Secrets, Seen, Subscription, Subscriptions, Tokens, TracesQuery, Watch,
-    Watches,
+    DeadMessageQuery, DeployedManifest, Host, Hosts, InjectedFaults, JobQuery, Link, Links, Provider,
+    Providers, Quota, Quotas, Rollouts, Schedules, Secret, Secrets, Seen, Subscription, Subscriptions,
+    Tokens, TracesQuery, Watch, Watches,
 };
 use weft_compose::LinkTarget;
 
 use crate::args::show_bytes;
 use crate::client::admin::{Answer, HostArgs, percent_encoded};
-use crate::commands::operate::policy;
 use crate::commands::operate::provider::progress;
+use crate::commands::operate::{fault, jobs, policy};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
 use crate::table::{
@@ -47,7 +47,7 @@ pub(crate) struct Get {
     /// With `capacity`: utilization of hosts to plan for, such as 70%. Default: the host's --capacity-target.
     #[arg(long, value_name = "PERCENT", value_parser = crate::args::utilization)]
     target: Option<u8>,
-    /// With `traces` or `messages`: list only entries for this actor.
+    /// With `traces`, `messages` or `jobs`: list only entries for this actor.
     #[arg(long, value_name = "NAME", conflicts_with = "name")]
     actor: Option<String>,
     /// With `traces`: list the operations of the control plane, such as deploys and backups, instead of requests.
@@ -59,13 +59,17 @@ pub(crate) struct Get {
     /// With `traces`: list only requests that took longer than this, such as 100ms.
     #[arg(long, value_name = "DURATION", value_parser = crate::args::duration)]
     over: Option<std::time::Duration>,
-    /// With `messages`: list dead messages, whose handler failed too often. Other messages cannot be listed.
+    /// With `messages` or `jobs`: list only those that failed too often. Other messages cannot be listed.
     #[arg(long)]
     dead: bool,
-    /// With `messages` and an actor: show the message bodies. This access is recorded in `weft events`.
+    /// With `jobs`: list only jobs in this state.
+    #[arg(long, value_enum, conflicts_with = "dead")]
+    state: Option<jobs::State>,
+    /// With `messages` and an actor: show the message bodies. With `jobs` and an actor: show the keys of jobs and the text of
+    /// their failures. This access is recorded in `weft events`.
     #[arg(long)]
     payloads: bool,
-    /// With `traces` or `messages`: maximum number of entries, up to 1000. Default: 50.
+    /// With `traces`, `messages` or `jobs`: maximum number of entries, up to 1000. Default: 50.
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     #[command(flatten)]
@@ -133,6 +137,12 @@ pub(crate) enum Kind {
     /// Dead messages, whose handler failed too often.
     #[value(alias = "message")]
     Messages,
+    /// Queues and their jobs, which are calls that run later.
+    #[value(alias = "job")]
+    Jobs,
+    /// Faults that were injected with `weft fault`, and have not ended.
+    #[value(alias = "fault")]
+    Faults,
 }
 
 impl Get {
@@ -148,6 +158,7 @@ impl Get {
             dead: false,
             payloads: false,
             limit: None,
+            state: None,
             name: None,
             manifest: false,
             revision: None,
@@ -160,7 +171,10 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
     if get.manifest {
         return manifest(get, output);
     }
-    let (traces, messages) = (get.kind == Kind::Traces, get.kind == Kind::Messages);
+    let (traces, messages) = (
+        get.kind == Kind::Traces,
+        matches!(get.kind, Kind::Messages | Kind::Jobs),
+    );
     for (is_given, fits, flags) in [
         (
             get.failed || get.over.is_some(),
@@ -171,12 +185,17 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
         (
             get.dead || get.payloads,
             messages,
-            "--dead and --payloads apply only to `weft get messages`",
+            "--dead and --payloads apply only to `weft get messages` and `weft get jobs`",
+        ),
+        (
+            get.state.is_some(),
+            get.kind == Kind::Jobs,
+            "--state applies only to `weft get jobs`",
         ),
         (
             get.actor.is_some() || get.limit.is_some(),
             traces || messages,
-            "--actor and --limit apply only to `weft get traces` and `weft get messages`",
+            "--actor and --limit apply only to `weft get traces`, `weft get messages` and `weft get jobs`",
         ),
     ] {
         if is_given && !fits {
@@ -212,6 +231,18 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
             },
             output,
         ),
+        Kind::Jobs => {
+            let query = JobQuery {
+                name: actor,
+                state: jobs::state_of(get.dead, get.state),
+                limit,
+                payloads: get.payloads,
+            };
+            jobs::list(&get.host, &query, output)
+        }
+        Kind::Faults => list(get, output, "faults", fault::COLUMNS, |list: InjectedFaults| {
+            list.faults
+        }),
         Kind::Apps => list(get, output, "apps", APPS, |list: Apps| list.apps),
         Kind::Routes => routes::list(get, output),
         Kind::Actors => list(get, output, "actors", ACTORS, |list: Actors| list.actors),
@@ -398,7 +429,10 @@ const PROVIDERS: &[Column<Provider>] = &[
 const LINKS: &[Column<Link>] = &[
     ("ACTOR", |link| text(&link.actor)),
     ("INTERFACE", |link| text(&link.interface)),
-    ("TARGET", |link| target(&link.target)),
+    ("TARGET", |link| match &link.options {
+        Some(options) => format!("{} ({})", target(&link.target), text(options)),
+        None => target(&link.target),
+    }),
     ("REVISION", |link| link.revision.to_string()),
     ("SERVED", |link| link.served.to_string()),
     ("CONDITION", |link| or_dash(link.condition.as_ref())),

@@ -1,4 +1,4 @@
-//! The example shop in `actors/examples/shop`: an app of five actors, whose store and code are changed while it serves.
+//! The example shop in `actors/examples/shop`: an app of six actors, whose store and code are changed while it serves.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -9,7 +9,7 @@ use weft_observability::metrics::Operation;
 
 use super::value::TOO_MANY;
 use super::{Answer, ContainerRef, Context, OpenContainer, drop_of, error_text, opened};
-use crate::bindings::operation::observed;
+use crate::bindings::operation::on_provider;
 use crate::store::{BlobBody, InstanceState, current_call};
 
 /// The host's side of a guest's `stream-object-names`.
@@ -96,10 +96,12 @@ fn list_objects<'a>(
             names.fill().await?;
             Ok::<_, BlobError>(names)
         };
-        Ok((match observed(&call, Operation::BlobListObjects, list).await {
-            Ok(names) => Ok(context.data_mut().table().push(names)?),
-            Err(error) => Err(error_text(error)),
-        },))
+        Ok(
+            (match on_provider(&call, Operation::BlobListObjects, list).await {
+                Ok(names) => Ok(context.data_mut().table().push(names)?),
+                Err(error) => Err(error_text(error)),
+            },),
+        )
     })
 }
 
@@ -110,7 +112,7 @@ fn read<'a>(
     Box::new(async move {
         let call = current_call(&mut context);
         let names = context.data_mut().table().get_mut(&handle)?;
-        let taken = observed(&call, Operation::BlobListObjects, names.take(len)).await;
+        let taken = on_provider(&call, Operation::BlobListObjects, names.take(len)).await;
         Ok((taken.map_err(error_text),))
     })
 }
@@ -135,7 +137,7 @@ fn skip<'a>(
                 }
             }
         };
-        let skipped = observed(&call, Operation::BlobListObjects, skipped).await;
+        let skipped = on_provider(&call, Operation::BlobListObjects, skipped).await;
         Ok((skipped.map_err(error_text),))
     })
 }

@@ -20,7 +20,7 @@ use weft_observability::metrics::{ActorMetrics, ObjectBytes, Operation};
 use weft_remote::called_by;
 
 use super::{Answer, CONTAINER, Context, OpenContainer, drop_of, error_text, opened};
-use crate::bindings::operation::observed;
+use crate::bindings::operation::on_provider;
 use crate::store::{BlobBody, InstanceState, current_call};
 
 /// Bytes that a guest may write at once.
@@ -306,14 +306,14 @@ pub(super) fn write_data<'a>(
         };
         if !is_whole {
             // The body follows, and only `finish` reports its errors. A missing container can be reported now.
-            let found = observed(
+            let found = on_provider(
                 &call,
                 Operation::BlobContainerInfo,
                 at.store.container_info(&at.container),
             );
             return Ok((found.await.map(drop).map_err(error_text),));
         }
-        let committed = observed(&call, Operation::BlobWrite, value.commit()).await;
+        let committed = on_provider(&call, Operation::BlobWrite, value.commit()).await;
         Ok((committed.map_err(error_text),))
     })
 }
@@ -325,7 +325,7 @@ fn finish<'a>(mut context: Context<'a>, (handle,): (Resource<OutgoingValue>,)) -
         if matches!(value.lock().written, Written::Committed) {
             return Ok((Ok(()),));
         }
-        let committed = observed(&call, Operation::BlobWrite, value.commit()).await;
+        let committed = on_provider(&call, Operation::BlobWrite, value.commit()).await;
         Ok((committed.map_err(error_text),))
     })
 }
@@ -354,7 +354,7 @@ pub(super) fn get_data<'a>(
                 .read(&at.container.object(&name)?, start..end.saturating_add(1))
                 .await
         };
-        Ok((match observed(&call, Operation::BlobRead, read).await {
+        Ok((match on_provider(&call, Operation::BlobRead, read).await {
             Ok(read) => {
                 let metrics = call.actor.metrics.clone();
                 let value = IncomingValue {

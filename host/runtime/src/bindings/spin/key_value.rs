@@ -6,7 +6,7 @@ use weft_observability::metrics::Operation;
 use super::wit::fermyon::spin::key_value::Error;
 use crate::bindings::function::{HeapLen as _, Interface, define, handle, method, plain, resource, streamed};
 use crate::bindings::key_value::{BucketRef, PAGE_LEN, by_label};
-use crate::bindings::operation::observed;
+use crate::bindings::operation::on_provider;
 use crate::engine::Abi;
 use crate::invocation::Invocation;
 
@@ -107,7 +107,7 @@ async fn run<T>(
     operation: Operation,
     future: impl Future<Output = Result<T, KeyValueError>>,
 ) -> Result<T, Error> {
-    Ok(observed(call, operation, future).await?)
+    Ok(on_provider(call, operation, future).await?)
 }
 
 async fn keys(call: &Invocation, at: BucketRef) -> Result<Vec<String>, Error> {

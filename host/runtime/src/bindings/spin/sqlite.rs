@@ -15,7 +15,7 @@ use super::{forms, labelled};
 use crate::bindings::function::{
     Context, HeapLen, Interface, define, handle, method, plain, resource, streamed,
 };
-use crate::bindings::operation::observed;
+use crate::bindings::operation::on_provider;
 use crate::bindings::sql::control::Control;
 use crate::engine::Abi;
 use crate::invocation::Invocation;
@@ -113,7 +113,7 @@ async fn execute(
     let params = params.into_iter().map(SqlValue::from).collect();
     let rows = match Control::of(statement) {
         Some(control) => session.control(call, control).await.map(|()| Rows::default()),
-        None => observed(call, Operation::SqlQuery, session.query(call, statement, params)).await,
+        None => on_provider(call, Operation::SqlQuery, session.query(call, statement, params)).await,
     };
     let Rows { columns, rows, .. } = rows.map_err(|error| match error {
         SqlError::Unavailable { message } if message == weft_sqlite::DISK_FULL => Error::DatabaseFull,
@@ -139,17 +139,14 @@ impl Session {
             (Control::Begin, _) if self.transaction.is_some() => refused("a transaction is open already"),
             (Control::Begin, _) => {
                 self.transaction = Some(
-                    observed(
-                        call,
-                        Operation::SqlBegin,
-                        self.database.begin(Some(call.deadline)),
-                    )
-                    .await?,
+                    on_provider(call, Operation::SqlBegin, call.begin_transaction(&self.database)).await?,
                 );
                 Ok(())
             }
-            (Control::Commit, Some(open)) => observed(call, Operation::SqlCommit, open.commit()).await,
-            (Control::Rollback, Some(open)) => observed(call, Operation::SqlRollback, open.rollback()).await,
+            (Control::Commit, Some(open)) => on_provider(call, Operation::SqlCommit, open.commit()).await,
+            (Control::Rollback, Some(open)) => {
+                on_provider(call, Operation::SqlRollback, open.rollback()).await
+            }
             (_, None) => refused("no transaction is open"),
         }
     }

@@ -78,7 +78,7 @@ pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
         draft.add_to_world(caller, &format!("import {actor};"));
         draft.declare(
             &["actors", caller, "links"],
-            &format!("app:actors/{actor}: {{ actor: {actor} }}"),
+            &format!("app:actors/{actor}: {{ actor: {actor}, onFailure: error }}"),
         )?;
         let call = Language::of_actor(&draft, caller).map(|language| values.fill(language.call()));
         draft

@@ -6,7 +6,11 @@ use std::io::IsTerminal as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, ExitCode};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use http::Method;
+use weft_api::{Changed, PutFault};
+use weft_compose::injection::DURATION_MAX;
 
 use super::build::build_all;
 use super::fakes::Fakes;
@@ -15,12 +19,13 @@ use super::process::{Process, catch_signals};
 use super::sources::Scanner;
 use super::{Project, ProjectArgs};
 use crate::app::overrides::Overrides;
+use crate::commands::operate::fault::Effect;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_stderr};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft test\n  weft test -- pytest -k orders\n  weft test --fake pricing=tests/pricing.wave --fake key-value=tests/carts.json\n\n\
+    after_help = "Examples:\n  weft test\n  weft test -- pytest -k orders\n  weft test --fake pricing=tests/pricing.wave --fake key-value=tests/carts.json\n  weft test --fault api wasi:keyvalue --fail 20% --delay 50ms\n\n\
         Builds the project, serves it on a free port, and runs the test command. WEFT_URL contains the\n\
         app's address, and WEFT_DATA points other `weft` commands at the test host. The exit code is the\n\
         exit code of the test command."
@@ -31,6 +36,14 @@ pub(crate) struct Test {
     command: Vec<OsString>,
     #[command(flatten)]
     fakes: Fakes,
+    /// Inject a fault into the calls of an actor through an interface, as `weft fault` does, while the tests run.
+    #[arg(long, num_args = 2, value_names = ["ACTOR", "INTERFACE"])]
+    fault: Vec<String>,
+    #[command(flatten)]
+    effect: Effect,
+    /// With --fault: how long the fault lasts. Default: until the tests end.
+    #[arg(long = "for", value_name = "DURATION", value_parser = crate::args::duration, requires = "fault")]
+    duration: Option<Duration>,
     #[command(flatten)]
     project: ProjectArgs,
     #[command(flatten)]
@@ -40,6 +53,7 @@ pub(crate) struct Test {
 pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     let (project, started) = (test.project.find()?, Instant::now());
     let mut command = command(&project, &test.command)?;
+    let faults = faults(test)?;
     catch_signals()?;
     let (mut manifest, text) = test.overrides.apply(&project.manifest)?;
     test.fakes.isolate(&mut manifest)?;
@@ -53,6 +67,9 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     let mut host = LocalHost::start(&project, "test", data.path(), ([127, 0, 0, 1], 0).into())?;
     host.deploy(&project, deployment, output)?;
     test.fakes.fill_stores(&host.client, &manifest)?;
+    for fault in &faults {
+        let _: Changed = host.client.send(Method::PUT, "/v1/faults", fault)?;
+    }
     print_stderr(&format!(
         "testing {} (ready after {} ms)",
         host.url,
@@ -70,6 +87,21 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
         .code()
         .and_then(|code| u8::try_from(code).ok())
         .map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+fn faults(test: &Test) -> Result<Vec<PutFault>, Failure> {
+    if test.fault.is_empty() && test.effect.is_given() {
+        return Err(Failure::text(
+            Exit::Usage,
+            "--fail, --delay and --header describe a fault: add `--fault ACTOR INTERFACE`",
+        ));
+    }
+    let (pairs, _) = test.fault.as_chunks();
+    let duration = test.duration.unwrap_or(DURATION_MAX);
+    pairs
+        .iter()
+        .map(|[actor, interface]| test.effect.request(actor, interface, duration))
+        .collect()
 }
 
 fn command(project: &Project, given: &[OsString]) -> Result<Command, Failure> {

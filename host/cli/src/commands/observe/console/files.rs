@@ -30,6 +30,7 @@ const FILES: &[(&str, &str)] = files![
     "/views/apps.js",
     "/views/host.js",
     "/views/hosts.js",
+    "/views/jobs.js",
     "/views/lists.js",
     "/views/logs.js",
     "/views/overview.js",

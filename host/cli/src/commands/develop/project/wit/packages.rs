@@ -101,6 +101,20 @@ pub(super) const PACKAGES: &[Package] = &[
         about: "named links, selected at run time",
     },
     Package {
+        name: "weft:calls",
+        version: "0.1.0",
+        interfaces: &["jobs"],
+        files: files!("weft-calls"),
+        about: "the options of durable calls, and the type of a callee's failure",
+    },
+    Package {
+        name: "weft:keyvalue",
+        version: "0.1.0",
+        interfaces: &["expiry"],
+        files: files!("weft-keyvalue", "keyvalue"),
+        about: "keys that expire, in the buckets of wasi:keyvalue",
+    },
+    Package {
         name: "weft:passwords",
         version: "0.1.0",
         interfaces: &["hashing"],

@@ -1,0 +1,446 @@
+//! The table `weft_jobs`, which stores durable calls in SQLite or Postgres.
+//!
+//! This module owns the table and every statement about it. It must not know what a job calls, or when a job is retried.
+//!
+//! A job is `waiting`, `running`, `dead` or `done`. The column `run_at` is the time from which a host may claim the job:
+//! its due time while it waits, and the end of its lease while it runs. A job whose host has died is therefore claimed
+//! like any other job. `run_at` is null for dead and done jobs. A job that succeeds is deleted, unless it has a key,
+//! which keeps out duplicates for [`KEY_RETENTION`]. All times are milliseconds since 1970 on the database's clock, so the
+//! clocks of hosts do not matter.
+
+mod inspect;
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+pub use self::inspect::{Counts, JobState, Listed, Selection, Signature};
+use super::{Rows, Sql, SqlError, SqlValue};
+
+/// The Postgres channel on which new jobs are announced. The payload is the name of the job's actor.
+pub const CHANNEL: &str = "weft_jobs";
+/// How long a host may run a job without renewing its claim. After that, another host takes the job over.
+pub const LEASE: Duration = Duration::from_secs(15);
+/// How long the key of a finished job keeps out duplicates.
+pub const KEY_RETENTION: Duration = Duration::from_secs(24 * 3_600);
+/// The largest arguments of a job, in bytes. They must fit into one result.
+pub const ARGS_LEN_MAX: usize = 4 << 20;
+/// The longest key of a job, in bytes. It must fit into an entry of a Postgres index.
+pub const KEY_LEN_MAX: usize = 1_024;
+/// The largest arguments that a claim returns. The largest claim then still fits into one result.
+const INLINE_ARGS_LEN_MAX: usize = 16 << 10;
+/// The most finished jobs that one statement removes.
+const SWEEP_LEN_MAX: u64 = 5_000;
+/// The time limit of a statement. It is well below [`LEASE`], so that a host can try again to renew its claims.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The SQL dialect of a database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dialect {
+    /// SQLite.
+    Sqlite,
+    /// Postgres.
+    Postgres,
+}
+
+impl Dialect {
+    /// An expression for the current time, which an index can use.
+    fn now(self) -> &'static str {
+        match self {
+            Self::Sqlite => "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)",
+            Self::Postgres => "CAST(floor(date_part('epoch', statement_timestamp()) * 1000) AS BIGINT)",
+        }
+    }
+
+    /// The statements that create the table. The last one creates the index `weft_jobs_key`.
+    pub fn schema(self) -> [String; 4] {
+        let bytes = if self == Self::Sqlite { "BLOB" } else { "BYTEA" };
+        let table = format!(
+            "CREATE TABLE IF NOT EXISTS weft_jobs (id TEXT NOT NULL PRIMARY KEY, app TEXT NOT NULL, actor TEXT NOT NULL, \
+             interface_name TEXT NOT NULL, function_name TEXT NOT NULL, types TEXT NOT NULL, args {bytes} NOT NULL, \
+             job_key TEXT, trace TEXT NOT NULL, state TEXT NOT NULL, attempts BIGINT NOT NULL, run_at BIGINT, \
+             created_at BIGINT NOT NULL, ended_at BIGINT, reason TEXT)"
+        );
+        [
+            table,
+            "CREATE INDEX IF NOT EXISTS weft_jobs_due ON weft_jobs (app, actor, run_at) WHERE run_at IS NOT NULL".to_owned(),
+            "CREATE INDEX IF NOT EXISTS weft_jobs_ended ON weft_jobs (app, actor, state, ended_at) WHERE ended_at IS NOT NULL".to_owned(),
+            "CREATE UNIQUE INDEX IF NOT EXISTS weft_jobs_key ON weft_jobs (app, actor, job_key) WHERE job_key IS NOT NULL".to_owned(),
+        ]
+    }
+}
+
+/// A call to store.
+#[derive(Debug, Clone, Default)]
+pub struct NewJob {
+    /// A unique id.
+    pub id: String,
+    /// The called interface.
+    pub interface: String,
+    /// The called function.
+    pub function: String,
+    /// A digest of the function's types.
+    pub types: String,
+    /// The encoded arguments.
+    pub args: Bytes,
+    /// The caller's trace, in a form that the worker reads.
+    pub trace: String,
+    /// When the job runs, and whether it is a duplicate.
+    pub schedule: Schedule,
+}
+
+/// The options that a caller can give a job.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Schedule {
+    /// The job does not run before this many milliseconds have passed.
+    pub delay_ms: i64,
+    /// The job does not run before this time.
+    pub at_ms: i64,
+    /// The job is dropped if its queue contains a job with this key.
+    pub key: Option<String>,
+}
+
+/// A job that this host has claimed.
+#[derive(Debug, Clone)]
+pub struct Claimed {
+    /// Its id.
+    pub id: String,
+    /// The called interface.
+    pub interface: String,
+    /// The called function.
+    pub function: String,
+    /// A digest of the function's types when the job was stored.
+    pub types: String,
+    /// The caller's trace.
+    pub trace: String,
+    /// The number of this attempt, from 1.
+    pub attempt: u32,
+    /// Whether it has a key.
+    pub has_key: bool,
+    /// The encoded arguments, or `None` if they are large and must be read with [`Jobs::args`].
+    pub args: Option<Bytes>,
+}
+
+/// What becomes of a job whose attempt did not succeed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Release {
+    /// The job runs again after this time.
+    Retry(Duration),
+    /// The job did not start. It runs after this time, and the attempt does not count.
+    Postpone(Duration),
+    /// The job does not run again until an operator retries it.
+    Dead,
+}
+
+/// The jobs that one app has stored for one actor: a queue.
+#[derive(Clone, Copy)]
+pub struct Jobs<'a> {
+    /// The database with the table.
+    pub database: &'a dyn Sql,
+    /// The dialect of the database.
+    pub dialect: Dialect,
+    /// The app whose actors store the jobs, as `NAMESPACE/APP`.
+    pub app: &'a str,
+    /// The full name of the actor that runs the jobs.
+    pub actor: &'a str,
+}
+
+impl Jobs<'_> {
+    /// Whether the table exists with all its indexes.
+    ///
+    /// # Errors
+    /// The database's error. This holds for all methods.
+    pub async fn exists(&self) -> Result<bool, SqlError> {
+        let statement = match self.dialect {
+            Dialect::Sqlite => "SELECT 1 FROM sqlite_master WHERE name = 'weft_jobs_key'",
+            Dialect::Postgres => "SELECT 1 WHERE to_regclass('weft_jobs_key') IS NOT NULL",
+        };
+        Ok(!self
+            .database
+            .query(statement, Vec::new(), deadline())
+            .await?
+            .rows
+            .is_empty())
+    }
+
+    /// Creates the table, unless it exists.
+    pub async fn prepare(&self) -> Result<(), SqlError> {
+        // The check comes first, because `CREATE INDEX IF NOT EXISTS` locks a Postgres table even if the index exists.
+        if self.exists().await? {
+            return Ok(());
+        }
+        let created = async {
+            let mut transaction = self.database.begin(deadline()).await?;
+            for statement in self.dialect.schema() {
+                transaction.execute(&statement, Vec::new()).await?;
+            }
+            transaction.commit().await
+        };
+        match created.await {
+            // Another host has created the table at the same time.
+            Err(_) if self.exists().await? => Ok(()),
+            created => created,
+        }
+    }
+
+    /// The statement that stores a job, with its parameters. The caller runs it with [`Sql::query`], or in a transaction.
+    pub fn insert(&self, job: NewJob) -> (String, Vec<SqlValue>) {
+        let now = self.dialect.now();
+        let greatest = if self.dialect == Dialect::Sqlite {
+            "max"
+        } else {
+            "greatest"
+        };
+        let insert = format!(
+            "INSERT INTO weft_jobs (app, actor, id, interface_name, function_name, types, trace, args, job_key, run_at, \
+             state, attempts, created_at) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, {greatest}({now} + $10, $11), \
+             'waiting', 0, {now}){}",
+            if job.schedule.key.is_some() {
+                " ON CONFLICT DO NOTHING"
+            } else {
+                ""
+            }
+        );
+        let statement = match self.dialect {
+            Dialect::Sqlite => insert,
+            Dialect::Postgres => format!(
+                "WITH job AS ({insert} RETURNING actor) SELECT count(pg_notify('{CHANNEL}', actor)) FROM job"
+            ),
+        };
+        let texts = [job.id, job.interface, job.function, job.types, job.trace].map(SqlValue::Text);
+        let others = [
+            SqlValue::Blob(job.args),
+            job.schedule.key.map_or(SqlValue::Null, SqlValue::Text),
+            SqlValue::Integer(job.schedule.delay_ms),
+            SqlValue::Integer(job.schedule.at_ms),
+        ];
+        (statement, self.params(texts.into_iter().chain(others)))
+    }
+
+    /// The time until a job can be claimed, which is zero if one is due; `None` if the queue has no such job.
+    pub async fn next_due(&self) -> Result<Option<Duration>, SqlError> {
+        let statement = format!(
+            "SELECT run_at - {} FROM weft_jobs WHERE app = $1 AND actor = $2 AND run_at IS NOT NULL ORDER BY run_at LIMIT 1",
+            self.dialect.now()
+        );
+        let rows = self.query(&statement, []).await?.rows;
+        Ok(rows
+            .into_iter()
+            .next()
+            .map(|row| Duration::from_millis(Row::of(row).count())))
+    }
+
+    /// Claims at most `len_max` of the jobs that are due, the oldest first.
+    pub async fn claim(&self, len_max: usize) -> Result<Vec<Claimed>, SqlError> {
+        let now = self.dialect.now();
+        let due = format!(
+            "SELECT id FROM weft_jobs WHERE app = $1 AND actor = $2 AND run_at <= {now} ORDER BY run_at LIMIT $3"
+        );
+        let chosen = match self.dialect {
+            Dialect::Sqlite => format!("IN ({due})"),
+            // An array is computed once. Postgres may run a plain subquery again for each row, and exceed the limit.
+            Dialect::Postgres => format!("= ANY (ARRAY({due} FOR UPDATE SKIP LOCKED))"),
+        };
+        let statement = format!(
+            "UPDATE weft_jobs SET state = 'running', attempts = attempts + 1, run_at = {now} + {} WHERE id {chosen} \
+             RETURNING id, interface_name, function_name, types, trace, attempts, length(job_key), \
+             CASE WHEN length(args) <= {INLINE_ARGS_LEN_MAX} THEN args END",
+            LEASE.as_millis()
+        );
+        let rows = self.query(&statement, [integer(len_max)]).await?.rows;
+        let job = |mut row: Row| Claimed {
+            id: row.text(),
+            interface: row.text(),
+            function: row.text(),
+            types: row.text(),
+            trace: row.text(),
+            attempt: u32::try_from(row.count()).unwrap_or(u32::MAX),
+            has_key: row.number().is_some(),
+            args: row.bytes(),
+        };
+        Ok(rows.into_iter().map(Row::of).map(job).collect())
+    }
+
+    /// The arguments of a job; `None` if the job no longer exists.
+    pub async fn args(&self, id: &str) -> Result<Option<Bytes>, SqlError> {
+        let statement = "SELECT args FROM weft_jobs WHERE app = $1 AND actor = $2 AND id = $3";
+        let rows = self.query(statement, [SqlValue::Text(id.to_owned())]).await?.rows;
+        Ok(rows.into_iter().next().and_then(|row| Row::of(row).bytes()))
+    }
+
+    /// Renews the claims on running jobs.
+    pub async fn renew(&self, ids: &[&str]) -> Result<(), SqlError> {
+        let change = format!(
+            "UPDATE weft_jobs SET run_at = {} + {}",
+            self.dialect.now(),
+            LEASE.as_millis()
+        );
+        self.change_ids(&change, "state = 'running' AND", ids).await
+    }
+
+    /// Records that jobs have succeeded.
+    pub async fn finish(&self, jobs: &[&Claimed]) -> Result<(), SqlError> {
+        let ids = |has_key| -> Vec<&str> {
+            jobs.iter()
+                .filter(|job| job.has_key == has_key)
+                .map(|job| &*job.id)
+                .collect()
+        };
+        self.change_ids("DELETE FROM weft_jobs", "", &ids(false)).await?;
+        let keep_key = format!(
+            "UPDATE weft_jobs SET state = 'done', run_at = NULL, ended_at = {}, reason = NULL, args = {}",
+            self.dialect.now(),
+            if self.dialect == Dialect::Sqlite {
+                "x''"
+            } else {
+                "''"
+            }
+        );
+        self.change_ids(&keep_key, "", &ids(true)).await
+    }
+
+    /// Gives up the claim on a job that did not succeed. This does nothing if another host has taken the job over.
+    pub async fn release(&self, job: &Claimed, release: Release, reason: &str) -> Result<(), SqlError> {
+        let now = self.dialect.now();
+        let mut params = vec![
+            SqlValue::Text(job.id.clone()),
+            integer(job.attempt),
+            SqlValue::Text(reason.replace('\0', " ")),
+        ];
+        let change = match release {
+            Release::Retry(_) => format!("state = 'waiting', run_at = {now} + $6"),
+            Release::Postpone(_) => {
+                format!("state = 'waiting', run_at = {now} + $6, attempts = attempts - 1")
+            }
+            Release::Dead => format!("state = 'dead', run_at = NULL, ended_at = {now}"),
+        };
+        if let Release::Retry(pause) | Release::Postpone(pause) = release {
+            params.push(integer(pause.as_millis()));
+        }
+        let statement = format!(
+            "UPDATE weft_jobs SET reason = $5, {change} WHERE id = $3 AND app = $1 AND actor = $2 AND attempts = $4 AND state = 'running'"
+        );
+        self.execute(&statement, params).await.map(drop)
+    }
+
+    /// Removes some of the finished jobs whose keys have expired. Returns whether more may be left.
+    pub async fn sweep(&self) -> Result<bool, SqlError> {
+        let expired = format!(
+            "SELECT id FROM weft_jobs WHERE app = $1 AND actor = $2 AND state = 'done' AND ended_at < {} - {}",
+            self.dialect.now(),
+            KEY_RETENTION.as_millis()
+        );
+        // Reading first keeps an idle queue from taking SQLite's write lock.
+        if self
+            .query(&format!("{expired} LIMIT 1"), [])
+            .await?
+            .rows
+            .is_empty()
+        {
+            return Ok(false);
+        }
+        let statement = format!("DELETE FROM weft_jobs WHERE id IN ({expired} LIMIT {SWEEP_LEN_MAX})");
+        Ok(self.execute(&statement, []).await? == SWEEP_LEN_MAX)
+    }
+
+    /// Applies `change` to the jobs with these ids.
+    async fn change_ids(&self, change: &str, condition: &str, ids: &[&str]) -> Result<(), SqlError> {
+        let Some((list, params)) = id_list(ids, 1) else {
+            return Ok(());
+        };
+        let statement = format!("{change} WHERE {condition} id IN ({list})");
+        self.database
+            .execute(&statement, params, deadline())
+            .await
+            .map(drop)
+    }
+
+    /// The parameters of a statement in which `$1` is the app and `$2` is the actor.
+    fn params(&self, others: impl IntoIterator<Item = SqlValue>) -> Vec<SqlValue> {
+        let own = [self.app, self.actor].map(|name| SqlValue::Text(name.to_owned()));
+        own.into_iter().chain(others).collect()
+    }
+
+    async fn query(
+        &self,
+        statement: &str,
+        params: impl IntoIterator<Item = SqlValue>,
+    ) -> Result<Rows, SqlError> {
+        let params = self.params(params);
+        self.database.query(statement, params, deadline()).await
+    }
+
+    async fn execute(
+        &self,
+        statement: &str,
+        params: impl IntoIterator<Item = SqlValue>,
+    ) -> Result<u64, SqlError> {
+        let params = self.params(params);
+        Ok(self
+            .database
+            .execute(statement, params, deadline())
+            .await?
+            .rows_affected)
+    }
+}
+
+fn deadline() -> Option<Instant> {
+    Some(Instant::now() + STATEMENT_TIMEOUT)
+}
+
+fn integer(number: impl TryInto<i64>) -> SqlValue {
+    SqlValue::Integer(number.try_into().unwrap_or(i64::MAX))
+}
+
+/// The placeholders from `$first` on for a list of ids, and their values; `None` for an empty list. The list is padded to
+/// a power of two, so that few different statements fill the cache of prepared statements.
+fn id_list(ids: &[&str], first: usize) -> Option<(String, Vec<SqlValue>)> {
+    let padded = ids
+        .iter()
+        .chain(std::iter::repeat(ids.last()?))
+        .take(ids.len().next_power_of_two());
+    let values: Vec<_> = padded.map(|id| SqlValue::Text((*id).to_owned())).collect();
+    let placeholders: Vec<_> = (first..first + values.len()).map(|n| format!("${n}")).collect();
+    Some((placeholders.join(", "), values))
+}
+
+/// Reads the values of a row in order. An app can write anything into its own table, so a wrong type counts as null.
+struct Row(std::vec::IntoIter<SqlValue>);
+
+impl Row {
+    fn of(values: Vec<SqlValue>) -> Self {
+        Self(values.into_iter())
+    }
+
+    fn optional_text(&mut self) -> Option<String> {
+        match self.0.next()? {
+            SqlValue::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    fn text(&mut self) -> String {
+        self.optional_text().unwrap_or_default()
+    }
+
+    fn number(&mut self) -> Option<i64> {
+        match self.0.next()? {
+            SqlValue::Integer(number) => Some(number),
+            _ => None,
+        }
+    }
+
+    /// A number, or 0 if it is null or negative.
+    fn count(&mut self) -> u64 {
+        self.number()
+            .and_then(|number| number.try_into().ok())
+            .unwrap_or_default()
+    }
+
+    fn bytes(&mut self) -> Option<Bytes> {
+        match self.0.next()? {
+            SqlValue::Blob(bytes) => Some(bytes),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! The seam through which an actor's HTTP request reaches another actor.
+//!
+//! The host implements it, because the host owns the threads on which handlers run.
+
+use std::time::Instant;
+
+use futures::future::BoxFuture;
+use http::Request;
+use wasmtime_wasi_http::WasiBody;
+use weft_observability::trace::Span;
+
+use crate::callee::Callee;
+use crate::error::CallError;
+use crate::invocation::Invocation;
+
+/// Delivers the requests of actors to other actors.
+pub trait ActorHttp: Send + Sync {
+    /// Calls the handler of `callee` with a request of `caller`, within `span`. The response's head is due at `due`, or
+    /// when the callee's own timeout ends. Dropping the future cancels the callee.
+    fn send<'a>(
+        &'a self,
+        caller: &'a Invocation,
+        callee: Callee,
+        span: &'a Span,
+        due: Option<Instant>,
+        request: Request<WasiBody>,
+    ) -> BoxFuture<'a, Result<http::Response<WasiBody>, CallError>>;
+}

@@ -1,0 +1,246 @@
+//! HTTP requests on a link to an actor, or on a link with options.
+
+use std::time::Instant;
+
+use http::{Request, StatusCode, Uri};
+use http_body_util::BodyExt as _;
+use wasmtime_wasi_http::{Error, RequestOptions, WasiBody};
+use weft_compose::injection::InjectedFailure;
+use weft_http::{HttpError, Replay};
+use weft_observability::metrics::{Operation, Outcome, Value, method_name};
+use weft_observability::trace::service_name;
+
+use super::{HttpImport, RequestFailure, Response, attempt, denied_or_failed, describe, note_status, server};
+use crate::bindings::operation::Running;
+use crate::error::{CallError, ErrorKind};
+use crate::invocation::Invocation;
+use crate::link::fault::INJECTED;
+use crate::link::handling::{Stopped, Verdict, verdict, within};
+use crate::link::{HttpActor, HttpRoute, LinkTable, Links};
+
+/// The links whose name the host of `uri` is, if they send requests to an actor. The host is `NAME`, `NAME.internal`, or
+/// `NAME.spin.internal` as in Spin's service chaining.
+pub(super) fn links_of_host<'a>(table: &'a LinkTable, import: HttpImport, uri: &Uri) -> Option<&'a Links> {
+    let host = uri.host()?;
+    let (name, domain) = host.split_once('.').unwrap_or((host, "internal"));
+    let is_internal = ["internal", "spin.internal"]
+        .iter()
+        .any(|known| known.eq_ignore_ascii_case(domain));
+    table
+        .named_like(name)
+        .filter(|links| is_internal && links.http_routes[import.1].actor.is_some())
+}
+
+/// The request of one attempt.
+enum Source {
+    Once(Option<Request<WasiBody>>),
+    Repeated(Replay),
+}
+
+impl Source {
+    fn next(&mut self) -> Option<Request<WasiBody>> {
+        match self {
+            Self::Once(request) => request.take(),
+            Self::Repeated(replay) => {
+                let to_wasi = |error: weft_http::BodyError| {
+                    error
+                        .downcast()
+                        .map_or(Error::InternalError(None), |error| *error)
+                };
+                Some(
+                    replay
+                        .request()?
+                        .0
+                        .map(|body| body.map_err(to_wasi).boxed_unsync()),
+                )
+            }
+        }
+    }
+
+    fn is_repeatable(&self) -> bool {
+        matches!(self, Self::Repeated(replay) if replay.is_replayable())
+    }
+}
+
+/// Why an attempt has no response.
+enum Failure {
+    Network(HttpError),
+    Actor(CallError),
+}
+
+pub(super) async fn send(
+    call: &Invocation,
+    links: &Links,
+    route: &HttpRoute,
+    request: Request<WasiBody>,
+    options: Option<RequestOptions>,
+) -> Result<Response, Error> {
+    let (to, method) = (request.uri().clone(), request.method().clone());
+    let is_idempotent = method.is_idempotent() || request.headers().contains_key("idempotency-key");
+    let destination = route
+        .actor
+        .as_ref()
+        .map_or_else(|| server(&to), |actor| actor.name.to_string());
+    let handling = route.handling.as_deref();
+    let mut attempts = handling.map(|handling| handling.attempts(&destination, call.span.fault_marks()));
+    let mut source = match handling.and_then(|handling| handling.options.retries) {
+        None | Some(0) => Source::Once(Some(request)),
+        Some(_) => Source::Repeated(Replay::new(
+            request.map(|body| body.map_err(Into::into).boxed_unsync()),
+        )),
+    };
+    // A guest that already streams its response has outlived its deadline.
+    let deadline = Some(call.deadline).filter(|deadline| *deadline > Instant::now());
+    let result = loop {
+        let begun = match &mut attempts {
+            Some(attempts) => attempts.begin().await,
+            None => Ok(None),
+        };
+        let request = source.next().ok_or(Error::ConnectionTerminated)?;
+        let result = match (&route.actor, begun) {
+            (Some(actor), begun) => to_actor(call, actor, request, begun)
+                .await
+                .map_err(Failure::Actor),
+            (None, Ok(due)) => attempt(call, links, request, options, due)
+                .await
+                .map_err(Failure::Network),
+            (None, Err(stopped)) => Err(Failure::Network(
+                record_stopped(call, &method, &to, stopped).await,
+            )),
+        };
+        let mut verdict = verdict_of(&result, is_idempotent);
+        if let Verdict::Fails { is_safe_to_retry, .. } = &mut verdict {
+            *is_safe_to_retry &= source.is_repeatable();
+        }
+        match attempts
+            .as_mut()
+            .and_then(|attempts| attempts.should_retry(verdict, deadline))
+        {
+            Some(pause) => {
+                drop(result);
+                tokio::time::sleep(pause).await;
+            }
+            None => break result,
+        }
+    };
+    if route.actor.is_some()
+        && result
+            .as_ref()
+            .map_or(true, |response| response.status().is_server_error())
+    {
+        call.count_for_rollout(&destination);
+    }
+    result.map_err(|failure| match failure {
+        Failure::Network(error) => denied_or_failed(call, &to, error),
+        Failure::Actor(error) => match error.kind {
+            ErrorKind::Deadline => Error::HttpResponseTimeout,
+            ErrorKind::Overloaded(_) | ErrorKind::Unavailable | ErrorKind::NotFound => {
+                Error::DestinationUnavailable
+            }
+            ErrorKind::Denied if call.next_hop().is_err() => Error::LoopDetected,
+            ErrorKind::Denied => Error::HttpRequestDenied,
+            kind => Error::InternalError(Some(kind.to_string())),
+        },
+    })
+}
+
+fn verdict_of(result: &Result<Response, Failure>, is_idempotent: bool) -> Verdict {
+    let fails = |cause: String, is_safe_to_retry| Verdict::Fails {
+        cause,
+        is_safe_to_retry,
+    };
+    match result {
+        Ok(response) if response.status().is_server_error() => {
+            let passing = [
+                StatusCode::BAD_GATEWAY,
+                StatusCode::SERVICE_UNAVAILABLE,
+                StatusCode::GATEWAY_TIMEOUT,
+            ];
+            // A server that names a time does not want an earlier retry.
+            let may_retry = passing.contains(&response.status())
+                && !response.headers().contains_key(http::header::RETRY_AFTER);
+            fails(
+                format!("the response had the status {}", response.status()),
+                is_idempotent && may_retry,
+            )
+        }
+        Ok(_) => Verdict::Works,
+        Err(Failure::Actor(error)) => verdict(error, is_idempotent),
+        Err(Failure::Network(error)) => match error {
+            HttpError::DnsError(_)
+            | HttpError::ConnectionRefused
+            | HttpError::DestinationUnavailable(_)
+            | HttpError::ConnectionTimeout => fails(error.to_string(), true),
+            HttpError::ConnectionReadTimeout
+            | HttpError::ConnectionTerminated
+            | HttpError::HttpProtocolError(_) => fails(error.to_string(), is_idempotent),
+            _ => Verdict::Unknown,
+        },
+    }
+}
+
+/// Records a request that a circuit breaker or a fault kept from the network, and returns its error.
+async fn record_stopped(call: &Invocation, method: &http::Method, to: &Uri, stopped: Stopped) -> HttpError {
+    let error = || match stopped {
+        Stopped::CutOff => {
+            HttpError::DestinationUnavailable("the circuit breaker of the link is open".to_owned())
+        }
+        Stopped::TimedOut | Stopped::Injected(InjectedFailure::Timeout) => HttpError::ConnectionReadTimeout,
+        Stopped::Injected(InjectedFailure::Trap) => HttpError::ConnectionTerminated,
+        Stopped::Injected(_) => HttpError::DestinationUnavailable(INJECTED.to_owned()),
+    };
+    let running = Running::start(call, Operation::HttpRequest);
+    describe(&running.span, call, method, to);
+    let _ = running
+        .run(async { Err::<(), _>(RequestFailure { to, error: error() }) })
+        .await;
+    error()
+}
+
+/// Sends a request to an actor once, within its own span.
+async fn to_actor(
+    call: &Invocation,
+    actor: &HttpActor,
+    mut request: Request<WasiBody>,
+    begun: Result<Option<Instant>, Stopped>,
+) -> Result<Response, CallError> {
+    let (running, name) = (
+        Running::start(call, Operation::HttpRequest),
+        service_name(actor.name.as_str()),
+    );
+    running.span.inject(request.headers_mut());
+    running.span.set_attributes([
+        (
+            "http.request.method",
+            Value::Static(method_name(request.method())),
+        ),
+        ("peer.service", Value::from(name)),
+    ]);
+    let sent = async {
+        let due = begun?;
+        let missing = || wasmtime::format_err!("{} does not exist, or exports no HTTP handler", actor.name);
+        let target = actor.callee.zip(call.state.actor_http.as_ref());
+        let (callee, host) =
+            target.ok_or_else(|| CallError::refused(ErrorKind::NotFound, Some(missing())))?;
+        let response = within(due, host.send(call, callee, &running.span, due, request)).await;
+        response.unwrap_or(Err(CallError::started(ErrorKind::Deadline)))
+    };
+    let response = running.run(sent).await;
+    if let Some(callee) = actor.callee {
+        let is_failure = response
+            .as_ref()
+            .map_or(true, |response| response.status().is_server_error());
+        let timing = running.span.end(Outcome::Ok, Instant::now());
+        call.actor
+            .metrics
+            .record_call(&call.state.info(callee).caller, is_failure, timing);
+    }
+    let response = response?;
+    note_status(
+        call,
+        &running.span,
+        &format!("the actor {name}"),
+        response.status(),
+    );
+    Ok(response)
+}

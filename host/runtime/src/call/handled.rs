@@ -1,0 +1,175 @@
+//! Calls through a link with options or injected faults: retries, failures as errors, and durable calls.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use weft_capabilities::SqlError;
+use weft_capabilities::sql::jobs::{ARGS_LEN_MAX, NewJob};
+use weft_observability::metrics::{Operation, Value};
+use weft_observability::trace::service_name;
+use weft_remote::called_by;
+
+use super::observed::Observed;
+use super::{ImportedFunction, SerializableStep, attempt, failure};
+use crate::bindings::operation::Running;
+use crate::error::{CallError, ErrorKind};
+use crate::group::is_listed;
+use crate::invocation::Invocation;
+use crate::link::Import;
+use crate::link::fault::Injectable as _;
+use crate::link::handling::{Handling, Verdict, verdict};
+use crate::link::queue::QueueLink;
+use crate::trace_context::stored_trace;
+use crate::value::wire::{LazySignature, Signature};
+
+pub(super) async fn call<S: SerializableStep>(
+    caller: &Invocation,
+    handling: &Handling,
+    at: ImportedFunction,
+    signature: &LazySignature,
+    step: S,
+) -> Result<S::Output, CallError> {
+    let types = signature.get().ok();
+    let links = caller.links(Import::actor(at.import));
+    let callee = links
+        .function(at.import, at.function)
+        .map(|linked| caller.state.info(linked.callee()));
+    let import = &caller.target().actor.component.description.actor_imports[at.import];
+    if let Some(types) = types.filter(|types| handling.options.queue.is_some() && types.result().is_none()) {
+        enqueue(caller, handling, at, types, &step).await?;
+        return step.output_of(None).ok_or(CallError::started(ErrorKind::Trap));
+    }
+    let name = callee.map_or(import.interface.as_str(), |callee| callee.name.as_str());
+    let is_idempotent = is_listed(
+        &handling.idempotent,
+        &import.interface,
+        &import.functions[at.function].name,
+    );
+    let mut attempts = handling.attempts(name, caller.span.fault_marks());
+    let error = loop {
+        let result = match attempts.begin().await {
+            Ok(due) => {
+                let due = due.map_or(caller.deadline, |due| due.min(caller.deadline));
+                attempt(caller, at, signature, step.clone(), due).await
+            }
+            Err(stopped) => {
+                let (mut observed, error) = (Observed::start(caller, at), CallError::from(stopped));
+                observed.callee = callee.map(|callee| &**callee);
+                observed.end(Some(&error));
+                Err(error)
+            }
+        };
+        let verdict = result
+            .as_ref()
+            .err()
+            .map_or(Verdict::Works, |error| verdict(error, is_idempotent));
+        match (attempts.should_retry(verdict, Some(caller.deadline)), result) {
+            (Some(pause), _) => tokio::time::sleep(pause).await,
+            (None, Ok(output)) => return Ok(output),
+            (None, Err(error)) => break error,
+        }
+    };
+    let who = callee.map_or_else(
+        || format!("the link of {name}"),
+        |_| format!("the actor {}", service_name(name)),
+    );
+    let returned = types
+        .and_then(Signature::result)
+        .filter(|_| handling.options.returns_failures);
+    let returned = returned.and_then(|result| failure::result_of(result, &who, &error));
+    let Some(output) = returned.and_then(|result| step.output_of(Some(result))) else {
+        return Err(error);
+    };
+    handling.state.returned.fetch_add(1, Relaxed);
+    caller
+        .causes
+        .dependency_failed(&format_args!("{who}: {}", error.kind));
+    caller.count_for_rollout(name);
+    Ok(output)
+}
+
+/// Stores a call as a job.
+///
+/// # Errors
+/// The job could not be stored, and there is no transaction that could report the failure to the guest.
+async fn enqueue<S: SerializableStep>(
+    caller: &Invocation,
+    handling: &Handling,
+    at: ImportedFunction,
+    types: &Signature,
+    step: &S,
+) -> Result<(), CallError> {
+    let import = &caller.target().actor.component.description.actor_imports[at.import];
+    let function = &import.functions[at.function];
+    let unavailable = |cause: &dyn std::fmt::Display| {
+        let cause = wasmtime::format_err!("failed to store the durable call of `{}`: {cause}", function.name);
+        CallError::refused(ErrorKind::Unavailable, Some(cause))
+    };
+    let schedule = caller.jobs.take_next();
+    let queue = handling.queue.as_ref();
+    let queue = queue
+        .ok_or_else(|| unavailable(&"the link has no target, or the provider of its queue is not open"))?;
+    let running = Running::start(caller, Operation::JobEnqueue);
+    let job = NewJob {
+        id: new_id(),
+        interface: import.interface.clone(),
+        function: function.name.clone(),
+        types: function.types.clone().unwrap_or_default(),
+        args: step
+            .encode(types)
+            .map_err(|error| CallError::refused(ErrorKind::Denied, Some(error.into())))?,
+        trace: stored_trace(&running.span),
+        schedule,
+    };
+    running.span.set_attributes([
+        ("weft.job.id", Value::from(job.id.as_str())),
+        ("weft.callee", queue.state.name.actor.as_str().into()),
+    ]);
+    let job = async {
+        handling
+            .inject(caller.span.fault_marks())
+            .await
+            .map_err(SqlError::injected)?;
+        let (what, len_max) = ("size of a job's arguments in bytes", ARGS_LEN_MAX);
+        (job.args.len() <= len_max)
+            .then_some(job)
+            .ok_or(SqlError::TooLarge { what, len_max })
+    };
+    let name = caller.actor.caller.clone();
+    if let Some(transaction) = caller.jobs.transaction(&queue.database) {
+        // The transaction reports a failure to the guest.
+        let _ = running
+            .run(called_by(name, async {
+                transaction.store(queue, job.await).await
+            }))
+            .await;
+        return Ok(());
+    }
+    let stored = called_by(name, async { store(caller, queue, job.await?).await });
+    running.run(stored).await.map_err(|error| unavailable(&error))
+}
+
+async fn store(caller: &Invocation, queue: &QueueLink, job: NewJob) -> Result<(), SqlError> {
+    let insert = async |job| {
+        queue.prepare().await?;
+        let (statement, params) = queue.jobs().insert(job);
+        queue
+            .database
+            .query(&statement, params, Some(caller.deadline))
+            .await
+    };
+    match insert(job.clone()).await {
+        Err(error) if queue.state.note_error(&error) => insert(job).await,
+        inserted => inserted,
+    }?;
+    queue.state.wake.notify_one();
+    Ok(())
+}
+
+/// An id that begins with the time, so that new jobs are added at the end of the table's index.
+fn new_id() -> String {
+    format!(
+        "{:011x}{:013x}",
+        jiff::Timestamp::now().as_millisecond(),
+        rand::random::<u64>() >> 12
+    )
+}

@@ -1,0 +1,248 @@
+//! Applies the options of a link to its calls: the timeout, retries, the circuit breaker and injected faults.
+//!
+//! Calls of actors and HTTP requests share this logic. Each supplies its attempts, and says what their outcomes mean. A link
+//! without options and faults has no [`Handling`], so its calls never reach this module.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use weft_capabilities::Backoff;
+use weft_compose::injection::InjectedFailure;
+use weft_compose::link_options::RETRIES_MAX;
+use weft_compose::{ActorName, LinkKey, LinkOptions};
+
+use super::breaker::{Breaker, RetryBudget};
+use super::fault::{Fault, INJECTED, Injectable as _};
+use super::queue::QueueLink;
+use crate::error::{CallError, ErrorKind};
+
+/// The bounds of the pause before a retry.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The options of one link in one snapshot.
+#[derive(Clone)]
+pub struct Handling {
+    /// The options.
+    pub options: LinkOptions,
+    /// The state that outlasts the snapshot.
+    pub state: Arc<LinkState>,
+    /// The functions of the target actor that may run twice, as `INTERFACE.FUNCTION`.
+    pub idempotent: Arc<[String]>,
+    /// The queue, if the link has one and its provider is open.
+    pub queue: Option<Arc<QueueLink>>,
+    /// The injected faults of the import.
+    pub faults: Vec<Arc<Fault>>,
+}
+
+/// The circuits, the retry budget and the counters of one link on this host.
+pub struct LinkState {
+    /// The calling actor.
+    pub actor: ActorName,
+    /// The link.
+    pub link: LinkKey,
+    /// Describes the link's target and the revisions at both ends. A new revision starts with closed circuits.
+    pub version: String,
+    /// Its circuit breaker.
+    pub breaker: Breaker,
+    budget: RetryBudget,
+    /// The number of retries.
+    pub retried: AtomicU64,
+    /// The number of calls that the circuit breaker has rejected.
+    pub rejected: AtomicU64,
+    /// The number of failures that the caller got as errors.
+    pub returned: AtomicU64,
+}
+
+impl LinkState {
+    /// The state of a link that has had no calls.
+    pub fn new(actor: ActorName, link: LinkKey, version: String) -> Self {
+        Self {
+            actor,
+            link,
+            version,
+            breaker: Breaker::default(),
+            budget: RetryBudget::default(),
+            retried: AtomicU64::new(0),
+            rejected: AtomicU64::new(0),
+            returned: AtomicU64::new(0),
+        }
+    }
+}
+
+/// Why an attempt did not reach its target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stopped {
+    /// The circuit is open.
+    CutOff,
+    /// An injected delay used up the attempt's time.
+    TimedOut,
+    /// A fault failed the attempt.
+    Injected(InjectedFailure),
+}
+
+/// What the outcome of an attempt says about its target.
+pub(crate) enum Verdict {
+    /// The target answered.
+    Works,
+    /// The outcome says nothing about the target, for example because the call was not allowed.
+    Unknown,
+    /// The target failed.
+    Fails {
+        cause: String,
+        /// Whether another attempt cannot repeat an effect.
+        is_safe_to_retry: bool,
+    },
+}
+
+impl From<Stopped> for CallError {
+    fn from(stopped: Stopped) -> Self {
+        match stopped {
+            Stopped::Injected(failure) => Self::injected(failure),
+            Stopped::TimedOut => Self::injected(InjectedFailure::Timeout),
+            Stopped::CutOff => {
+                let cause = wasmtime::format_err!(
+                    "the circuit breaker of the link is open, because recent calls failed"
+                );
+                Self::refused(ErrorKind::Unavailable, Some(cause))
+            }
+        }
+    }
+}
+
+/// What a failure says about the called actor.
+pub(crate) fn verdict(error: &CallError, is_idempotent: bool) -> Verdict {
+    let is_safe_to_retry = match error.kind {
+        ErrorKind::Denied => return Verdict::Unknown,
+        // The same arguments would exceed the same limit again.
+        ErrorKind::CpuExhausted | ErrorKind::MemoryExhausted => false,
+        _ => is_idempotent || !error.may_have_started,
+    };
+    // The cause of a real failure may quote the callee's data, which does not belong in a condition.
+    let is_injected = error.cause().to_string() == INJECTED;
+    Verdict::Fails {
+        cause: if is_injected {
+            INJECTED.to_owned()
+        } else {
+            error.kind.to_string()
+        },
+        is_safe_to_retry,
+    }
+}
+
+/// The attempts of one call.
+pub(crate) struct Attempts<'a> {
+    handling: &'a Handling,
+    destination: &'a str,
+    /// The fault marks of the calling invocation.
+    marks: u32,
+    retries_left: u32,
+    backoff: Backoff,
+    is_cut_off: bool,
+}
+
+impl Handling {
+    /// Begins a call to `destination`, for an invocation with these fault marks.
+    pub(crate) fn attempts<'a>(&'a self, destination: &'a str, marks: u32) -> Attempts<'a> {
+        // On a link with a queue, `retries` applies to jobs.
+        let retries = self.options.retries.filter(|_| self.options.queue.is_none());
+        if retries.is_some() {
+            self.state.budget.count_call();
+        }
+        Attempts {
+            handling: self,
+            destination,
+            marks,
+            retries_left: retries.unwrap_or_default().min(RETRIES_MAX),
+            backoff: Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX),
+            is_cut_off: false,
+        }
+    }
+
+    /// Applies the injected faults to a call.
+    ///
+    /// # Errors
+    /// The failure that the call gets.
+    pub(crate) async fn inject(&self, marks: u32) -> Result<(), InjectedFailure> {
+        for fault in &self.faults {
+            fault.apply(marks).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the link has a circuit breaker. A fault alone must not change how a link treats failures. A fault for
+    /// requests with a header must not cut off the other requests either, so such calls bypass the breaker.
+    fn has_breaker(&self, marks: u32) -> bool {
+        !self.options.is_empty() && (marks == 0 || self.faults.is_empty())
+    }
+}
+
+impl Attempts<'_> {
+    /// Begins an attempt, and returns its deadline if the link has a timeout.
+    ///
+    /// # Errors
+    /// The attempt has already failed. The caller still passes that failure to [`Self::should_retry`].
+    pub(crate) async fn begin(&mut self) -> Result<Option<Instant>, Stopped> {
+        let (handling, now) = (self.handling, Instant::now());
+        self.is_cut_off =
+            handling.has_breaker(self.marks) && !handling.state.breaker.admits(self.destination, now);
+        if self.is_cut_off {
+            handling.state.rejected.fetch_add(1, Relaxed);
+            return Err(Stopped::CutOff);
+        }
+        let due = handling.options.timeout().map(|timeout| now + timeout);
+        if !handling.faults.is_empty() {
+            let injected = within(due, handling.inject(self.marks)).await;
+            injected.ok_or(Stopped::TimedOut)?.map_err(Stopped::Injected)?;
+        }
+        Ok(due)
+    }
+
+    /// Records the outcome of an attempt. Returns the pause before the next attempt, if there should be one before
+    /// `deadline`.
+    pub(crate) fn should_retry(&mut self, verdict: Verdict, deadline: Option<Instant>) -> Option<Duration> {
+        let (state, now) = (&self.handling.state, Instant::now());
+        let has_breaker = self.handling.has_breaker(self.marks);
+        let is_safe = match verdict {
+            _ if self.is_cut_off => false,
+            Verdict::Unknown => false,
+            Verdict::Works => {
+                if has_breaker {
+                    state.breaker.succeeded(self.destination);
+                }
+                false
+            }
+            Verdict::Fails {
+                cause,
+                is_safe_to_retry,
+            } => {
+                if has_breaker {
+                    state.breaker.failed(self.destination, cause, now);
+                }
+                is_safe_to_retry
+            }
+        };
+        if !is_safe || self.retries_left == 0 {
+            return None;
+        }
+        // An attempt that the caller's deadline cuts short would end the caller, which could otherwise handle the failure.
+        let pause = self.backoff.next_pause();
+        let end = now + pause + self.handling.options.timeout().unwrap_or_default();
+        if deadline.is_some_and(|deadline| end >= deadline) || !state.budget.take(now) {
+            return None;
+        }
+        self.retries_left -= 1;
+        state.retried.fetch_add(1, Relaxed);
+        Some(pause)
+    }
+}
+
+/// Awaits `future` until `due`, if that is set. Returns `None` if the time is up.
+pub(crate) async fn within<T>(due: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
+    match due {
+        Some(due) => tokio::time::timeout_at(due.into(), future).await.ok(),
+        None => Some(future.await),
+    }
+}

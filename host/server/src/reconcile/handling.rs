@@ -1,0 +1,272 @@
+//! Adds the options of links, queues and injected faults to a snapshot, and reports their conditions.
+//!
+//! State that must outlast a snapshot, such as a circuit breaker, is taken over from the previous snapshot.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+use weft_capabilities::sql::jobs::Dialect;
+use weft_compose::{ActorName, ActorRecord, LinkKey, LinkRecord, LinkTarget, ProviderName};
+use weft_runtime::link::breaker::FAILURES_TO_OPEN;
+use weft_runtime::link::fault::Fault;
+use weft_runtime::link::handling::{Handling, LinkState};
+use weft_runtime::link::queue::{QueueLink, QueueName, QueueState};
+use weft_runtime::provider::{Backend, Provider};
+use weft_runtime::snapshot::Snapshot;
+
+use super::Reconciler;
+use super::rollouts::SideRevision;
+use crate::desired::Desired;
+use crate::ingress::actor_http::ActorRequests;
+use crate::progress::Condition;
+
+impl Reconciler {
+    /// Completes `state`, whose links lead to `providers`.
+    pub(super) fn add_handling(
+        &self,
+        state: &mut Snapshot,
+        desired: &Desired,
+        providers: &HashMap<ProviderName, Arc<Provider>>,
+    ) {
+        let before = self.state.load();
+        let faults = faults(desired, &before);
+        let queues = self.queues(desired, providers, &before);
+        let known: HashMap<_, _> = before
+            .link_states
+            .iter()
+            .map(|link| (identity(link), link))
+            .collect();
+        let mut link_states = HashMap::new();
+        for actor in state.actors_mut() {
+            let (name, revision) = (&actor.actor.info.name, actor.app_revision);
+            let side = self
+                .side_revisions()
+                .find(|side| side.number == revision && side.actors.contains_key(name));
+            let records = side
+                .and_then(|side| side.actors.get(name))
+                .map_or(desired.links_of(name), |own| &own.links);
+            let own_faults: Vec<_> = faults
+                .iter()
+                .filter(|fault| fault.record.actor == *name)
+                .cloned()
+                .collect();
+            if own_faults.is_empty() && records.iter().all(|link| link.options.is_empty()) {
+                continue;
+            }
+            actor
+                .links
+                .add_handling(&actor.actor.component.description, records, |link, import| {
+                    let is_affected = |fault: &&Arc<Fault>| {
+                        let interface = &fault.record.interface;
+                        interface.matches(import)
+                            || link.interface.is_http() && interface.package() == "wasi:http"
+                    };
+                    let faults: Vec<_> = own_faults.iter().filter(is_affected).cloned().collect();
+                    if faults.is_empty() && link.options.is_empty() {
+                        return None;
+                    }
+                    let callee = callee_of(link, side, desired);
+                    let callee_revision = callee
+                        .and_then(|callee| desired.apps.get(&callee.name.app_name()))
+                        .map(|app| app.revision);
+                    let version = format!("{revision} {callee_revision:?} {:?}", link.target);
+                    let new = LinkState::new(name.clone(), link.interface.clone(), version);
+                    let state = link_states.entry(identity(&new)).or_insert_with_key(|key| {
+                        known
+                            .get(key)
+                            .map_or_else(|| Arc::new(new), |known| Arc::clone(known))
+                    });
+                    Some(Arc::new(Handling {
+                        options: link.options.clone(),
+                        state: state.clone(),
+                        idempotent: callee
+                            .map(|callee| callee.idempotent.clone())
+                            .unwrap_or_default()
+                            .into(),
+                        queue: queue_name(link, desired).and_then(|name| queues.get(&name).cloned()),
+                        faults,
+                    }))
+                });
+            actor.links.faults = own_faults;
+        }
+        state.link_states = link_states.into_values().collect();
+        (state.faults, state.queues) = (faults, queues);
+        state.actor_http = Some(Arc::new(ActorRequests {
+            tasks: self.invoker.tasks.clone(),
+            limits: self.invoker.limits.clone(),
+        }));
+    }
+
+    /// The revisions that run beside the current ones.
+    fn side_revisions(&self) -> impl Iterator<Item = &SideRevision> {
+        let canaries = self.rollouts.canaries.values().map(|running| &running.revision);
+        canaries.chain(self.rollouts.ended.iter().map(|(_, revision)| revision))
+    }
+
+    /// The queues of all links, including the links of actors on other hosts.
+    fn queues(
+        &self,
+        desired: &Desired,
+        providers: &HashMap<ProviderName, Arc<Provider>>,
+        before: &Snapshot,
+    ) -> BTreeMap<QueueName, Arc<QueueLink>> {
+        let of_sides = self
+            .side_revisions()
+            .flat_map(|side| side.actors.values())
+            .flat_map(|actor| &actor.links);
+        let mut queues = BTreeMap::<QueueName, QueueLink>::new();
+        // If several links cover an interface equally well, the last one applies, and that should be a current link.
+        for link in of_sides.chain(desired.links.values().flat_map(|links| links.iter())) {
+            let Some(name) = queue_name(link, desired) else {
+                continue;
+            };
+            let (Some(provider), Some((record, _))) =
+                (providers.get(&name.provider), self.providers.get(&name.provider))
+            else {
+                continue;
+            };
+            let Backend::Sql(database) = &provider.backend else {
+                continue;
+            };
+            let queue = match queues.entry(name) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(free) => {
+                    let known = before.queues.get(free.key()).map(|known| known.state.clone());
+                    let state = known.unwrap_or_else(|| Arc::new(QueueState::new(free.key().clone())));
+                    state.set_dialect(if record.backend == "postgres" {
+                        Dialect::Postgres
+                    } else {
+                        Dialect::Sqlite
+                    });
+                    free.insert(QueueLink {
+                        state,
+                        provider: provider.clone(),
+                        database: database.clone(),
+                        caller: link.actor.as_str().into(),
+                        links: Vec::new(),
+                    })
+                }
+            };
+            queue
+                .links
+                .push((link.interface.interface.clone(), link.options.clone()));
+        }
+        queues
+            .into_iter()
+            .map(|(name, queue)| (name, Arc::new(queue)))
+            .collect()
+    }
+}
+
+fn identity(link: &LinkState) -> (ActorName, LinkKey, String) {
+    (link.actor.clone(), link.link.clone(), link.version.clone())
+}
+
+fn faults(desired: &Desired, before: &Snapshot) -> Vec<Arc<Fault>> {
+    let faults = desired.faults.values().map(|record| {
+        let known = before.faults.iter().find(|known| known.record == *record);
+        known
+            .cloned()
+            .unwrap_or_else(|| Arc::new(Fault::new(record.clone())))
+    });
+    faults.collect()
+}
+
+/// The record of the actor that a link leads to, in the revision of the link's own actor.
+fn callee_of<'a>(
+    link: &LinkRecord,
+    side: Option<&'a SideRevision>,
+    desired: &'a Desired,
+) -> Option<&'a ActorRecord> {
+    let LinkTarget::Actor { name } = &link.target else {
+        return None;
+    };
+    let of_side = side
+        .and_then(|side| side.actors.get(name))
+        .map(|callee| -> &ActorRecord { &callee.record });
+    of_side.or_else(|| desired.actors.get(name).map(|record| &**record))
+}
+
+/// The queue of a link, if the link may be used. A link that an operator has deleted keeps its queue, so that the stored
+/// jobs still run.
+fn queue_name(link: &LinkRecord, desired: &Desired) -> Option<QueueName> {
+    let target = link
+        .declared
+        .as_ref()
+        .filter(|target| desired.allows(&link.actor.app_name(), target));
+    match (&link.options.queue, target) {
+        (Some(provider), Some(LinkTarget::Actor { name })) => Some(QueueName {
+            actor: name.clone(),
+            provider: provider.clone(),
+        }),
+        _ => None,
+    }
+}
+
+/// Reports open circuits, injected faults, queues that can't be used, and dead jobs.
+pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
+    let condition = |app, subject, reason, since| Condition {
+        app: Some(app),
+        subject,
+        reason,
+        since,
+        attempts: None,
+    };
+    let mut found = Vec::new();
+    for link in &state.link_states {
+        found.extend(link.breaker.open_circuits(Instant::now()).into_iter().map(|open| {
+            let reason = format!(
+                "the circuit breaker has cut off {} after {FAILURES_TO_OPEN} failures in a row ({}): calls fail at once, and \
+                 resume automatically when a trial call succeeds; `weft get traces --failed` shows the failures",
+                open.destination, open.cause
+            );
+            condition(link.actor.app_name(), format!("circuit {} {}", link.actor, link.link), reason, open.since)
+        }));
+    }
+    for record in state
+        .faults
+        .iter()
+        .filter(|fault| fault.is_active())
+        .map(|fault| &fault.record)
+    {
+        let until = i64::try_from(record.until)
+            .ok()
+            .and_then(|until| jiff::Timestamp::from_second(until).ok());
+        let reason = format!(
+            "a fault is injected until {}: {}; to end it now, run `weft fault {} {} --stop`",
+            until.unwrap_or_default(),
+            record.effect(),
+            record.actor,
+            record.interface
+        );
+        found.push(condition(
+            record.actor.app_name(),
+            record.subject(),
+            reason,
+            record.since,
+        ));
+    }
+    for queue in state.queues.values().map(|queue| &queue.state) {
+        let (app, actor) = (&queue.app, &queue.name.actor);
+        if let Some((error, since)) = queue.error.lock().clone() {
+            let reason = format!("jobs do not run, because the table weft_jobs can't be used: {error}");
+            found.push(condition(app.clone(), queue.name.to_string(), reason, since));
+        }
+        if queue.counts.lock().is_some_and(|counts| counts.dead > 0) {
+            let reason = format!(
+                "some jobs are dead, because they failed too often: `weft get jobs {actor} --dead` shows why; after you have \
+                 fixed the cause, run `weft jobs retry {actor} --dead`"
+            );
+            found.push(condition(
+                app.clone(),
+                queue.name.to_string(),
+                reason,
+                queue.dead_since.load(Relaxed),
+            ));
+        }
+    }
+    found
+}
