@@ -32,6 +32,7 @@ NAMES = {
     "wasmcloud:messaging/types@0.2.0": "messaging_types",
     "wasmcloud:postgres/types@0.1.1-draft": "postgres_types",
     "wasmcloud:secrets/store@0.1.0-draft": "secrets",
+    "weft:calls/jobs@0.1.0": "weft_jobs",
     "weft:sql/types@0.1.0": "sql_types",
 }
 # The interfaces that each module of the SDK adds to the actor's world.
@@ -40,7 +41,8 @@ INTERFACES = {
     "blobs": ["wasi:blobstore/blobstore@0.2.0-draft"],
     "config": ["wasi:config/store@0.2.0-rc.1"],
     "dbapi": ["weft:sql/database@0.1.0"],
-    "kv": ["wasi:keyvalue/store@0.2.0-draft", "wasi:keyvalue/atomics@0.2.0-draft"],
+    "jobs": ["weft:calls/jobs@0.1.0"],
+    "kv": ["wasi:keyvalue/store@0.2.0-draft", "wasi:keyvalue/atomics@0.2.0-draft", "weft:keyvalue/expiry@0.1.0"],
     "links": ["wasmcloud:bus/lattice@2.0.1"],
     "messages": ["wasmcloud:messaging/consumer@0.2.0"],
     "passwords": ["weft:passwords/hashing@0.1.0"],

@@ -11,7 +11,7 @@ actors:
     secrets: &secrets { key: secret:key }
     files: &files ["public:/public"]
     links:
-      app:actors/py: { actor: py }
+      app:actors/py: { actor: py, queue: sqlite }
       wasi:keyvalue: { provider: values }
       wasi:keyvalue#other: { provider: other-values }
       weft:sql: { provider: sqlite }
@@ -27,7 +27,7 @@ actors:
     secrets: *secrets
     files: *files
     links:
-      app:actors/ts: { actor: ts }
+      app:actors/ts: { actor: ts, queue: sqlite }
       wasi:keyvalue: { provider: values }
       wasi:keyvalue#other: { provider: other-values }
       weft:sql: { provider: sqlite }

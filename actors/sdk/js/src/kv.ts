@@ -1,11 +1,26 @@
 import { increment } from "wasi:keyvalue/atomics@0.2.0-draft";
 import * as store from "wasi:keyvalue/store@0.2.0-draft";
+import * as expiry from "weft:keyvalue/expiry@0.1.0";
 import { type Data, call, release, toBytes, toText, warm } from "./host.ts";
 import type { Link } from "./links.ts";
 
 const INTERFACES = ["wasi:keyvalue/store", "wasi:keyvalue/atomics"];
 /** A handle is only a name, so all links can share it. */
 const handles = new Map<string, store.Bucket>();
+
+export interface Expiring {
+  /** The seconds after which the key expires. Fractions are allowed. */
+  ttl?: number;
+}
+
+function toMillis(seconds: number): bigint {
+  if (!(Number.isFinite(seconds) && seconds > 0 && seconds < 1e12)) {
+    throw new RangeError(`expected a TTL in seconds above 0, but got ${seconds}`);
+  }
+  return BigInt(Math.ceil(seconds * 1000));
+}
+
+const optionalMillis = ({ ttl }: Expiring) => (ttl === undefined ? undefined : toMillis(ttl));
 
 /** A set of keys in a key-value store. */
 export class Bucket {
@@ -37,12 +52,44 @@ export class Bucket {
     return text === undefined ? undefined : (JSON.parse(text) as T);
   }
 
-  set(key: string, value: Data): void {
-    this.#call((handle) => handle.set(key, toBytes(value)));
+  /** Sets a key. Without `ttl`, the key does not expire, even if it had a TTL before. */
+  set(key: string, value: Data, options: Expiring = {}): void {
+    const [bytes, ttl] = [toBytes(value), optionalMillis(options)];
+    this.#call((handle) => (ttl === undefined ? handle.set(key, bytes) : expiry.set(handle, key, bytes, ttl)));
   }
 
-  setJson(key: string, value: unknown): void {
-    this.set(key, JSON.stringify(value));
+  setJson(key: string, value: unknown, options: Expiring = {}): void {
+    this.set(key, JSON.stringify(value), options);
+  }
+
+  /** Sets a key only if it does not exist. Returns whether the key was set. */
+  setIfAbsent(key: string, value: Data, options: Expiring = {}): boolean {
+    const [bytes, ttl] = [toBytes(value), optionalMillis(options)];
+    return this.#call((handle) => expiry.setIfAbsent(handle, key, bytes, ttl));
+  }
+
+  /** Sets a key only if its value is `expected`. Returns whether the key was set. */
+  setIfEqual(key: string, expected: Data, value: Data, options: Expiring = {}): boolean {
+    const [before, bytes, ttl] = [toBytes(expected), toBytes(value), optionalMillis(options)];
+    return this.#call((handle) => expiry.setIfEqual(handle, key, before, bytes, ttl));
+  }
+
+  /** Deletes a key only if its value is `expected`. Returns whether the key was deleted. */
+  deleteIfEqual(key: string, expected: Data): boolean {
+    const before = toBytes(expected);
+    return this.#call((handle) => expiry.deleteIfEqual(handle, key, before));
+  }
+
+  /** Makes a key expire after `ttl` seconds. Returns whether the key exists. */
+  expire(key: string, ttl: number): boolean {
+    const millis = toMillis(ttl);
+    return this.#call((handle) => expiry.expire(handle, key, millis));
+  }
+
+  /** Returns the seconds until a key expires, or `undefined` if the key does not exist or has no TTL. */
+  ttl(key: string): number | undefined {
+    const millis = this.#call((handle) => expiry.timeLeft(handle, key));
+    return millis === undefined ? undefined : Number(millis) / 1000;
   }
 
   has(key: string): boolean {
@@ -53,9 +100,14 @@ export class Bucket {
     this.#call((handle) => handle.delete(key));
   }
 
-  /** Adds to a counter atomically, and returns the sum. A missing key counts as 0. */
-  increment(key: string, by = 1): number {
+  /**
+   * Adds to a counter atomically, and returns the sum. A missing key counts as 0. With `ttl`, the counter expires that
+   * long after its first increment.
+   */
+  increment(key: string, by = 1, options: Expiring = {}): number {
     if (!Number.isSafeInteger(by) || by < 0) throw new RangeError(`expected a whole number from 0, but got ${by}`);
+    const ttl = optionalMillis(options);
+    if (ttl !== undefined) return Number(this.#call((handle) => expiry.increment(handle, key, BigInt(by), ttl)));
     return Number(this.#call((handle) => increment(handle, key, BigInt(by))));
   }
 

@@ -22,6 +22,8 @@ const INTERFACES = [
   "wasmcloud:messaging/consumer@0.2.0",
   "wasmcloud:secrets/reveal@0.1.0-draft",
   "wasmcloud:secrets/store@0.1.0-draft",
+  "weft:calls/jobs@0.1.0",
+  "weft:keyvalue/expiry@0.1.0",
   "weft:passwords/hashing@0.1.0",
   "weft:sql/database@0.1.0",
 ];

@@ -25,7 +25,7 @@ from sqlalchemy import orm
 from wit_world.imports import ts
 
 import weft_sdk.sqlalchemy  # noqa: F401 (registers the dialects)
-from weft_sdk import StoreError, blobs, config, dbapi, kv, messages, passwords, secrets, sql
+from weft_sdk import StoreError, blobs, config, dbapi, jobs, kv, messages, passwords, secrets, sql
 from weft_sdk.http import Request, Response, fetch
 from weft_sdk.links import Link
 
@@ -51,6 +51,35 @@ def check_key_value(_: Request) -> None:
     assert "json" not in bucket and sorted(bucket.keys()) == ["count", "text"]
     assert isinstance(raised(lambda: bucket.increment("text")), StoreError)
     assert isinstance(raised(lambda: bucket.get(1)), TypeError)
+
+
+def check_keys_that_expire(_: Request) -> None:
+    keys = kv.open("py-expiry")
+    assert keys.set_if_absent("lock", "a", ttl=60) and not keys.set_if_absent("lock", "b")
+    assert not keys.set_if_equal("lock", "b", "c") and keys.set_if_equal("lock", "a", "c", ttl=600)
+    assert 500 < keys.ttl("lock") <= 600 and not keys.delete_if_equal("lock", "a")
+    assert (keys.delete_if_equal("lock", "c"), keys.ttl("lock"), keys.expire("lock", 1)) == (True, None, False)
+    keys.set("session", "a", ttl=0.05)
+    assert keys.increment("hits", 2, ttl=0.05) == 2
+    time.sleep(0.1)
+    assert list(keys.keys()) == []
+    assert isinstance(raised(lambda: keys.set("a", "b", ttl=0)), ValueError)
+
+
+def check_jobs(_: Request) -> None:
+    notes = kv.open("jobs")
+    with jobs.schedule(at=datetime.datetime.now(datetime.UTC) + datetime.timedelta(hours=1)):
+        ts.later("py-never")
+    with jobs.schedule(delay=datetime.timedelta(hours=1)):
+        pass
+    ts.later("py-plain")
+    for name in ("py-first", "py-second"):
+        with jobs.schedule(delay=0.1, key="py"):
+            ts.later(name)
+    while "py-first 2" not in notes or "py-plain 2" not in notes:
+        time.sleep(0.1)
+    assert "py-never 1" not in notes and "py-second 1" not in notes and jobs.current() is None
+    assert "time zone" in str(raised(jobs.schedule(at=datetime.datetime(2030, 1, 1)).__enter__))
 
 
 def check_sql(_: Request) -> None:
@@ -200,6 +229,14 @@ class Py:
 
     def with_number(self, how: str) -> str:
         return fail(how, 7)
+
+    def later(self, name: str) -> None:
+        attempt = jobs.current().attempt
+        kv.open("jobs").set(f"{name} {attempt}", "")
+        if attempt == 1 and name.endswith("plain"):
+            raise RuntimeError("not yet")
+        if attempt == 1:
+            jobs.fail("not yet")
 
 
 def app(request: Request) -> Response:

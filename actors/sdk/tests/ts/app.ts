@@ -5,6 +5,7 @@ import { drizzle as onPostgres } from "@weft/sdk/drizzle/postgres";
 import { drizzle as onSqlite } from "@weft/sdk/drizzle/sqlite";
 import { StoreError } from "@weft/sdk/errors";
 import * as files from "@weft/sdk/files";
+import * as jobs from "@weft/sdk/jobs";
 import * as kv from "@weft/sdk/kv";
 import { postgresDialect, sqliteDialect } from "@weft/sdk/kysely";
 import { link } from "@weft/sdk/links";
@@ -55,6 +56,28 @@ const checks: Record<string, () => unknown> = {
     same([other.get("text"), visits.get("text")], ["other", "\ufeffé"]);
     same((await thrown(() => visits.increment("text"))) instanceof StoreError, true);
     same((await thrown(() => kv.open("ts", link("none")).get("text"))).message.includes("none"), true);
+  },
+  async keysThatExpire() {
+    const keys = kv.open("ts-expiry");
+    same([keys.setIfAbsent("lock", "a", { ttl: 60 }), keys.setIfAbsent("lock", "b")], [true, false]);
+    same([keys.setIfEqual("lock", "b", "c"), keys.setIfEqual("lock", "a", "c", { ttl: 600 })], [false, true]);
+    same([Math.round(keys.ttl("lock")! / 100), keys.deleteIfEqual("lock", "a")], [6, false]);
+    same([keys.deleteIfEqual("lock", "c"), keys.ttl("lock"), keys.expire("lock", 1)], [true, undefined, false]);
+    keys.set("session", "a", { ttl: 0.05 });
+    same(keys.increment("hits", 2, { ttl: 0.05 }), 2);
+    await new Promise((go) => setTimeout(go, 100));
+    same([...keys.keys()], []);
+    same((await thrown(() => keys.set("a", "b", { ttl: NaN }))) instanceof RangeError, true);
+  },
+  async jobs() {
+    const notes = kv.open("jobs");
+    jobs.schedule({ at: new Date(Date.now() + 3_600_000) }, () => py.later("ts-never"));
+    jobs.schedule({ delay: 3600 }, () => {});
+    py.later("ts-plain");
+    for (const name of ["ts-first", "ts-second"]) jobs.schedule({ delay: 0.1, key: "ts" }, () => py.later(name));
+    while (!notes.has("ts-first 2") || !notes.has("ts-plain 2")) await new Promise((go) => setTimeout(go, 100));
+    same([notes.has("ts-never 1"), notes.has("ts-second 1"), jobs.current()], [false, false, undefined]);
+    same((await thrown(() => jobs.schedule({ delay: -1 }, () => {}))) instanceof RangeError, true);
   },
   async sql() {
     for (const db of [sql.open(), sql.open(postgres)]) {
@@ -181,6 +204,12 @@ export const ts: typeof import("app:actors/ts") = {
   withText: (how) => fail(how, "on purpose"),
   withNothing: (how) => fail(how, undefined),
   withNumber: (how) => fail(how, 7),
+  later(name) {
+    const { attempt } = jobs.current()!;
+    kv.open("jobs").set(`${name} ${attempt}`, "");
+    if (attempt === 1 && name.endsWith("plain")) throw new Error("not yet");
+    if (attempt === 1) jobs.fail("not yet");
+  },
 };
 
 export const handler = messages.onMessage(({ replyTo, body }) => messages.publish(replyTo!, body));
