@@ -170,3 +170,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} receives no calls, although other hosts in its region do."
           runbook: "{{ $externalURL }}/user/runbooks.html#wefthostidle"
+      - alert: WeftJobsDead
+        expr: max by (job, weft_actor) (weft_jobs_stored{weft_job_state="dead"}) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.weft_actor }} has dead jobs, which will not run unless they are retried."
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftjobsdead"
+      - alert: WeftJobsLate
+        expr: max by (job, weft_actor) (weft_jobs_oldest_age_seconds) > 300
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "A job of {{ $labels.weft_actor }} has been due for over 5 minutes."
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftjobslate"

@@ -306,3 +306,27 @@ tests:
             exp_annotations:
               summary: "h1 receives no calls, although other hosts in its region do."
               runbook: /user/runbooks.html#wefthostidle
+  - input_series:
+      - { series: 'weft_jobs_stored{weft_actor="a", weft_job_state="dead", job="bad"}', values: 1x9 }
+      - { series: 'weft_jobs_stored{weft_actor="a", weft_job_state="dead", job="good"}', values: 0x9 }
+      - { series: 'weft_jobs_stored{weft_actor="a", weft_job_state="ready", job="good"}', values: 50x9 }
+    alert_rule_test:
+      - alertname: WeftJobsDead
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning, weft_actor: a }
+            exp_annotations:
+              summary: "a has dead jobs, which will not run unless they are retried."
+              runbook: /user/runbooks.html#weftjobsdead
+  - input_series:
+      - { series: 'weft_jobs_oldest_age_seconds{weft_actor="a", job="bad"}', values: 0+60x12 }
+      - { series: 'weft_jobs_oldest_age_seconds{weft_actor="a", job="good"}', values: 20x12 }
+      - { series: 'weft_jobs_oldest_age_seconds{weft_actor="a", job="brief"}', values: 0x8 400x3 }
+    alert_rule_test:
+      - alertname: WeftJobsLate
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning, weft_actor: a }
+            exp_annotations:
+              summary: "A job of a has been due for over 5 minutes."
+              runbook: /user/runbooks.html#weftjobslate

@@ -608,6 +608,32 @@ fn stores() -> Vec<Vec<Panel>> {
                  `concurrency`.",
             ),
         ],
+        vec![
+            graph(
+                "Jobs",
+                "none",
+                "{{weft_actor}} {{weft_job_state}}",
+                "max by (weft_actor, weft_job_state) (weft_jobs_stored{JOB})",
+                "For `dead` jobs, `weft get jobs --dead --payloads` shows the reasons.",
+            ),
+            graph(
+                "Wait of the oldest job",
+                "s",
+                "{{weft_actor}}",
+                "max by (weft_actor) (weft_jobs_oldest_age_seconds{JOB})",
+                "If the wait grows, raise the link's `concurrency`, or run the actor on more hosts.",
+            ),
+            graph(
+                "Failures that links handled",
+                "ops",
+                "{{weft_actor}} {{weft_link}} {{weft_outcome}}",
+                &rate(
+                    "weft_actor, weft_link, weft_outcome",
+                    "weft_link_interventions_total{JOB}",
+                ),
+                "The caller survives these failures. For `rejected` calls, `weft get conditions` names the destination.",
+            ),
+        ],
     ]
 }
 
