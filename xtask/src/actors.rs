@@ -25,12 +25,13 @@ const BUILD_LIMIT: Duration = Duration::from_secs(15 * 60);
 /// The first bytes of a component; a core module differs in the version.
 const COMPONENT_MAGIC: &[u8] = b"\0asm\x0d\0\x01\0";
 /// The actors of the example shop, and the pricing rule that it can switch to.
-pub(crate) const SHOP: [&str; 6] = [
+pub(crate) const SHOP: [&str; 7] = [
     "catalog",
     "images",
     "orders",
     "pricing",
     "pricing-sale",
+    "recommender",
     "storefront",
 ];
 /// The version of WASI that the engine in componentize-js was built for. It exports its handler for no other version.

@@ -17,6 +17,7 @@ mod http;
 mod in_process;
 mod instructions;
 mod interpreters;
+mod jobs;
 mod lattice;
 mod placement;
 mod probe;
@@ -82,6 +83,8 @@ enum Part {
     Handler,
     /// The templates for JavaScript and Python against workerd, Node and uvicorn, and the time from a save to its answer
     Interpreters,
+    /// Durable calls on Postgres, compared with Graphile Worker
+    Jobs,
     /// Thumbnails and text classification, compared with native code
     Compute,
     /// Where the instructions and the time of an HTTP hello go
@@ -223,6 +226,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Wasi0_3 => wasi_0_3::measure(&subjects, &mut rows),
             Part::Handler => handler::measure(&subjects, &mut rows),
             Part::Interpreters => interpreters::measure(project, &subjects, &mut rows),
+            Part::Jobs => jobs::measure(project, &subjects, &mut rows),
             Part::Compute => compute::measure(project, &subjects, &mut rows),
             Part::Instructions => instructions::measure(&subjects, &mut rows),
             Part::Growth => growth::measure(&subjects, &mut rows),
@@ -268,7 +272,10 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
             wac: tool(parts.contains(&Part::Handler), setup::bench::wac)?,
             valgrind: tool(parts.contains(&Part::Instructions), setup::bench::valgrind)?,
         };
-        if parts.contains(&Part::Objects) || parts.contains(&Part::Servers) {
+        if [Part::Objects, Part::Servers, Part::Jobs]
+            .iter()
+            .any(|part| parts.contains(part))
+        {
             setup::servers(&cache)?;
         }
         (nats, tools, setup::bench::wrk(&cache)?)
@@ -287,6 +294,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
         "echo",
         "fault",
         "logger",
+        "resilient",
     ];
     guests.extend(actors::SHOP);
     actors::run(project, &guests)?;
@@ -329,6 +337,9 @@ fn build(project: &Project, profile: Profile, parts: &[Part]) -> anyhow::Result<
     }
     if parts.contains(&Part::Lattice) {
         programs.push("lattice-calls");
+    }
+    if parts.contains(&Part::Jobs) {
+        programs.push("postgres-server");
     }
     project.release(profile, &programs)
 }

@@ -48,7 +48,7 @@ enum Command {
         /// The guests to build; all if none is named
         names: Vec<String>,
     },
-    /// Build weft and the shop, an app of five actors, and start a host that serves it
+    /// Build weft and the shop, an app of six actors, and start a host that serves it
     ///
     /// No server is needed. The host stores its data in the folder `.weft`, so orders survive a restart.
     Up {

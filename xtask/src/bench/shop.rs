@@ -1,4 +1,4 @@
-//! Memory of a host with the shop, an app of five actors and three stores, before and after load.
+//! Memory of a host with the shop, an app of six actors and three stores, before and after load.
 
 use std::fs;
 use std::time::Duration;
