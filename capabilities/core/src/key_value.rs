@@ -450,7 +450,7 @@ pub enum KeyValueError {
     #[error("the store is closed")]
     Closed,
     /// The backend can't be reached, or gave up. A write may have happened.
-    #[error("the store is unavailable: {0}")]
+    #[error("{}{}", if expiry::is_refusal(.0) { "" } else { "the store is unavailable: " }, .0)]
     Unavailable(String),
     /// The backend failed. A write may have happened.
     #[error("the store failed")]

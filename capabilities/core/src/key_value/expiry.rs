@@ -12,6 +12,8 @@ use super::{KeyValueError, at_most, check_value};
 pub const TTL_MAX: Duration = Duration::from_secs(315_360_000);
 /// The error message of a backend that does not support a TTL for each key.
 pub const CANNOT_EXPIRE: &str = "this provider can't expire single keys";
+/// The error message for a guest's TTL of zero, which means "never expires" in some stores and "expires now" in others.
+pub const ZERO_TTL: &str = "a TTL must be at least 1 ms; to store a key permanently, set it without a TTL";
 
 /// An atomic change of one key that involves the key's TTL.
 ///
@@ -197,6 +199,12 @@ pub fn add(key: &str, value: Option<&[u8]>, delta: i64) -> Result<i64, KeyValueE
     number
         .checked_add(delta)
         .ok_or_else(|| KeyValueError::OutOfRange { key: key.to_owned() })
+}
+
+/// Whether the message of a [`KeyValueError::Unavailable`] refuses a TTL, and reports no outage. Providers match on the
+/// variants of that type, so it can't get a variant for such errors.
+pub(super) fn is_refusal(message: &str) -> bool {
+    message.starts_with(CANNOT_EXPIRE) || message == ZERO_TTL
 }
 
 impl KeyValueError {

@@ -3,7 +3,10 @@
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
+use weft_capabilities::key_value::expiry::CANNOT_EXPIRE;
+use weft_capabilities::{Bucket, KeyUpdate};
 use weft_servers::Nats;
 
 use crate::{Host, STORES, name, server};
@@ -69,6 +72,24 @@ async fn python_provider_passes_the_conformance_suite_with_minimal_nats_permissi
     let mut example = Example::start(&nats, &names);
     assert!(example.line().starts_with("serving default/test/p0"));
     Host::join(&nats).await.conforms().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn provider_without_the_functions_for_expiry_says_so_and_stores_nothing() {
+    let nats = server();
+    let mut example = Example::start(&nats, &[name(0)]);
+    assert!(example.line().starts_with("serving"));
+    let (store, bucket) = (
+        Host::join(&nats).await.store(0),
+        Bucket::scoped("default", "test", ""),
+    );
+    let update = KeyUpdate::Set {
+        value: "a".into(),
+        ttl: Duration::from_mins(1),
+    };
+    let error = store.update(&bucket, "key", update).await.unwrap_err();
+    assert!(error.to_string().contains(CANNOT_EXPIRE), "{error}");
+    assert!(!store.exists(&bucket, "key").await.unwrap());
 }
 
 /// A script that calls the example without a server, with a clock that the test controls.

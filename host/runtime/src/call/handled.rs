@@ -145,7 +145,14 @@ async fn enqueue<S: SerializableStep>(
         return Ok(());
     }
     let stored = called_by(name, async { store(caller, queue, job.await?).await });
-    running.run(stored).await.map_err(|error| unavailable(&error))
+    running.run(stored).await.map_err(|error| match error {
+        // Trying again would not help.
+        SqlError::TooLarge { .. } => CallError {
+            kind: ErrorKind::Denied,
+            ..unavailable(&error)
+        },
+        _ => unavailable(&error),
+    })
 }
 
 async fn store(caller: &Invocation, queue: &QueueLink, job: NewJob) -> Result<(), SqlError> {

@@ -79,6 +79,11 @@ impl Fault {
         seconds_now() < self.record.until
     }
 
+    /// Whether the fault has a header, and a call with these marks results from a request with that header.
+    pub(crate) fn is_only_for(&self, marks: u32) -> bool {
+        self.mark != 0 && marks & self.mark == self.mark
+    }
+
     pub(crate) fn is_for_capability(&self, capability: &str) -> bool {
         self.capability.as_deref() == Some(capability)
     }

@@ -35,6 +35,8 @@ pub struct Handling {
     pub queue: Option<Arc<QueueLink>>,
     /// The injected faults of the import.
     pub faults: Vec<Arc<Fault>>,
+    /// All faults in the actor's namespace. A fault on a later link of a chain also makes this link's calls fail.
+    pub namespace_faults: Vec<Arc<Fault>>,
 }
 
 /// The circuits, the retry budget and the counters of one link on this host.
@@ -175,7 +177,7 @@ impl Handling {
     /// Whether the link has a circuit breaker. A fault alone must not change how a link treats failures. A fault for
     /// requests with a header must not cut off the other requests either, so such calls bypass the breaker.
     fn has_breaker(&self, marks: u32) -> bool {
-        !self.options.is_empty() && (marks == 0 || self.faults.is_empty())
+        !self.options.is_empty() && !self.namespace_faults.iter().any(|fault| fault.is_only_for(marks))
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) fn note_peer(peer: Arc<Peer>) {
     NOTE.with_borrow_mut(|note| note.peer = Some(peer));
 }
 
-pub(super) fn note_error(error: Noted) {
+pub(crate) fn note_error(error: Noted) {
     NOTE.with_borrow_mut(|note| note.error = Some(error));
 }
 

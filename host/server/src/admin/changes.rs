@@ -373,7 +373,9 @@ fn target(
         shared,
     } = to;
     let (provider, callee) = match (provider, callee, &allow, name) {
-        (None, None, None, Some(name)) if need(interface) == Need::Actor => (None, Some(name)),
+        (None, None, None, Some(name)) if matches!(need(interface), Need::Actor | Need::Http) => {
+            (None, Some(name))
+        }
         (None, None, None, Some(name)) => (Some(name), None),
         (provider, callee, _, None) => (provider, callee),
         _ => {

@@ -126,8 +126,7 @@ fn record(actor: ActorName, request: PutFault, by: &str) -> Result<FaultRecord, 
     if !(1..=DURATION_MAX.as_secs()).contains(&request.duration_s) {
         return Err(wrong("a fault must last from one second to 24 hours"));
     }
-    // Rounding up keeps a fault from ending early.
-    let since = seconds_now() + 1;
+    let since = seconds_now();
     Ok(FaultRecord {
         v: VERSION,
         actor,
@@ -148,7 +147,8 @@ fn record(actor: ActorName, request: PutFault, by: &str) -> Result<FaultRecord, 
             .transpose()
             .map_err(wrong)?,
         since,
-        until: since + request.duration_s,
+        // The extra second keeps a fault from ending early, because `since` is rounded down.
+        until: since + 1 + request.duration_s,
         by: by.to_owned(),
     })
 }

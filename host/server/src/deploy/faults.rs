@@ -38,7 +38,9 @@ impl Deployer {
             )));
         }
         let mut change = Change::default();
-        let duration = duration_text(std::time::Duration::from_secs(fault.until - fault.since));
+        let duration = duration_text(std::time::Duration::from_secs(
+            fault.until.saturating_sub(fault.since + 1),
+        ));
         change.summary.push(
             Sign::Added,
             fault.subject(),

@@ -62,11 +62,13 @@ fn warning(
         .get(actor.name())
         .and_then(|component| component.description.export(&jobs.interface, &jobs.function));
     let problem = match export {
-        _ if provider.app_name() == *app && !has_queue => "has no link with that queue, so they will not run",
+        _ if provider.app_name() == *app && !has_queue => {
+            "has no link with that queue, so such jobs will not run"
+        }
         _ if actor.app_name() != *app => return None,
-        None => "does not export that function, so they will fail",
+        None => "does not export that function, so such jobs will fail",
         Some((_, export)) if export.types.as_ref() != Some(&jobs.types) => {
-            "has other parameters for that function, so they will probably fail"
+            "has other parameters for that function, so such jobs will probably fail"
         }
         Some(_) => return None,
     };
@@ -76,7 +78,7 @@ fn warning(
         format!("{} jobs", jobs.jobs)
     };
     Some(format!(
-        "{provider} stores {count} for `{}` of {actor}, but the new revision {problem}: the jobs stay stored, and can run again \
+        "{provider} stores {count} for `{}` of {actor}, but the new revision {problem}: they stay stored, and can run again \
          after a deploy that restores the link and the function",
         weft_compose::text::one_line(&jobs.function, 100)
     ))

@@ -36,6 +36,7 @@ impl HostService {
         if let Some(trace) = &mut invocation.trace {
             trace.span = None;
             trace.is_probe = false;
+            trace.fault_marks = 0;
         }
         let state = self.state.load_full();
         let mesh = self.mesh.clone();

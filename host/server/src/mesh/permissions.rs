@@ -10,6 +10,7 @@ use weft_lattice::rpc::CallOrigin;
 use weft_remote::WATCH;
 
 use super::service::{ADDRESS, API};
+use crate::lattice_http::HTTP;
 
 /// The packages that hosts serve themselves. A prefix also covers interfaces that later versions add.
 const HOST_PACKAGE: &str = "weft:host/";
@@ -33,11 +34,15 @@ pub(super) fn check(origin: CallOrigin, caller: &str, interface: &str) -> Result
         CallOrigin::ApiRead | CallOrigin::ApiWrite if ![API, ADDRESS].contains(&interface) => {
             (FailureKind::NotFound, format!("this subject serves only {API}"))
         }
-        // Watching keys is an operation of a provider, which checks the actor's app itself.
-        CallOrigin::Host if is_of_host && interface != WATCH && caller.parse::<ActorName>().is_ok() => (
-            FailureKind::Denied,
-            "an actor may not call the internal interfaces of hosts".to_owned(),
-        ),
+        // An actor may watch keys and send HTTP requests to another actor. Both services check the caller's app themselves.
+        CallOrigin::Host
+            if is_of_host && ![WATCH, HTTP].contains(&interface) && caller.parse::<ActorName>().is_ok() =>
+        {
+            (
+                FailureKind::Denied,
+                "an actor may not call the internal interfaces of hosts".to_owned(),
+            )
+        }
         _ => return Ok(()),
     };
     let detail = format!("`{interface:.64}` is not served on this subject: {reason}");
@@ -50,7 +55,6 @@ mod tests {
 
     use super::*;
     use crate::ingress::invoker::SCHEDULE;
-    use crate::lattice_http::HTTP;
     use crate::mesh::service::RECORDS;
 
     #[test]
@@ -68,7 +72,7 @@ mod tests {
             (API, "y---yy"),
             (ADDRESS, "y---yy"),
             (RECORDS, "y-----"),
-            (HTTP, "y-----"),
+            (HTTP, "yy----"),
             (SCHEDULE, "y-----"),
             (MIGRATION, "y-----"),
             ("weft:host/future@2.0.0", "y-----"),

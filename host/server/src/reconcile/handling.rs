@@ -56,6 +56,8 @@ impl Reconciler {
             if own_faults.is_empty() && records.iter().all(|link| link.options.is_empty()) {
                 continue;
             }
+            let is_in_namespace = |fault: &&Arc<Fault>| fault.record.actor.namespace() == name.namespace();
+            let namespace_faults: Vec<_> = faults.iter().filter(is_in_namespace).cloned().collect();
             actor
                 .links
                 .add_handling(&actor.actor.component.description, records, |link, import| {
@@ -88,6 +90,7 @@ impl Reconciler {
                             .into(),
                         queue: queue_name(link, desired).and_then(|name| queues.get(&name).cloned()),
                         faults,
+                        namespace_faults: namespace_faults.clone(),
                     }))
                 });
             actor.links.faults = own_faults;
@@ -220,8 +223,8 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
         found.extend(link.breaker.open_circuits(Instant::now()).into_iter().map(|open| {
             let reason = format!(
                 "the circuit breaker has cut off {} after {FAILURES_TO_OPEN} failures in a row ({}): calls fail at once, and \
-                 resume automatically when a trial call succeeds; `weft get traces --failed` shows the failures",
-                open.destination, open.cause
+                 resume automatically when a trial call succeeds; `weft get traces --actor {}` shows the calls",
+                open.destination, open.cause, link.actor
             );
             condition(link.actor.app_name(), format!("circuit {} {}", link.actor, link.link), reason, open.since)
         }));
@@ -257,7 +260,7 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
         }
         if queue.counts.lock().is_some_and(|counts| counts.dead > 0) {
             let reason = format!(
-                "some jobs are dead, because they failed too often: `weft get jobs {actor} --dead` shows why; after you have \
+                "some jobs are dead, because they failed too often: `weft get jobs {actor} --dead --payloads` shows why; after you have \
                  fixed the cause, run `weft jobs retry {actor} --dead`"
             );
             found.push(condition(

@@ -52,10 +52,10 @@ async fn request_goes_to_the_link_that_its_host_names_and_otherwise_to_the_defau
         .send("POST", "/?url=http://any/count&method=POST", body)
         .await;
     assert_has(counted.text(), "800000");
-    assert_eq!(text(&host, "/?url=http://broken/trap").await, "internal-error\n");
+    assert_eq!(text(&host, "/?url=http://broken/trap").await, "InternalError\n");
     assert_eq!(
         text(&host, "/?url=http://broken/sleep?ms=600000").await,
-        "HTTP-response-timeout\n"
+        "HttpResponseTimeout\n"
     );
     host.wait_until_idle().await;
     assert!(!host.cli(&["get", "links", "front"]).await.contains("false"));
@@ -64,7 +64,7 @@ async fn request_goes_to_the_link_that_its_host_names_and_otherwise_to_the_defau
 #[tokio::test]
 async fn chain_of_requests_that_never_ends_is_refused() {
     let host = Weft::app(&app(MIDDLEWARE, "wasi:http/handler: { actor: front }"), &[]);
-    assert_eq!(host.get("/").await.status, 500);
+    assert_eq!(host.get("/").await.status, 502);
     host.wait_for_log("LoopDetected").await;
     host.wait_until_idle().await;
 }
@@ -75,7 +75,7 @@ async fn middleware_streams_bodies_to_and_from_handlers_of_both_versions_of_wasi
     let body = "abcdefgh".repeat(500_000);
     assert_eq!(host.get("/forbidden").await.status, 403);
     assert!(host.send("POST", "/shout", body.clone()).await.text() == body.to_uppercase());
-    host.cli(&["link", "put", "front", "wasi:http/handler", "--actor", "echo"])
+    host.cli(&["link", "put", "front", "wasi:http/handler", "--to", "echo"])
         .await;
     assert!(host.send("POST", "/", body.clone()).await.text() == body);
 }
@@ -172,10 +172,10 @@ async fn server_that_keeps_timing_out_is_cut_off_and_other_servers_are_not() {
     let host = Weft::app(&app(FETCH, &links), &[]);
     let hang = format!("/?url={}/0", hanging.url);
     for _ in 0..10 {
-        assert_eq!(text(&host, &hang).await, "connection-read-timeout\n");
+        assert_eq!(text(&host, &hang).await, "ConnectionReadTimeout\n");
     }
     eventually("a request is rejected", async || {
-        text(&host, &hang).await == "destination-unavailable\n"
+        text(&host, &hang).await == "DestinationUnavailable\n"
     })
     .await;
     assert_has(
@@ -189,5 +189,5 @@ async fn server_that_keeps_timing_out_is_cut_off_and_other_servers_are_not() {
     .await;
     host.cli(&["fault", "front", "wasi:http", "--fail", "100%", "--as", "trap"])
         .await;
-    assert_eq!(text(&host, &works).await, "connection-terminated\n");
+    assert_eq!(text(&host, &works).await, "ConnectionTerminated\n");
 }

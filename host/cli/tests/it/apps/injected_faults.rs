@@ -105,6 +105,7 @@ async fn fault_with_a_header_affects_only_the_nested_calls_of_such_requests() {
         assert_has(&call("x-chaos", "on").await, "FailureKind::Unavailable");
     }
     assert_eq!(call("x-chaos", "off").await, "Ok(42)");
+    host.cli(&["fault", "front", "--stop"]).await;
     for _ in 0..20 {
         assert_has(&call("x-store", "any").await, "FailureKind::Trap");
     }

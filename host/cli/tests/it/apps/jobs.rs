@@ -14,7 +14,7 @@ pub(crate) fn postgres(url: &str) -> String {
 /// Creates the tables that the guest writes to.
 pub(crate) async fn create_tables(host: &Weft) {
     for table in ["committed (name TEXT)", "ran (name TEXT, attempt BIGINT)"] {
-        host.cli(&["sql", "db", &format!("CREATE TABLE {table}")]).await;
+        host.cli(&["sql", "work", &format!("CREATE TABLE {table}")]).await;
     }
 }
 
@@ -27,7 +27,7 @@ async fn start(work: Work<'_>) -> Weft {
 /// The first column of a query's rows.
 pub(crate) async fn column(host: &Weft, query: &str) -> Vec<String> {
     let result: Value =
-        serde_json::from_str(&host.cli(&["sql", "db", query, "--output", "json"]).await).unwrap();
+        serde_json::from_str(&host.cli(&["sql", "work", query, "--output", "json"]).await).unwrap();
     let rows = result["rows"].as_array().unwrap().iter();
     rows.map(|row| row[0].as_str().map_or_else(|| row[0].to_string(), str::to_owned))
         .collect()
@@ -79,7 +79,7 @@ async fn jobs_follow_their_transactions_and_options(db: &str) {
         &text(&host, "/enqueue?name=huge&pad=5000000&end=commit").await,
         "too large",
     );
-    assert_eq!(host.get("/enqueue?name=huge&pad=5000000").await.status, 502);
+    assert_eq!(host.get("/enqueue?name=huge&pad=5000000").await.status, 500);
     assert_has(&text(&host, "/enqueue?at=1800000000").await, "not in seconds");
     assert_eq!(
         text(&host, "/call/typed").await,
@@ -109,8 +109,12 @@ async fn jobs_follow_their_transactions_and_options(db: &str) {
         column(&host, "SELECT state FROM weft_jobs ORDER BY 1").await,
         ["done", "waiting"]
     );
-    host.cli(&["sql", "db", "UPDATE weft_jobs SET ended_at = ended_at - 86400001"])
-        .await;
+    host.cli(&[
+        "sql",
+        "work",
+        "UPDATE weft_jobs SET ended_at = ended_at - 86400001",
+    ])
+    .await;
     let host = again(host.kill());
     eventually("the key is removed", async || {
         column(&host, "SELECT state FROM weft_jobs").await == ["waiting"]
@@ -169,8 +173,7 @@ async fn job_that_keeps_failing_is_kept_with_its_reason_until_it_is_retried_or_c
     assert_eq!(job["attempts"], 2);
     let trace = host.cli(&["trace", job["root_id"].as_str().unwrap()]).await;
     assert!(
-        trace.contains("jobs enqueue")
-            && trace.matches("work/job").count() + trace.matches("work.job").count() == 2,
+        trace.contains("jobs enqueue") && trace.matches("  work/back work.job").count() == 2,
         "{trace}"
     );
     host.cli_until(&["get", "conditions"], "some jobs are dead").await;
@@ -248,13 +251,13 @@ async fn plan_warns_about_stored_jobs_that_would_not_run_and_they_survive_deploy
     host.cli(&["deploy", &with.arg()]).await;
     host.cli(&[
         "sql",
-        "db",
+        "work",
         "UPDATE weft_jobs SET types = 'of an earlier revision'",
     ])
     .await;
     assert_has(&warnings(&changed.arg()).await, "has other parameters");
     let refused = host
-        .try_cli(&["link", "put", "front", "test:resilient/work", "--actor", "front"])
+        .try_cli(&["link", "put", "front", "test:resilient/work", "--to", "front"])
         .await;
     assert_has(
         &String::from_utf8_lossy(&refused.stderr),
@@ -269,14 +272,15 @@ async fn plan_warns_about_stored_jobs_that_would_not_run_and_they_survive_deploy
 async fn row_that_no_link_covers_or_whose_arguments_do_not_fit_is_not_run() {
     let host = start(Work::with("queue: db, retries: 0")).await;
     for (name, change) in [
-        ("a", "interface_name = 'wasi:cli/run'"),
+        // Without a link, the default number of retries applies.
+        ("a", "interface_name = 'wasi:cli/run', attempts = 10"),
         ("b", "function_name = 'gone'"),
         ("c", "args = x'ff'"),
     ] {
         enqueue(&host, &format!("name={name}&key={name}&delay=3600000")).await;
         host.cli(&[
             "sql",
-            "db",
+            "work",
             &format!("UPDATE weft_jobs SET run_at = 0, {change} WHERE job_key = '{name}'"),
         ])
         .await;
@@ -290,7 +294,7 @@ async fn row_that_no_link_covers_or_whose_arguments_do_not_fit_is_not_run() {
         assert_has(&listed, reason);
     }
     // The table comes back if it is lost, as it is after a restore of an older backup.
-    host.cli(&["sql", "db", "DROP TABLE weft_jobs"]).await;
+    host.cli(&["sql", "work", "DROP TABLE weft_jobs"]).await;
     enqueue(&host, "name=new").await;
     until_counts(&host, [0; 4]).await;
     assert_eq!(ran(&host).await, ["new 1"]);
@@ -317,7 +321,7 @@ async fn jobs_move_from_sqlite_to_postgres_and_an_outage_there_is_a_condition() 
     host.cli_until(&["get", "conditions"], "jobs do not run").await;
     assert_eq!(
         host.get("/enqueue?name=lost").await.status,
-        502,
+        503,
         "the caller learns that its job was not stored"
     );
     server.restart();

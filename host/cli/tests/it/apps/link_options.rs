@@ -179,7 +179,7 @@ async fn options_are_shown_and_survive_a_change_of_the_target() {
         &Work::with("timeout: 30s, retries: 2, onFailure: ERROR").file(),
         &[],
     );
-    host.cli(&["link", "put", "front", "test:resilient/work", "--actor", "front"])
+    host.cli(&["link", "put", "front", "test:resilient/work", "--to", "front"])
         .await;
     assert_has(
         &host.cli(&["get", "links", "front"]).await,
@@ -200,7 +200,7 @@ async fn options_are_shown_and_survive_a_change_of_the_target() {
 #[tokio::test]
 async fn rollout_of_a_broken_callee_is_rolled_back_although_its_caller_handles_the_failures() {
     let work = Work {
-        more: "rollout: { steps: [50%], interval: 3s }",
+        more: "rollout: { steps: [50%], each: 3s }",
         ..Work::with("onFailure: error")
     };
     let host = Weft::app(&work.file(), &[]);

@@ -125,11 +125,11 @@ async fn job_of_a_killed_host_is_taken_over() {
     lattice.place("back", "h2").await;
     lattice.hosts[0].get("/enqueue?how=hang").await;
     until_counts(&lattice.hosts[0], [0, 0, 1, 0]).await;
-    lattice.hosts[1].signal("KILL");
+    lattice.hosts[1].signal("-KILL");
     lattice.cli(&["actor", "place", "back", "--host", "h1"]);
     // Ending the lease saves the wait for it, which the long tests include.
     lattice.hosts[0]
-        .cli(&["sql", "db", "UPDATE weft_jobs SET run_at = 0"])
+        .cli(&["sql", "work", "UPDATE weft_jobs SET run_at = 0"])
         .await;
     lattice.hosts[0].wait_until_live(1).await;
     assert_eq!(

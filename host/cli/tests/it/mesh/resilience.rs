@@ -79,17 +79,26 @@ async fn shop_keeps_selling_while_the_recommender_hangs() {
         sell_until(&lattice.hosts[0], product, "timeout").await;
         lattice.hosts[2].wait_until_idle().await;
     }
-    lattice.hosts[2].signal("STOP");
+    lattice.hosts[2].signal("-STOP");
     sell_until(&lattice.hosts[0], "towel", "timeout").await;
 }
 
 #[tokio::test]
 async fn shop_keeps_selling_while_the_recommender_is_overloaded() {
     let lattice = shop_with(BROKEN_RECOMMENDER, "timeout: 1h, concurrency: 1, queue: 0").await;
-    let occupy = lattice.hosts[2].try_cli(&["call", "recommender", "recommend", r#"["scarf"]"#]);
+    let occupy = async {
+        // The call is refused if a sale holds the only slot at that moment.
+        let call = [
+            "call",
+            "recommender",
+            "shop:api/recommendations.recommend",
+            r#"["scarf"]"#,
+        ];
+        while String::from_utf8_lossy(&lattice.hosts[2].try_cli(&call).await.stderr).contains("overloaded") {}
+    };
     let sold = async {
         sell_until(&lattice.hosts[0], "towel", "overloaded").await;
-        lattice.hosts[2].signal("KILL");
+        lattice.hosts[2].signal("-KILL");
     };
     tokio::join!(occupy, sold);
 }
@@ -125,6 +134,10 @@ async fn actor_streams_requests_to_an_actor_on_another_host() {
     for body in ["short".to_owned(), "abcdefgh".repeat(500_000)] {
         assert!(lattice.hosts[0].send("POST", "/shout", body.clone()).await.text() == body.to_uppercase());
     }
+    lattice.place("echo", "h2").await;
+    lattice.cli(&["link", "put", "front", "wasi:http/handler", "--to", "echo"]);
+    lattice.settle().await;
+    assert_eq!(lattice.hosts[0].send("POST", "/", "same").await.text(), "same");
 }
 
 #[tokio::test]

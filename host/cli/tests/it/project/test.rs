@@ -26,6 +26,22 @@ fn tests_get_empty_stores_instead_of_servers_and_leave_nothing_behind() {
 }
 
 #[test]
+fn fault_lasts_while_the_tests_run() {
+    let project = Folder::of(KV);
+    let told =
+        project.run("weft test --fault web wasi:keyvalue --fail 100% -- sh -c 'curl -s $WEFT_URL/b/k'");
+    assert_has(&told, "injected with `weft fault`");
+    assert_has(
+        &project.fails("weft test --fail 1% true"),
+        "add `--fault ACTOR INTERFACE`",
+    );
+    assert_has(
+        &project.fails("weft test --fault web weft:sql --fail 1% true"),
+        "makes no calls",
+    );
+}
+
+#[test]
 fn stores_are_filled_from_files() {
     let project = Folder::of(KV);
     let more = "providers:\n  db: { capability: sql, backend: sqlite }\n  files: { capability: blob-store, backend: fs }";

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use wasmtime::component::{LinkerInstance, Resource};
-use weft_capabilities::key_value::expiry::millis;
+use weft_capabilities::key_value::expiry::{ZERO_TTL, millis};
 use weft_capabilities::{KeyUpdate, KeyValueError, Swap, Updated};
 use weft_observability::metrics::Operation;
 
 use super::{Answer, BucketRef, Context, Error, OpenBucket, STORE, on_provider, opened};
+use crate::provider::usage::{Noted, note_error};
 use crate::store::InstanceState;
 
 pub(in crate::bindings) fn add(instance: &mut LinkerInstance<'_, InstanceState>) -> wasmtime::Result<()> {
@@ -21,11 +22,11 @@ pub(in crate::bindings) fn add(instance: &mut LinkerInstance<'_, InstanceState>)
     instance.func_wrap_async("time-left", time_left)
 }
 
-/// Rejects a TTL of zero, which means "never expires" in some stores and "expires now" in others.
+/// Rejects a TTL of zero.
 fn ttl(ms: u64) -> Result<Duration, KeyValueError> {
     if ms == 0 {
-        let message = "a TTL must be at least 1 ms; to store a key permanently, set it without a TTL";
-        return Err(KeyValueError::Unavailable(message.to_owned()));
+        note_error(Noted::Expected);
+        return Err(KeyValueError::Unavailable(ZERO_TTL.to_owned()));
     }
     Ok(Duration::from_millis(ms))
 }
