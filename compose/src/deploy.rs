@@ -456,7 +456,7 @@ pub fn put_link(
             revision: 0,
             target: target.clone(),
             declared: None,
-            options: crate::LinkOptions::default(),
+            options: crate::link::options::LinkOptions::default(),
             by: String::new(),
         });
     link.options

@@ -76,6 +76,11 @@ pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
         &LATTICE_SERVERS,
         &LATTICE_BUILDS,
         &CLOCK_SKEW,
+        &LINK_CALLS,
+        &FAULTS_INJECTED,
+        &JOBS_STORED,
+        &JOBS_OLDEST_AGE,
+        &JOB_ATTEMPTS,
     ];
     metrics.into_iter().map(|metric| metric.name)
 }

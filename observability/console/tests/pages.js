@@ -169,6 +169,33 @@ const SCENARIOS = {
     assert.equal(JSON.parse(await weft("get", "apps")).apps[0].revision, 1);
   },
 
+  async jobs() {
+    const { http } = await host("eu-1");
+    const links = {
+      "wasi:keyvalue": { provider: "keys" },
+      "weft:sql": { provider: "db" },
+      "test:resilient/work": { actor: "api", queue: "db", retries: 0 },
+    };
+    const providers = {
+      keys: { capability: "key-value", backend: "memory" },
+      db: { capability: "sql", backend: "sqlite" },
+    };
+    await deploy(app("mail", "resilient", { links }, { providers }));
+    await weft("sql", "mail", "CREATE TABLE ran (name TEXT, attempt BIGINT)");
+    for (const query of ["name=flaky&how=flaky-1-k", "name=later&delay=3600000"])
+      await send(`${http}/mail/enqueue?${query}`);
+    const page = await signIn();
+    await page.getByText("some jobs are dead").first().waitFor();
+    await page.getByRole("link", { name: "Jobs", exact: true }).click();
+    await page.getByRole("row", { name: "dead 1" }).getByRole("link").click();
+    await page.getByText("jobs enqueue").first().waitFor();
+    await page.goBack();
+    await page.getByRole("button", { name: "Retry dead" }).click();
+    await until("the job has run", async () => (await weft("sql", "mail", "SELECT name FROM ran")).includes("flaky"));
+    await page.getByRole("row", { name: "scheduled 0" }).getByRole("button", { name: "Cancel" }).click();
+    await page.getByText("No jobs.").waitFor();
+  },
+
   async looks() {
     await post((await host("eu-1")).http);
     const [page, { root_id }] = [await signIn(), await deadMessage()];

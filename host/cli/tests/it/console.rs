@@ -142,6 +142,11 @@ fn shows_pauses_and_aborts_a_rollout() {
 }
 
 #[test]
+fn shows_retries_and_cancels_jobs() {
+    run(&["pages.js", "jobs"]);
+}
+
+#[test]
 fn is_accessible_fits_a_phone_and_shows_text_as_text() {
     run(&["pages.js", "looks"]);
 }

@@ -12,6 +12,7 @@ use weft_observability::test_collector::TestCollector;
 use weft_servers::{Nats, Prometheus, eventually};
 
 use super::{Lattice, ORDER, calls, component, post};
+use crate::apps::link_options::Work;
 use crate::apps::shop::manifest;
 use crate::support::guests::{FAULT, HELLO};
 use crate::support::{AppFile, WAIT_MAX, assert_has, get};
@@ -172,6 +173,14 @@ async fn each_panel_and_each_selector_of_an_alert_has_series() {
         "deploy",
         &super::backups::one_works_and_one_fails("@hourly").arg(),
     ]);
+    let work = Work::with("queue: db").file();
+    work.write(
+        &fs::read_to_string(work.arg())
+            .unwrap()
+            .replace("routes: [{ actor: front }]", ""),
+    );
+    lattice.cli(&["deploy", &work.arg()]);
+    lattice.cli(&["fault", "work/front", "weft:sql", "--fail", "1%"]);
     lattice.cli(&["drain", "h3", "--keep-data"]);
 
     let (panels, selectors) = (dashboard_queries(), alert_selectors(&servers[0]).await);
