@@ -186,7 +186,7 @@ const SCENARIOS = {
       await send(`${http}/mail/enqueue?${query}`);
     const page = await signIn();
     await page.getByText("some jobs are dead").first().waitFor();
-    await page.getByRole("link", { name: "Jobs", exact: true }).click();
+    await page.getByRole("link", { name: "jobs", exact: true }).click();
     await page.getByRole("row", { name: "dead 1" }).getByRole("link").click();
     await page.getByText("jobs enqueue").first().waitFor();
     await page.goBack();

@@ -18,6 +18,12 @@ export function toBytes(data: Data): Uint8Array {
 /** Throws a `TypeError` if the bytes are not UTF-8. */
 export const toText = (bytes: Uint8Array): string => decoder.decode(bytes);
 
+/** Throws a `TypeError` for options that would have no effect, such as a misspelled one. */
+export function checkOptions(options: object, known: readonly string[]): void {
+  const wrong = typeof options === "object" ? Object.keys(options).find((key) => !known.includes(key)) : typeof options;
+  if (wrong !== undefined) throw new TypeError(`expected the options { ${known.join(", ")} }, but got ${wrong}`);
+}
+
 /** Releases a handle of the host. */
 export function release(handle: object): void {
   (handle as Disposable)[Symbol.dispose]();

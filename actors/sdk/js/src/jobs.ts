@@ -1,6 +1,6 @@
 // Controls durable calls, which are the calls of functions without a result on a link with `queue`.
 import * as jobs from "weft:calls/jobs@0.1.0";
-import { call } from "./host.ts";
+import { call, checkOptions } from "./host.ts";
 
 export interface Options {
   /** The job does not run before this many seconds have passed. Fractions are allowed. */
@@ -25,8 +25,14 @@ function toMillis(millis: number, expected: string): bigint {
   return BigInt(Math.ceil(millis));
 }
 
-/** Runs `action`, whose first durable call gets these options. `action` must make that call before it awaits anything. */
-export function schedule<T>({ delay, at, key }: Options, action: () => T): T {
+/** Runs `action`, whose first durable call gets these options. `action` must not be async. */
+export function schedule<T>(options: Options, action: () => T): T {
+  checkOptions(options, ["delay", "at", "key"]);
+  const { delay, at, key } = options;
+  if (at !== undefined && !(at instanceof Date)) throw new TypeError(`expected a Date as \`at\`, but got ${typeof at}`);
+  if (action.constructor.name === "AsyncFunction") {
+    throw new TypeError("the options would not reach a call after `await`: pass a function that is not async");
+  }
   const delayMs =
     delay === undefined ? undefined : toMillis(delay * 1000, `a delay in seconds from 0, but got ${delay}`);
   const atMs = at === undefined ? undefined : toMillis(at.getTime(), `a time after 1970, but got ${at}`);

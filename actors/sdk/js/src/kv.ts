@@ -1,7 +1,7 @@
 import { increment } from "wasi:keyvalue/atomics@0.2.0-draft";
 import * as store from "wasi:keyvalue/store@0.2.0-draft";
 import * as expiry from "weft:keyvalue/expiry@0.1.0";
-import { type Data, call, release, toBytes, toText, warm } from "./host.ts";
+import { type Data, call, checkOptions, release, toBytes, toText, warm } from "./host.ts";
 import type { Link } from "./links.ts";
 
 const INTERFACES = ["wasi:keyvalue/store", "wasi:keyvalue/atomics"];
@@ -13,14 +13,21 @@ export interface Expiring {
   ttl?: number;
 }
 
+const TTL_MAX = 315_360_000;
+
 function toMillis(seconds: number): bigint {
-  if (!(Number.isFinite(seconds) && seconds > 0 && seconds < 1e12)) {
-    throw new RangeError(`expected a TTL in seconds above 0, but got ${seconds}`);
+  if (typeof seconds !== "number")
+    throw new TypeError(`expected a TTL as a number of seconds, but got ${typeof seconds}`);
+  if (!(seconds > 0 && seconds <= TTL_MAX)) {
+    throw new RangeError(`expected a TTL in seconds, above 0 and up to ten years, but got ${seconds}`);
   }
   return BigInt(Math.ceil(seconds * 1000));
 }
 
-const optionalMillis = ({ ttl }: Expiring) => (ttl === undefined ? undefined : toMillis(ttl));
+function optionalMillis(options: Expiring): bigint | undefined {
+  checkOptions(options, ["ttl"]);
+  return options.ttl === undefined ? undefined : toMillis(options.ttl);
+}
 
 /** A set of keys in a key-value store. */
 export class Bucket {

@@ -66,7 +66,12 @@ export function corrected(bindings, lines) {
   const logged = exports.map(
     (name) => `{
       const call = ${name};
-      ${name} = (...args) => call(...args).catch((error) => { $weft.report(error); throw "the call failed"; });
+      ${name} = (...args) => call(...args).catch((error) => {
+        $weft.report(error);
+        // The host takes the cause of the trap from this line.
+        contentGlobal.console.error("uncaught exception: " + (error instanceof Error ? error : $weft.describe(error)));
+        throw "the call failed";
+      });
     }`,
   );
   const imports = natives.filter((name) => /^\$(resource_)?import/.test(name));

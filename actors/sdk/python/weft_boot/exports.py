@@ -53,7 +53,8 @@ def wrapped(function: Callable[..., Any], error_type: str | None) -> Callable[..
             if isinstance(error, Err) and error_type and (not is_text or isinstance(error.value, str)):
                 raise
             if error_type not in ("str", "None"):
-                # componentize-py logs the exception, and ends the call.
+                # The host takes the cause of the trap from this line. componentize-py logs the traceback, and traps.
+                print(f"uncaught exception: {type(error).__name__}: {error}", file=sys.stderr, flush=True)
                 raise
             traceback.print_exception(type(error), error, error.__traceback__ and error.__traceback__.tb_next)
             raise Err((str(error) or type(error).__name__) if is_text else None) from None

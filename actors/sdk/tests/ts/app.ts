@@ -77,6 +77,8 @@ const checks: Record<string, () => unknown> = {
     for (const name of ["ts-first", "ts-second"]) jobs.schedule({ delay: 0.1, key: "ts" }, () => py.later(name));
     while (!notes.has("ts-first 2") || !notes.has("ts-plain 2")) await new Promise((go) => setTimeout(go, 100));
     same([notes.has("ts-never 1"), notes.has("ts-second 1"), jobs.current()], [false, false, undefined]);
+    same((await thrown(() => jobs.schedule({}, async () => {}))) instanceof TypeError, true);
+    same((await thrown(() => jobs.schedule({ delayMs: 1 } as jobs.Options, () => {}))) instanceof TypeError, true);
     same((await thrown(() => jobs.schedule({ delay: -1 }, () => {}))) instanceof RangeError, true);
   },
   async sql() {

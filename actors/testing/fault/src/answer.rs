@@ -17,12 +17,21 @@ fn response(target: &Target, length: Option<u64>) -> OutgoingResponse {
     response
 }
 
-/// Responds with `status`, and continues to work afterwards. With `body=1` it opens the body and writes nothing.
+/// Responds with `status`, and continues to work afterwards. With `body=1` it opens the body. It writes nothing, or the text
+/// of `late` after a pause.
 pub fn then_work(target: &Target, response_out: ResponseOutparam) {
     let response = response(target, None);
     let body = (target.number("body", 0) == 1).then(|| response.body().expect("it was not taken yet"));
     ResponseOutparam::set(response_out, Ok(response));
     if let Some(body) = body {
+        if let Some(text) = target.text("late") {
+            sleep(target.millis("ms", 100));
+            let stream = body.write().expect("it was not taken yet");
+            stream
+                .check_write()
+                .and_then(|_| stream.write(text.as_bytes()))
+                .expect("the client waits");
+        }
         let _ = OutgoingBody::finish(body, None);
     }
     sleep(target.millis("ms", 100));

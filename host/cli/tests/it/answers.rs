@@ -111,6 +111,20 @@ async fn guest_finishes_its_work_after_the_response_for_every_method_and_status(
     .await;
 }
 
+/// The end of such a body is often known before its last piece is read, and then nobody polls for the end.
+#[tokio::test]
+async fn guest_finishes_its_work_after_a_body_that_it_streamed() {
+    let weft = Weft::start(&[FAULT], &[]);
+    for text in ["", "last"].repeat(5) {
+        let answers = over_both(&weft, &format!("/then-work?body=1&ms=20&late={text}")).await;
+        assert_eq!(answers, [Some(text.to_owned()), Some(text.to_owned())]);
+    }
+    eventually("all work is done", async || {
+        times(&weft, "the work is done") == 20
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn response_that_differs_from_its_content_length_is_cut_and_both_are_logged() {
     let weft = Weft::start(&[FAULT], &[]);

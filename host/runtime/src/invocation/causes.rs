@@ -53,10 +53,12 @@ impl Causes {
     /// Looks for the message of a panic in a line of the guest's stderr. The trap that follows a panic has no message.
     pub(crate) fn read_stderr(&self, line: &[u8]) {
         let line = String::from_utf8_lossy(line);
-        // Rust writes `thread 'main' panicked at FILE:LINE:COLUMN:`, and the message on the next line. Go writes one line.
+        // Rust writes `thread 'main' panicked at FILE:LINE:COLUMN:`, and the message on the next line. Go and our SDKs write one
+        // line.
         let start = line
             .find("panicked at ")
-            .or_else(|| line.starts_with("panic: ").then_some(0));
+            .or_else(|| line.starts_with("panic: ").then_some(0))
+            .or_else(|| line.find("uncaught exception: "));
         if let Some(start) = start {
             self.edit(|known| known.panic = Some(one_line(&line[start..], CAUSE_LEN_MAX)));
         } else if let Some(known) = self.0.get()
@@ -86,6 +88,10 @@ mod tests {
             (
                 "panic: runtime error: index out of range\n\ngoroutine 1",
                 Some("panic: runtime error: index out of range"),
+            ),
+            (
+                "uncaught exception: Error: no mail\nRedirecting call to abort()",
+                Some("uncaught exception: Error: no mail"),
             ),
             ("don't panic: all is well", None),
         ] {

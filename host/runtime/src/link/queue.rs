@@ -39,7 +39,8 @@ pub struct QueueLink {
     pub database: Arc<dyn Sql>,
     /// An actor that stores jobs in the queue. The workers use the database in its name.
     pub caller: Arc<str>,
-    /// The links that store jobs in the queue. A job runs only if one of them covers its interface.
+    /// The links that store jobs in the queue. A job runs only if one of them covers its interface. There are none if a
+    /// deploy or the end of a rollout has removed them while jobs were stored.
     pub links: Vec<(InterfacePattern, LinkOptions)>,
 }
 
@@ -57,8 +58,8 @@ pub struct QueueState {
     pub counts: Mutex<Option<Counts>>,
     /// Why the worker can't use the table, and since when, in seconds since 1970.
     pub error: Mutex<Option<(String, u64)>>,
-    /// Since when this host has seen dead jobs, in seconds since 1970.
-    pub dead_since: AtomicU64,
+    /// Since when this host has seen jobs that are dead or have no link, in seconds since 1970.
+    pub attention_since: AtomicU64,
     /// The outcomes of the attempts on this host.
     pub attempts: AttemptCounts,
     /// This is not part of the snapshot, because a migration changes the database under invocations that are running.
@@ -89,7 +90,7 @@ impl QueueState {
             wake: Notify::new(),
             counts: Mutex::default(),
             error: Mutex::default(),
-            dead_since: AtomicU64::new(0),
+            attention_since: AtomicU64::new(0),
             attempts: AttemptCounts::default(),
             is_postgres: AtomicBool::new(false),
             has_table: AtomicBool::new(false),

@@ -1,5 +1,6 @@
 //! Lists, retries and cancels jobs. Jobs belong to the app whose database stores them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::Json;
@@ -9,13 +10,13 @@ use futures::{StreamExt as _, stream};
 use weft_api::{ChangeJobs, ChangedJobs, DataAccess, DataKind, Job, JobQuery, JobQueue, Jobs};
 use weft_capabilities::SqlError;
 use weft_capabilities::sql::jobs::{JobState, Listed, Selection};
-use weft_compose::ActorName;
 use weft_remote::called_by;
 use weft_runtime::link::queue::QueueLink;
 use weft_runtime::trace_context::parent_of_stored;
 
 use super::Admin;
 use super::access::Sender;
+use super::names;
 use super::problem::{Checked, JsonBody, Problem, up_to};
 use super::rights::{self, Rights};
 use super::scope::Scope;
@@ -25,27 +26,39 @@ const JOBS_MAX: usize = 1_000;
 /// The number of queues that are read at once, so that a slow database does not delay all others.
 const QUEUES_AT_ONCE: usize = 16;
 
-/// The queues that the client may see, optionally only those of the actor `name`.
-fn queues(
-    admin: &Admin,
-    scope: &Scope,
-    name: Option<&str>,
-) -> Result<(Option<ActorName>, Vec<Arc<QueueLink>>), Problem> {
-    let actor = name
-        .map(|name| scope.complete("actor", name, admin.progress(scope).desired.actors.keys()))
-        .transpose()?;
+/// The queues that the client may see, optionally only those of the actor `name`. That actor may belong to another app.
+fn queues(admin: &Admin, scope: &Scope, name: Option<&str>) -> Result<Vec<Arc<QueueLink>>, Problem> {
     let state = admin.services.state.load();
-    let visible = state.queues.iter().filter(|(name, _)| {
-        scope.has(name.provider.namespace()) && actor.as_ref().is_none_or(|actor| *actor == name.actor)
-    });
-    let queues: Vec<_> = visible.map(|(_, queue)| queue.clone()).collect();
-    if let Some(actor) = actor.as_ref().filter(|_| queues.is_empty()) {
+    let visible = state
+        .queues
+        .values()
+        .filter(|queue| scope.has(queue.state.app.namespace()));
+    let Some(name) = name else {
+        return Ok(visible.cloned().collect());
+    };
+    let actors: BTreeSet<_> = visible.clone().map(|queue| &queue.state.name.actor).collect();
+    let actor = match names::complete("actor", name, actors.iter().copied()) {
+        Ok(actor) => actor,
+        Err(_) => scope.complete("actor", name, admin.progress(scope).desired.actors.keys())?,
+    };
+    if !actors.contains(&actor) {
         let detail = format!(
             "{actor} runs no jobs, because no link with an open `queue` leads to it: `weft get jobs` lists the queues"
         );
         return Err(Problem::new(StatusCode::NOT_FOUND, "not-found", detail));
     }
-    Ok((actor, queues))
+    Ok(visible
+        .filter(|queue| queue.state.name.actor == actor)
+        .cloned()
+        .collect())
+}
+
+/// Keeps the queues of the apps that the client may change. Several apps can have a queue for one actor.
+fn retain_own(queues: &mut Vec<Arc<QueueLink>>, scope: &Scope) -> Result<(), Problem> {
+    let first = queues.first().cloned();
+    queues.retain(|queue| scope.allows_name(queue.state.app.as_str()).is_ok());
+    let refused = first.filter(|_| queues.is_empty());
+    refused.map_or(Ok(()), |queue| scope.allows_name(queue.state.app.as_str()))
 }
 
 pub(super) async fn list(
@@ -56,29 +69,29 @@ pub(super) async fn list(
     Checked(Query(query)): Checked<Query<JobQuery>>,
 ) -> Result<Json<Jobs>, Problem> {
     let limit = up_to("limit", query.limit.unwrap_or(50), JOBS_MAX)?;
-    let (actor, queues) = queues(&admin, &scope, query.name.as_deref())?;
+    let mut queues = queues(&admin, &scope, query.name.as_deref())?;
     if query.payloads {
-        let unnamed = || {
-            Problem::new(
-                StatusCode::BAD_REQUEST,
-                "request",
-                "payloads can only be shown for one actor: specify the actor",
-            )
-        };
-        rights
-            .see_payloads(&admin, &sender, &actor.ok_or_else(unnamed)?, "jobs")
-            .await?;
+        retain_own(&mut queues, &scope)?;
+        for queue in &queues {
+            let what = format!("jobs of {}", queue.state.name.actor);
+            rights
+                .see_payloads_in(&admin, &sender, queue.state.app.clone(), &what)
+                .await?;
+        }
     }
     let query = &query;
     let mut all = stream::iter(queues)
         .map(|queue| async move {
             let read = called_by(queue.caller.clone(), read(&queue, query, limit + 1)).await;
-            read.map_err(|error| format!("{}: {error}", queue.state.name))
+            let read = read.map_err(|error| format!("{}: {error}", queue.state.name));
+            (queue.links.is_empty(), read)
         })
         .buffered(QUEUES_AT_ONCE);
     let mut listed = Jobs::default();
-    while let Some(read) = all.next().await {
+    while let Some((is_unlinked, read)) = all.next().await {
         match read {
+            Ok((queue, _))
+                if is_unlinked && queue.ready + queue.scheduled + queue.running + queue.dead == 0 => {}
             Ok((queue, jobs)) => {
                 listed.queues.push(queue);
                 listed.jobs.extend(jobs);
@@ -201,14 +214,8 @@ async fn change(
         (None, 1..=JOBS_MAX) => (Selection::Ids(&ids), format!("the jobs {}", ids.join(", "))),
         _ => return Err(wrong("select jobs either by their state, or by 1 to 1000 ids")),
     };
-    let (_, mut queues) = queues(admin, scope, Some(&request.actor))?;
-    // Several apps can have a queue for one actor.
-    if let Some(first) = queues.first().cloned() {
-        queues.retain(|queue| scope.allows_name(queue.state.app.as_str()).is_ok());
-        if queues.is_empty() {
-            scope.allows_name(first.state.app.as_str())?;
-        }
-    }
+    let mut queues = queues(admin, scope, Some(&request.actor))?;
+    retain_own(&mut queues, scope)?;
     let mut changed = 0;
     for queue in queues {
         let (jobs, name) = (queue.jobs(), &queue.state.name);

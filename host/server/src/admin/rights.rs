@@ -68,6 +68,18 @@ impl Rights {
         actor: &ActorName,
         what: &str,
     ) -> Result<(), Problem> {
+        let what = format!("{what} of {actor}");
+        self.see_payloads_in(admin, sender, actor.app_name(), &what).await
+    }
+
+    /// Like [`Self::see_payloads`], for data that `app` owns.
+    pub(super) async fn see_payloads_in(
+        self,
+        admin: &Admin,
+        sender: &Sender,
+        app: weft_compose::AppName,
+        what: &str,
+    ) -> Result<(), Problem> {
         if !self.sees_payloads {
             return Err(denied(
                 "viewing payloads requires the permissions of a host, or a token from \
@@ -77,8 +89,8 @@ impl Rights {
         }
         let access = DataAccess {
             kind: DataKind::Payloads,
-            app: actor.app_name(),
-            message: format!("looked at the payloads of the {what} of {actor}"),
+            app,
+            message: format!("looked at the payloads of the {what}"),
         };
         report(admin, sender, &access).await
     }

@@ -206,7 +206,7 @@ pub struct ResponseBody {
     inner: HyperOutgoingBody,
     guest: Option<Writer>,
     /// Held while the body is sent.
-    _stream: Option<OpenStream>,
+    stream: Option<OpenStream>,
 }
 
 /// The guest that writes the body, or wrote it.
@@ -226,7 +226,7 @@ impl ResponseBody {
         Self {
             inner,
             guest: None,
-            _stream: None,
+            stream: None,
         }
     }
 
@@ -246,16 +246,14 @@ impl ResponseBody {
                 announced,
                 remaining: announced,
             }),
-            _stream: None,
+            stream: None,
         }
     }
 
     /// Attaches `stream`, so that the stream counts as open until the body is dropped.
-    pub(super) fn of_stream(self, stream: OpenStream) -> Self {
-        Self {
-            _stream: Some(stream),
-            ..self
-        }
+    pub(super) fn of_stream(mut self, stream: OpenStream) -> Self {
+        self.stream.replace(stream);
+        self
     }
 
     /// Registers `body_failed` to be called if the body ends with an error.
@@ -276,6 +274,15 @@ impl ResponseBody {
     fn detach_guest(&mut self) {
         if let Some(cancel) = self.guest.take().and_then(|guest| guest.cancel) {
             cancel.disarm();
+        }
+    }
+}
+
+impl Drop for ResponseBody {
+    fn drop(&mut self) {
+        // hyper drops a body that says it has ended without polling for the end. The client has not left in that case.
+        if self.guest.as_ref().is_some_and(|guest| guest.cancel.is_some()) && self.inner.is_end_stream() {
+            self.detach_guest();
         }
     }
 }

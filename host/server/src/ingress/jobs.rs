@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
-use weft_capabilities::sql::jobs::{Claimed, LEASE, Release};
+use weft_capabilities::sql::jobs::{Claimed, Counts, LEASE, Release};
 use weft_capabilities::{Backoff, SqlError};
 use weft_compose::link_options::CONCURRENCY_DEFAULT;
 use weft_remote::called_by;
@@ -120,8 +120,17 @@ impl Worker {
         } else if self.notifications.is_none() || !Arc::ptr_eq(current, &self.queue) {
             self.notifications = current.database.job_notifications();
         }
+        if current.links.is_empty() && !self.queue.links.is_empty() {
+            self.count_at = Instant::now();
+        }
         self.queue = current.clone();
         true
+    }
+
+    /// Whether this worker runs jobs, and does not only count them.
+    fn runs_jobs(&self) -> bool {
+        !self.queue.links.is_empty()
+            && attempt::runs_here(&self.context.state.load(), &self.queue.state.name.actor)
     }
 
     /// Does all work that is due. Returns how long the worker may wait afterwards.
@@ -189,7 +198,7 @@ impl Worker {
             .filter_map(|(_, options)| options.concurrency)
             .min();
         let free = (slots.unwrap_or(CONCURRENCY_DEFAULT) as usize).saturating_sub(self.running.len());
-        if free == 0 || !attempt::runs_here(&self.context.state.load(), &queue.state.name.actor) {
+        if free == 0 || !self.runs_jobs() {
             return Ok(POLL_INTERVAL);
         }
         if self.expects_jobs {
@@ -216,19 +225,19 @@ impl Worker {
         if begun < self.count_at {
             return Ok(());
         }
-        self.count_at = begun + COUNT_INTERVAL;
+        // A count that fails must not keep jobs waiting. A worker that only counts tries again, to report the failure.
+        if self.runs_jobs() {
+            self.count_at = begun + COUNT_INTERVAL;
+        }
         let counts = self.queue.jobs().counts().await?;
-        if state
-            .counts
-            .lock()
-            .replace(counts)
-            .is_none_or(|before| before.dead == 0)
-        {
-            state.dead_since.store(seconds_now(), Relaxed);
+        let needs_attention =
+            |counts: Counts| counts.dead > 0 || self.queue.links.is_empty() && !counts.is_empty();
+        if !state.counts.lock().replace(counts).is_some_and(needs_attention) {
+            state.attention_since.store(seconds_now(), Relaxed);
         }
         let pause = begun.elapsed() * COUNT_PAUSE_FACTOR;
-        // Dead jobs are a condition, which should end soon after an operator has retried them on any host.
-        let is_urgent = self.queue.jobs().sweep().await? || counts.dead > 0;
+        // A condition should end soon after an operator has retried or cancelled the jobs on any host.
+        let is_urgent = self.queue.jobs().sweep().await? || needs_attention(counts);
         self.count_at = begun + pause.max(if is_urgent { POLL_INTERVAL } else { COUNT_INTERVAL });
         Ok(())
     }
@@ -261,8 +270,14 @@ impl Worker {
             let (actor, provider) = (state.name.actor.as_str(), state.name.provider.as_str());
             tracing::warn!(actor, provider, %error, "failed to use the table of jobs: retrying");
         }
+        let reason = match error {
+            SqlError::Denied { .. } => {
+                format!("{error}: let the database's user create the table, and read and write it")
+            }
+            _ => error.to_string(),
+        };
         *known = Some((
-            error.to_string(),
+            reason,
             known.as_ref().map_or_else(seconds_now, |(_, since)| *since),
         ));
     }

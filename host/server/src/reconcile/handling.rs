@@ -2,7 +2,6 @@
 //!
 //! State that must outlast a snapshot, such as a circuit breaker, is taken over from the previous snapshot.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -88,7 +87,9 @@ impl Reconciler {
                             .map(|callee| callee.idempotent.clone())
                             .unwrap_or_default()
                             .into(),
-                        queue: queue_name(link, desired).and_then(|name| queues.get(&name).cloned()),
+                        queue: queue_name(link, desired)
+                            .filter(|_| matches!(link.target, LinkTarget::Actor { .. }))
+                            .and_then(|name| queues.get(&name).cloned()),
                         faults,
                         namespace_faults: namespace_faults.clone(),
                     }))
@@ -120,42 +121,54 @@ impl Reconciler {
             .side_revisions()
             .flat_map(|side| side.actors.values())
             .flat_map(|actor| &actor.links);
+        let open = |name: &QueueName, caller: Arc<str>| {
+            let (provider, (record, _)) = providers
+                .get(&name.provider)
+                .zip(self.providers.get(&name.provider))?;
+            let Backend::Sql(database) = &provider.backend else {
+                return None;
+            };
+            let known = before.queues.get(name).map(|known| known.state.clone());
+            let state = known.unwrap_or_else(|| Arc::new(QueueState::new(name.clone())));
+            state.set_dialect(if record.backend == "postgres" {
+                Dialect::Postgres
+            } else {
+                Dialect::Sqlite
+            });
+            Some(QueueLink {
+                state,
+                provider: provider.clone(),
+                database: database.clone(),
+                caller,
+                links: Vec::new(),
+            })
+        };
         let mut queues = BTreeMap::<QueueName, QueueLink>::new();
         // If several links cover an interface equally well, the last one applies, and that should be a current link.
         for link in of_sides.chain(desired.links.values().flat_map(|links| links.iter())) {
             let Some(name) = queue_name(link, desired) else {
                 continue;
             };
-            let (Some(provider), Some((record, _))) =
-                (providers.get(&name.provider), self.providers.get(&name.provider))
-            else {
+            let known = queues.remove(&name);
+            if let Some(mut queue) = known.or_else(|| open(&name, link.actor.as_str().into())) {
+                queue
+                    .links
+                    .push((link.interface.interface.clone(), link.options.clone()));
+                queues.insert(name, queue);
+            }
+        }
+        // A queue that has lost its links stays until a later count finds it empty, so that its jobs are reported.
+        for (name, known) in &before.queues {
+            if queues.contains_key(name) {
                 continue;
-            };
-            let Backend::Sql(database) = &provider.backend else {
-                continue;
-            };
-            let queue = match queues.entry(name) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(free) => {
-                    let known = before.queues.get(free.key()).map(|known| known.state.clone());
-                    let state = known.unwrap_or_else(|| Arc::new(QueueState::new(free.key().clone())));
-                    state.set_dialect(if record.backend == "postgres" {
-                        Dialect::Postgres
-                    } else {
-                        Dialect::Sqlite
-                    });
-                    free.insert(QueueLink {
-                        state,
-                        provider: provider.clone(),
-                        database: database.clone(),
-                        caller: link.actor.as_str().into(),
-                        links: Vec::new(),
-                    })
-                }
-            };
-            queue
-                .links
-                .push((link.interface.interface.clone(), link.options.clone()));
+            }
+            let mut counts = known.state.counts.lock();
+            if !known.links.is_empty() {
+                *counts = None;
+            }
+            if counts.is_none_or(|counts| !counts.is_empty()) {
+                queues.extend(open(name, known.caller.clone()).map(|queue| (name.clone(), queue)));
+            }
         }
         queues
             .into_iter()
@@ -209,7 +222,7 @@ fn queue_name(link: &LinkRecord, desired: &Desired) -> Option<QueueName> {
     }
 }
 
-/// Reports open circuits, injected faults, queues that can't be used, and dead jobs.
+/// Reports open circuits, injected faults, queues that can't be used, and jobs that are dead or have no link.
 pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
     let condition = |app, subject, reason, since| Condition {
         app: Some(app),
@@ -252,13 +265,25 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
             record.since,
         ));
     }
-    for queue in state.queues.values().map(|queue| &queue.state) {
+    for link in state.queues.values() {
+        let (queue, counts) = (&link.state, link.state.counts.lock().unwrap_or_default());
         let (app, actor) = (&queue.app, &queue.name.actor);
         if let Some((error, since)) = queue.error.lock().clone() {
             let reason = format!("jobs do not run, because the table weft_jobs can't be used: {error}");
             found.push(condition(app.clone(), queue.name.to_string(), reason, since));
         }
-        if queue.counts.lock().is_some_and(|counts| counts.dead > 0) {
+        if link.links.is_empty() && !counts.is_empty() {
+            let reason = format!(
+                "stored jobs do not run, because no link with this queue leads to their actor any more: deploy the link again, \
+                 or list the jobs with `weft get jobs {actor}` and delete them with `weft jobs cancel`"
+            );
+            found.push(condition(
+                app.clone(),
+                queue.name.to_string(),
+                reason,
+                queue.attention_since.load(Relaxed),
+            ));
+        } else if counts.dead > 0 {
             let reason = format!(
                 "some jobs are dead, because they failed too often: `weft get jobs {actor} --dead --payloads` shows why; after you have \
                  fixed the cause, run `weft jobs retry {actor} --dead`"
@@ -267,7 +292,7 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
                 app.clone(),
                 queue.name.to_string(),
                 reason,
-                queue.dead_since.load(Relaxed),
+                queue.attention_since.load(Relaxed),
             ));
         }
     }

@@ -58,6 +58,11 @@ pub struct Counts {
 }
 
 impl Counts {
+    /// Whether the queue has no jobs in any state.
+    pub fn is_empty(&self) -> bool {
+        JobState::ALL.into_iter().all(|state| self.of(state) == 0)
+    }
+
     /// The number of jobs in one state.
     pub fn of(&self, state: JobState) -> u64 {
         match state {

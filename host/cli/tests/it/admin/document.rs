@@ -98,6 +98,12 @@ fn clients_of_one_namespace_are_denied_lattice_wide_routes() {
             "POST /v1/stores",
             "GET /v1/messages/dead",
             "POST /v1/messages/retry",
+            "GET /v1/jobs",
+            "POST /v1/jobs/retry",
+            "POST /v1/jobs/cancel",
+            "GET /v1/faults",
+            "PUT /v1/faults",
+            "DELETE /v1/faults",
         ]
     );
 }

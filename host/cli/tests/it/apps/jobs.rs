@@ -156,7 +156,7 @@ async fn job_that_keeps_failing_is_kept_with_its_reason_until_it_is_retried_or_c
         plain.contains("trap") && !plain.contains("told to trap") && !listed.to_string().contains("ada@"),
         "{plain}"
     );
-    let detailed = host.cli(&["get", "jobs", "back", "--payloads"]).await;
+    let detailed = host.cli(&["get", "jobs", "--dead", "--payloads"]).await;
     for part in [
         "it was told to trap",
         "the mail server said no",
@@ -266,6 +266,47 @@ async fn plan_warns_about_stored_jobs_that_would_not_run_and_they_survive_deploy
     host.cli(&["jobs", "retry", "back", "--state", "scheduled"]).await;
     until_counts(&host, [0; 4]).await;
     assert_eq!(ran(&host).await, ["kept 1"]);
+}
+
+#[tokio::test]
+async fn jobs_that_an_aborted_rollout_leaves_without_a_link_are_a_condition_and_can_be_cancelled() {
+    let host = start(Work::with("")).await;
+    let next = Work {
+        more: "rollout: { steps: [50%], each: 1h }",
+        ..Work::with("queue: db")
+    }
+    .file();
+    // An aborted revision keeps its links for as long as its calls can last.
+    let manifest = std::fs::read_to_string(next.arg()).unwrap();
+    next.write(&manifest.replace("component:", "limits: { timeout: 2s }, component:"));
+    host.cli(&["deploy", &next.arg(), "--detach"]).await;
+    // Only the new revision accepts the options of a job.
+    eventually("a job is stored", async || {
+        text(&host, "/enqueue?delay=3600000").await == "ended"
+    })
+    .await;
+    host.cli(&["rollout", "abort", "work"]).await;
+    host.cli_until(&["get", "conditions"], "stored jobs do not run")
+        .await;
+    host.cli(&["jobs", "cancel", "back", "--state", "scheduled"])
+        .await;
+    eventually("the condition ends", async || {
+        !host.cli(&["get", "conditions"]).await.contains("stored jobs")
+    })
+    .await;
+    assert_eq!(host.api("/v1/jobs")["queues"], serde_json::json!([]));
+}
+
+#[tokio::test]
+async fn deleted_link_takes_no_new_jobs_and_runs_the_stored_ones() {
+    let host = start(Work::with("queue: db")).await;
+    enqueue(&host, "name=stored&delay=3600000").await;
+    host.cli(&["link", "delete", "front", "test:resilient/work"])
+        .await;
+    assert_eq!(host.get("/enqueue?name=new").await.status, 503);
+    host.cli(&["jobs", "retry", "back", "--state", "scheduled"]).await;
+    until_counts(&host, [0; 4]).await;
+    assert_eq!(ran(&host).await, ["stored 1"]);
 }
 
 #[tokio::test]

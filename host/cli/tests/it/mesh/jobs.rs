@@ -139,6 +139,28 @@ async fn job_of_a_killed_host_is_taken_over() {
 }
 
 #[tokio::test]
+async fn host_that_only_counts_jobs_reports_that_it_cannot() {
+    let (lattice, mut server) = (Lattice::of(2).await, Postgres::start());
+    let db = postgres(&server.url());
+    lattice
+        .deploy(
+            &Work {
+                db: &db,
+                ..Work::with("queue: db")
+            }
+            .file(),
+        )
+        .await;
+    lattice.place("back", "h2").await;
+    server.kill();
+    lattice.hosts[0]
+        .wait_for_log("failed to use the table of jobs")
+        .await;
+    let metrics = crate::support::get(lattice.hosts[0].monitor, "/metrics").await;
+    assert!(!metrics.text().contains("weft_jobs_stored{"));
+}
+
+#[tokio::test]
 async fn jobs_survive_a_killed_host() {
     every_committed_job_runs_and_no_other("sqlite", 150, 1, 1).await;
 }

@@ -119,7 +119,7 @@ fn bash_completes_names_with_a_colon() {
     );
     for (words, expected) in [
         ("wit add weft : s", "sql"),
-        ("wit add weft :", "sql passwords"),
+        ("wit add weft :", "sql calls keyvalue passwords"),
         ("wit li", "list"),
     ] {
         assert_eq!(
