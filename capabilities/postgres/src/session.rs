@@ -12,6 +12,7 @@ use tokio::time::{timeout, timeout_at};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, SimpleQueryMessage, Statement};
 use weft_capabilities::sql::execution::{Effect, Output};
+use weft_capabilities::sql::jobs::SHORT_LIVED_PLAN;
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::{BoundedRows, Executed, SqlError, SqlValue};
 
@@ -28,6 +29,8 @@ use crate::{error, pooler, script, value};
 const STATEMENTS_MAX: usize = 128;
 /// The longest statement that is cached: together they take half a megabyte.
 const STATEMENT_KEPT_LEN_MAX: usize = 4 << 10;
+/// How long a statement that ends with [`SHORT_LIVED_PLAN`] stays prepared.
+const SHORT_PLAN_LIFE: Duration = Duration::from_secs(1);
 /// The maximum time that a cancelled statement, or the cleanup of a connection, may take. After that, the connection is
 /// closed.
 const END_WAIT: Duration = Duration::from_secs(5);
@@ -70,6 +73,7 @@ struct CachedStatement {
     kind: Kind,
     leaves_no_state: bool,
     used: u64,
+    expires: Option<Instant>,
 }
 
 /// Why a statement has no output.
@@ -197,6 +201,7 @@ impl Session {
             .statements
             .get_mut(text)
             .filter(|kept| in_transaction || kept.kind != Kind::SetsLocally)
+            .filter(|kept| kept.expires.is_none_or(|expires| Instant::now() < expires))
         {
             kept.used = self.uses;
             self.needs_reset |= !kept.leaves_no_state;
@@ -214,7 +219,7 @@ impl Session {
             Err(error) => return Err(self.failure(error)),
         };
         if !self.is_pooled && text.len() <= STATEMENT_KEPT_LEN_MAX {
-            if self.statements.len() >= STATEMENTS_MAX {
+            if self.statements.len() >= STATEMENTS_MAX && !self.statements.contains_key(text) {
                 let oldest = self.statements.iter().min_by_key(|(_, kept)| kept.used);
                 if let Some(oldest) = oldest.map(|(text, _)| text.clone()) {
                     self.statements.remove(&oldest);
@@ -225,6 +230,9 @@ impl Session {
                 kind,
                 leaves_no_state,
                 used: self.uses,
+                expires: text
+                    .ends_with(SHORT_LIVED_PLAN)
+                    .then(|| Instant::now() + SHORT_PLAN_LIFE),
             };
             self.statements.insert(text.to_owned(), kept);
         }

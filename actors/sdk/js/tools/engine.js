@@ -3,6 +3,7 @@
 // These are the steps of componentize-js, except for running the top-level code, which initialize.js does. They use
 // internals of that package, so its version is pinned.
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { REDIRECTION, pollablesAdapter } from "./pollables.js";
 import { BuildError, SDK, digest, read } from "./project.js";
 import { withMemory, withoutExports } from "./wasm.js";
 import { WORLD, worldFiles, writeWorld } from "./world.js";
@@ -26,7 +27,7 @@ export async function engineFor(actor, script) {
   // An actor that exports the handler of wasi:http itself does not get fetch events.
   const events = script.exports.includes("incomingHandler") ? [] : ["fetch-event"];
   const features = ["stdio", "random", "clocks", "http", ...events];
-  const own = ["package.json", "tools/engine.js", "tools/wasm.js"].map((file) => read(SDK + file));
+  const own = ["package.json", "tools/engine.js", "tools/pollables.js", "tools/wasm.js"].map((file) => read(SDK + file));
   const key = digest(files, features, own);
   if (read(`${folder}/key`) !== key) {
     console.error(`preparing the engine for the imports and exports of ${actor}; later builds reuse it`);
@@ -58,17 +59,20 @@ function renamed(module, from, to) {
 async function splice(wit, features) {
   const lib = new URL("../lib/", import.meta.resolve("@bytecodealliance/componentize-js"));
   const { splicer } = await import(new URL("spidermonkey-embedding-splicer.js", lib).href);
-  const { componentNew, metadataAdd, preview1AdapterReactorPath } = await import("@bytecodealliance/jco");
+  const { componentNew, metadataAdd, parse, preview1AdapterReactorPath } = await import("@bytecodealliance/jco");
   try {
-    const bare = readFileSync(new URL("starlingmonkey_embedding.wasm", lib));
+    const bare = renamed(readFileSync(new URL("starlingmonkey_embedding.wasm", lib)), ...REDIRECTION);
     const { wasm, jsBindings, exports, imports } = splicer.spliceBindings(bare, features, undefined, wit, WORLD, false);
     // The component starts from the initialized memory, so nothing may initialize it again.
     const initialized = withoutExports(wasm, ["_initialize", "componentize.wizer"]);
     // This step would make `random_get` trap, although the engine's signatures need it. Another name hides it.
     const hidden = renamed(initialized, "random_get", "random-get");
     const stubbed = renamed(splicer.stubWasi(hidden, features, undefined, wit, WORLD), "random-get", "random_get");
-    const adapter = readFileSync(preview1AdapterReactorPath());
-    const component = await componentNew(stubbed, [["wasi_snapshot_preview1", adapter]]);
+    const [name, text] = pollablesAdapter();
+    const component = await componentNew(stubbed, [
+      ["wasi_snapshot_preview1", readFileSync(preview1AdapterReactorPath())],
+      [name, await parse(text)],
+    ]);
     const labelled = await metadataAdd(component, [["language", [["JavaScript", ""]]]]);
     return {
       module: wasm,

@@ -49,7 +49,7 @@ impl Guest for Resilient {
             "/call/typed" => Ok(format!("{:?}", work::typed(&how))),
             "/call/nested" => Ok(format!("{:?}", work::nested(&how))),
             "/call/plain" => Ok(format!("{:?}", work::plain(&how))),
-            "/" => Ok(String::new()),
+            "/" | "/plain" => Ok(String::new()),
             "/enqueue" => enqueue(&target, &how),
             path => key_value(path.trim_start_matches("/kv/"), &target),
         };

@@ -19,6 +19,9 @@ use super::{Rows, Sql, SqlError, SqlValue};
 
 /// The Postgres channel on which new jobs are announced. The payload is the name of the job's actor.
 pub const CHANNEL: &str = "weft_jobs";
+/// Ends the statements whose plans a provider must keep only briefly. A queue's table is usually almost empty, so Postgres
+/// plans to read all of it, and would keep that plan when a backlog arrives.
+pub const SHORT_LIVED_PLAN: &str = "/* short-lived plan */";
 /// How long a host may run a job without renewing its claim. After that, another host takes the job over.
 pub const LEASE: Duration = Duration::from_secs(15);
 /// How long the key of a finished job keeps out duplicates.
@@ -244,7 +247,7 @@ impl Jobs<'_> {
         let statement = format!(
             "UPDATE weft_jobs SET state = 'running', attempts = attempts + 1, run_at = {now} + {} WHERE id {chosen} \
              RETURNING id, interface_name, function_name, types, trace, attempts, length(job_key), \
-             CASE WHEN length(args) <= {INLINE_ARGS_LEN_MAX} THEN args END",
+             CASE WHEN length(args) <= {INLINE_ARGS_LEN_MAX} THEN args END {SHORT_LIVED_PLAN}",
             LEASE.as_millis()
         );
         let rows = self.query(&statement, [integer(len_max)]).await?.rows;
@@ -263,8 +266,13 @@ impl Jobs<'_> {
 
     /// The arguments of a job; `None` if the job no longer exists.
     pub async fn args(&self, id: &str) -> Result<Option<Bytes>, SqlError> {
-        let statement = "SELECT args FROM weft_jobs WHERE app = $1 AND actor = $2 AND id = $3";
-        let rows = self.query(statement, [SqlValue::Text(id.to_owned())]).await?.rows;
+        let statement = format!(
+            "SELECT args FROM weft_jobs WHERE app = $1 AND actor = $2 AND id = $3 {SHORT_LIVED_PLAN}"
+        );
+        let rows = self
+            .query(&statement, [SqlValue::Text(id.to_owned())])
+            .await?
+            .rows;
         Ok(rows.into_iter().next().and_then(|row| Row::of(row).bytes()))
     }
 
@@ -318,7 +326,8 @@ impl Jobs<'_> {
             params.push(integer(pause.as_millis()));
         }
         let statement = format!(
-            "UPDATE weft_jobs SET reason = $5, {change} WHERE id = $3 AND app = $1 AND actor = $2 AND attempts = $4 AND state = 'running'"
+            "UPDATE weft_jobs SET reason = $5, {change} WHERE id = $3 AND app = $1 AND actor = $2 AND attempts = $4 AND state = 'running' \
+             {SHORT_LIVED_PLAN}"
         );
         self.execute(&statement, params).await.map(drop)
     }
@@ -348,7 +357,7 @@ impl Jobs<'_> {
         let Some((list, params)) = id_list(ids, 1) else {
             return Ok(());
         };
-        let statement = format!("{change} WHERE {condition} id IN ({list})");
+        let statement = format!("{change} WHERE {condition} id IN ({list}) {SHORT_LIVED_PLAN}");
         self.database
             .execute(&statement, params, deadline())
             .await

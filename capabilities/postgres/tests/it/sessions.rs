@@ -1,5 +1,6 @@
 //! State that one user leaves on a connection must not be visible to the next user.
 
+use weft_capabilities::sql::jobs::{Dialect, Jobs, Release};
 use weft_capabilities::sql::{Sql, SqlError, SqlValue};
 use weft_postgres::{PostgresOptions, PostgresSql};
 use weft_servers::Postgres;
@@ -142,4 +143,51 @@ async fn replaced_prepared_statement_is_never_run() {
     assert_eq!(ask(&database, "SELECT replace_all()").await, SqlValue::Integer(1));
     assert_eq!(ask(&database, "SELECT 41 + 1").await, SqlValue::Integer(42));
     assert_ne!(ask(&database, "SELECT pg_backend_pid()").await, process);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backlog_of_jobs_is_not_scanned_with_the_plans_of_an_empty_table() {
+    const BACKLOG: i64 = 20_000;
+    let server = Postgres::start_with(&["autovacuum=off"]);
+    let database = of_one_connection(&server);
+    let jobs = Jobs {
+        database: &database,
+        dialect: Dialect::Postgres,
+        app: "app",
+        actor: "actor",
+    };
+    jobs.prepare().await.unwrap();
+    let add = async |count: i64| {
+        let insert = format!(
+            "INSERT INTO weft_jobs SELECT gen_random_uuid(), 'app', 'actor', '', '', '', '', NULL, '', 'waiting', 0, n, 0 \
+             FROM generate_series(1, {count}) n"
+        );
+        run(&database, &insert).await
+    };
+    // Each statement about single jobs runs often enough for Postgres to keep its plan.
+    let work = async || {
+        for _ in 0..10 {
+            let claimed = jobs.claim(2).await.unwrap();
+            jobs.renew(&[&claimed[0].id]).await.unwrap();
+            jobs.args(&claimed[0].id).await.unwrap().unwrap();
+            jobs.release(&claimed[0], Release::Dead, "").await.unwrap();
+            jobs.finish(&[&claimed[1]]).await.unwrap();
+        }
+    };
+    add(20).await;
+    run(&database, "ANALYZE weft_jobs").await;
+    work().await;
+    add(BACKLOG).await;
+    tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
+    work().await;
+
+    // The server publishes its statistics with a delay.
+    let statistic = "SELECT CASE WHEN n_tup_del = 20 THEN seq_tup_read END FROM pg_stat_user_tables";
+    let scanned = loop {
+        match ask(&database, statistic).await {
+            SqlValue::Integer(scanned) => break scanned,
+            _ => tokio::time::sleep(std::time::Duration::from_millis(100)).await,
+        }
+    };
+    assert!(scanned < BACKLOG, "{scanned} rows were read without an index");
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use weft_servers::Postgres;
 
 use super::Folder;
-use crate::support::{assert_has, get};
+use crate::support::{assert_has, full, get, request, send};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
@@ -15,6 +15,7 @@ app.use(etag());
 app.get('/fresh', (c) => c.text(`${Math.random()} ${crypto.randomUUID()} ${performance.timeOrigin + performance.now()}`));
 app.get('/text', (c) => c.text(Buffer.from('é'.normalize('NFD')).toString('hex') + /[\p{Lu}]/u.test('Ä')));
 app.get('/later', (c) => (c.executionCtx.waitUntil(new Promise((go) => setTimeout(go, 50)).then(() => console.log('done later'))), c.text('')));
+app.post('/length', async (c) => c.json((await c.req.arrayBuffer()).byteLength));
 app.get('/broken', (c) => c.json(sql.query('SELECT * FROM nowhere')));
 "#;
 
@@ -47,6 +48,9 @@ async fn the_typescript_template_is_built_served_and_rebuilt() {
         (text.text(), text.headers.contains_key("etag")),
         ("65cc81true", true)
     );
+    // The engine reads this body in more pieces than an instance has handles.
+    let upload = request("POST", "/length").body(full(vec![0; 10_000_000]));
+    assert_eq!(send(address, upload.unwrap()).await.text(), "10000000");
     get(address, "/later").await;
     dev.wait_for("done later");
     assert_eq!(get(address, "/broken").await.status, 500);
