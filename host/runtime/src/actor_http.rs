@@ -2,8 +2,6 @@
 //!
 //! The host implements it, because the host owns the threads on which handlers run.
 
-use std::time::Instant;
-
 use futures::future::BoxFuture;
 use http::Request;
 use wasmtime_wasi_http::WasiBody;
@@ -15,14 +13,14 @@ use crate::invocation::Invocation;
 
 /// Delivers the requests of actors to other actors.
 pub trait ActorHttp: Send + Sync {
-    /// Calls the handler of `callee` with a request of `caller`, within `span`. The response's head is due at `due`, or
-    /// when the callee's own timeout ends. Dropping the future cancels the callee.
+    /// Calls the handler of `callee` with a request of `caller`, within `span`. Dropping the future cancels the callee.
+    ///
+    /// The callee has its own deadline, because a link's timeout does not apply to the work after the response's head.
     fn send<'a>(
         &'a self,
         caller: &'a Invocation,
         callee: Callee,
         span: &'a Span,
-        due: Option<Instant>,
         request: Request<WasiBody>,
     ) -> BoxFuture<'a, Result<http::Response<WasiBody>, CallError>>;
 }

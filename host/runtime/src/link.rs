@@ -13,7 +13,7 @@ pub mod queue;
 mod selected;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use weft_capabilities::{BlobStore, KeyValue, Messaging, Scope, Sql};
 use weft_compose::platform::{Need, is_for_spin, need};
@@ -47,6 +47,8 @@ pub struct LinkTable {
     default: Links,
     /// The links that a guest can select by name.
     named: Vec<Named>,
+    /// The names of HTTP links that were deleted or denied.
+    closed_http_names: Vec<String>,
     /// Whether key-value stores are opened as in Spin: by the names of links.
     pub(crate) has_labels: bool,
     /// Secrets by the actor's own names, or the reason why one is missing.
@@ -214,6 +216,15 @@ impl LinkTable {
         named.map(|named| &named.links)
     }
 
+    /// Returns links that allow nothing, if an HTTP link with this name was deleted or denied.
+    pub(crate) fn closed_http_link(&self, name: &str) -> Option<&Links> {
+        static NONE: LazyLock<Links> = LazyLock::new(Links::default);
+        let mut names = self.closed_http_names.iter();
+        names
+            .any(|closed| closed.eq_ignore_ascii_case(name))
+            .then(|| &*NONE)
+    }
+
     /// Whether a link that can be selected leads to a key-value store.
     pub(crate) fn has_named_store(&self) -> bool {
         self.named.iter().any(|named| named.links.key_value.is_some())
@@ -357,7 +368,11 @@ impl LinkTable {
             is_for_spin(&link.interface.interface.package())
                 && need(&link.interface.interface) == Need::Provider(Capability::KeyValue)
         };
+        let closed = links.iter().filter(|link| {
+            link.target == LinkTarget::Removed && link.interface.is_http() && !link.interface.is_default()
+        });
         let table = Self {
+            closed_http_names: closed.map(|link| link.interface.name().to_owned()).collect(),
             has_labels: links.iter().any(is_label),
             default,
             named,

@@ -88,11 +88,13 @@ impl Snapshot {
         }
     }
 
-    /// The marks of the faults whose header is among the `headers` of a request.
+    /// The marks of the faults whose header is among the `headers` of a request to `actor`. Only the faults of its
+    /// namespace count, because the marks of many faults add up to the marks of others.
     #[inline]
-    pub fn fault_marks(&self, headers: &http::HeaderMap) -> u32 {
+    pub fn fault_marks(&self, actor: &ActorName, headers: &http::HeaderMap) -> u32 {
         self.faults
             .iter()
+            .filter(|fault| fault.record.actor.namespace() == actor.namespace())
             .fold(0, |marks, fault| marks | fault.mark_of(headers))
     }
 
@@ -219,4 +221,39 @@ pub fn remote_indices<'a>(names: impl Iterator<Item = &'a ActorName>) -> HashMap
     std::iter::zip(names, 0..)
         .map(|(name, index)| (name.clone(), RemoteIndex(index)))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use weft_compose::injection::{FaultHeader, FaultRecord, InjectedFailure};
+    use weft_compose::rollout::Percent;
+
+    use super::*;
+
+    #[test]
+    fn fault_marks_only_the_requests_of_its_own_namespace() {
+        let name = |name: &str| name.parse::<ActorName>().unwrap();
+        let record = FaultRecord {
+            v: 1,
+            actor: name("team/shop/api"),
+            interface: "wasi:keyvalue".parse().unwrap(),
+            fail: Percent::ALL,
+            failure: InjectedFailure::Trap,
+            delay_ms: 0,
+            header: Some(FaultHeader {
+                name: "host".to_owned(),
+                value: None,
+            }),
+            since: 0,
+            until: u64::MAX,
+            by: String::new(),
+        };
+        let snapshot = Snapshot {
+            faults: vec![Arc::new(Fault::new(Arc::new(record)))],
+            ..Snapshot::default()
+        };
+        let headers = http::HeaderMap::from_iter([(http::header::HOST, "a".parse().unwrap())]);
+        assert_ne!(snapshot.fault_marks(&name("team/blog/web"), &headers), 0);
+        assert_eq!(snapshot.fault_marks(&name("other/shop/api"), &headers), 0);
+    }
 }

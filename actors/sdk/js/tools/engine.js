@@ -27,7 +27,9 @@ export async function engineFor(actor, script) {
   // An actor that exports the handler of wasi:http itself does not get fetch events.
   const events = script.exports.includes("incomingHandler") ? [] : ["fetch-event"];
   const features = ["stdio", "random", "clocks", "http", ...events];
-  const own = ["package.json", "tools/engine.js", "tools/pollables.js", "tools/wasm.js"].map((file) => read(SDK + file));
+  const own = ["package.json", "tools/engine.js", "tools/pollables.js", "tools/wasm.js"].map((file) =>
+    read(SDK + file),
+  );
   const key = digest(files, features, own);
   if (read(`${folder}/key`) !== key) {
     console.error(`preparing the engine for the imports and exports of ${actor}; later builds reuse it`);

@@ -45,7 +45,7 @@ const POLYFILLS = [
   [
     "polyfills/fetch.ts",
     matches(
-      /(?<![\w$.'"/-])(?<!^\s*(async )?)fetch\b(?![:'"]| = )|^\s*fetch\(.*[^{]$|\b(globalThis|self|window)\??\.fetch\b/m,
+      /(?<![\w$.'"/-])(?<!^\s*(async )?)fetch\b(?![:'"]| = )|^\s*fetch\((?![^()]*\) \{$)|\b(globalThis|self|window)\??\.fetch\b/m,
     ),
   ],
   [

@@ -72,7 +72,7 @@ def _translated(action: Callable[[], T]) -> T:
 
 
 class Connection:
-    """As a context manager, a connection commits at the end of the block, and rolls back after an exception."""
+    """A `with` block is a transaction, which commits at the end of the block and rolls back after an exception."""
 
     def __init__(self, link: "Link | None", autocommit: bool, begins_at_write: bool) -> None:
         self.autocommit = autocommit
@@ -84,6 +84,10 @@ class Connection:
         if self._transaction is None and not self.autocommit and (writes or not self._begins_at_write):
             self._transaction = self._database.transaction()
         return self._transaction or self._database
+
+    def begin(self) -> None:
+        """Begins the transaction before its first statement, so that durable calls are part of it."""
+        _translated(lambda: self._target(writes=True))
 
     def cursor(self) -> "Cursor":
         return Cursor(self)
@@ -104,6 +108,7 @@ class Connection:
     close = rollback
 
     def __enter__(self) -> "Connection":
+        self.begin()
         return self
 
     def __exit__(self, kind: object, *_: object) -> None:

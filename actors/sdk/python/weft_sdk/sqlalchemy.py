@@ -3,6 +3,7 @@
 A named link is the URL's database, as in `sqlite+weft:///reports`. The app must then also import `weft_sdk.links`.
 """
 
+import contextlib
 import datetime
 import decimal
 import importlib
@@ -10,6 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 import sqlalchemy
+from sqlalchemy import event, orm
 from sqlalchemy.dialects import registry
 from sqlalchemy.dialects.postgresql.base import PGDialect
 from sqlalchemy.dialects.sqlite.base import SQLiteDialect
@@ -101,6 +103,33 @@ class Postgres(_Dialect, PGDialect):
         sqlalchemy.Float: _number(sqlalchemy.Float),
     }
 
+
+def _begin(connection: sqlalchemy.Connection) -> None:
+    """Begins the host's transaction now. SQLAlchemy waits for a statement, which would leave earlier jobs outside."""
+    raw = connection.connection.dbapi_connection if isinstance(connection.dialect, _Dialect) else None
+    if isinstance(raw, dbapi.Connection):
+        try:
+            raw.begin()
+        except dbapi.Error as error:
+            raise sqlalchemy.exc.DBAPIError.instance("BEGIN", None, error, dbapi.Error) from error
+
+
+@event.listens_for(orm.Session, "after_transaction_create")
+def _begin_session(session: orm.Session, transaction: orm.SessionTransaction) -> None:
+    if transaction.origin is orm.SessionTransactionOrigin.BEGIN:
+        # A session with several engines has no connection before its first statement.
+        with contextlib.suppress(sqlalchemy.exc.UnboundExecutionError):
+            if isinstance(session.get_bind().dialect, _Dialect):
+                _begin(session.connection())
+
+
+def _enter(transaction: sqlalchemy.RootTransaction) -> sqlalchemy.RootTransaction:
+    _begin(transaction.connection)
+    return sqlalchemy.Transaction.__enter__(transaction)
+
+
+# No event distinguishes a `with` block from the transaction that a connection begins automatically for a read.
+sqlalchemy.RootTransaction.__enter__ = _enter  # type: ignore[method-assign, assignment]
 
 registry.register("sqlite.weft", __name__, "Sqlite")
 registry.register("postgresql.weft", __name__, "Postgres")

@@ -16,10 +16,14 @@ import { jwk } from "hono/jwk";
 import { jwt, sign } from "hono/jwt";
 import { languageDetector } from "hono/language";
 import { logger } from "hono/logger";
+import { methodNotAllowed } from "hono/method-not-allowed";
 import { methodOverride } from "hono/method-override";
+import { mount } from "hono/mount";
+import { poweredBy } from "hono/powered-by";
 import { prettyJSON } from "hono/pretty-json";
 import { requestId } from "hono/request-id";
 import { secureHeaders } from "hono/secure-headers";
+import { serveStatic } from "hono/serve-static";
 import { timeout } from "hono/timeout";
 import { timing } from "hono/timing";
 import { appendTrailingSlash } from "hono/trailing-slash";
@@ -54,13 +58,21 @@ export async function middleware() {
       { headers: { "accept-language": "de" } },
     ],
     logger: [logger((line) => logged.push(line.slice(0, 10)))],
+    methodNotAllowed: [
+      methodNotAllowed({ app: new Hono().put("/methodNotAllowed", (c) => c.text("")) }),
+      {},
+      (c) => c.notFound(),
+    ],
     methodOverride: [
       (c, next) => methodOverride({ app })(c, next),
       { method: "POST", body: new URLSearchParams("_method=PUT") },
     ],
+    mount: [mount((request) => new Response(request.method))],
+    poweredBy: [poweredBy()],
     prettyJSON: [prettyJSON({ force: true })],
     requestId: [requestId(), { headers: { "x-request-id": "a" } }],
     secureHeaders: [secureHeaders()],
+    serveStatic: [serveStatic({ path: "a.txt", getContent: async (path) => path })],
     timeout: [timeout(5), {}, async (c) => (await pause(100), c.text("late"))],
     timing: [timing({ total: false })],
     trailingSlash: [appendTrailingSlash(), {}, (c) => c.notFound()],

@@ -17,6 +17,7 @@ import { Kysely } from "kysely";
 import { groupBy, merge, sortBy } from "lodash-es";
 import { DateTime } from "luxon";
 import { marked } from "marked";
+import Mustache from "mustache";
 import { nanoid } from "nanoid";
 import Papa from "papaparse";
 import { h } from "preact";
@@ -95,6 +96,7 @@ export const packages = {
   ],
   luxon: () => DateTime.fromISO("2026-03-29T00:30:00Z").setZone("Europe/Oslo").plus({ hours: 1 }).toISO(),
   marked: () => marked.parse("# Grüße\n\n*a* **b**, «_c_» [d](http://e)\n\n|a|\n|-|\n|1|"),
+  mustache: () => Mustache.render("{{#books}}{{title}};{{/books}}", { books: [{ title: "<é>" }, { title: 2 }] }),
   nanoid: () => [/^[\w-]{21}$/.test(nanoid()), nanoid() === nanoid()],
   papaparse: () => Papa.parse('a;b\n1;"é;\n2"', { header: true, dynamicTyping: true }).data,
   preact: () =>

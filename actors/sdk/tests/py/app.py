@@ -120,6 +120,22 @@ class Order(Base):
 ENGINES = [sa.create_engine(url) for url in ("sqlite+weft://", "postgresql+weft:///postgres")]
 
 
+def check_jobs_in_transactions(_: Request) -> None:
+    engine = ENGINES[0]
+    blocks: list[Callable[[], Any]] = [sql.transaction, dbapi.connect, engine.begin, orm.sessionmaker(engine).begin]
+
+    def enqueue(block: Callable[[], Any], name: str) -> None:
+        with block(), jobs.schedule(delay=3600, key=name):
+            ts.later(name)
+            assert name.startswith("kept")
+
+    for number, block in enumerate(blocks):
+        enqueue(block, f"kept-{number}")
+        assert isinstance(raised(lambda block=block, number=number: enqueue(block, f"lost-{number}")), AssertionError)
+    keys = sql.query("SELECT job_key FROM weft_jobs WHERE job_key LIKE '____-_' ORDER BY job_key")
+    assert [row["job_key"] for row in keys] == [f"kept-{number}" for number in range(len(blocks))], keys
+
+
 def check_sqlalchemy(_: Request) -> None:
     at, price = datetime.datetime(2026, 3, 1, 12, 0, 0, 5), decimal.Decimal("1.10")
     values = {"at": at, "key": uuid.uuid4(), "is_paid": True, "weight": 0.5, "price": price, "more": {"a": 1}}

@@ -4,6 +4,7 @@
 //! - `/enqueue?name=&how=&times=&pad=&delay=&key=&end=` calls `job`. With `end` (`commit`, `rollback`, `drop` or `trap`),
 //!   it does so in a transaction that also inserts the name into the table `committed`. `end=batch` commits without
 //!   that insert.
+//! - `/afterwards` responds, waits for two seconds, runs a query and prints the result.
 //! - `/kv/FUNCTION?key=&value=&expected=&ttl=` calls a function of a key-value store.
 
 wit_bindgen::generate!({
@@ -44,6 +45,11 @@ impl Guest for Resilient {
     fn handle(request: IncomingRequest, response_out: ResponseOutparam) {
         let target = Target::of(&request);
         let how = target.text("how").unwrap_or_default();
+        if target.path == "/afterwards" {
+            respond(response_out, 200, "");
+            sleep(Duration::from_secs(2));
+            return println!("afterwards: {:?}", database::query("SELECT 1", &[]).map(drop));
+        }
         let answer = match target.path.as_str() {
             "/call/text" => Ok(format!("{:?}", work::text(&how))),
             "/call/typed" => Ok(format!("{:?}", work::typed(&how))),

@@ -1,6 +1,7 @@
 //! Calls through a link with options or injected faults: retries, failures as errors, and durable calls.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
 use weft_capabilities::SqlError;
 use weft_capabilities::sql::jobs::{ARGS_LEN_MAX, NewJob};
@@ -20,6 +21,9 @@ use crate::link::handling::{Handling, Verdict, verdict};
 use crate::link::queue::QueueLink;
 use crate::trace_context::stored_trace;
 use crate::value::wire::{LazySignature, Signature};
+
+/// The most time that a caller keeps for handling a failure.
+const HANDLING_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(super) async fn call<S: SerializableStep>(
     caller: &Invocation,
@@ -45,10 +49,15 @@ pub(super) async fn call<S: SerializableStep>(
         &import.functions[at.function].name,
     );
     let mut attempts = handling.attempts(name, caller.span.fault_marks());
+    // A caller could not handle the timeout of a callee that has the same deadline.
+    let mut deadline = caller.deadline;
+    if handling.options.returns_failures {
+        deadline -= (deadline.saturating_duration_since(Instant::now()) / 10).min(HANDLING_TIME_MAX);
+    }
     let error = loop {
         let result = match attempts.begin().await {
             Ok(due) => {
-                let due = due.map_or(caller.deadline, |due| due.min(caller.deadline));
+                let due = due.map_or(deadline, |due| due.min(deadline));
                 attempt(caller, at, signature, step.clone(), due).await
             }
             Err(stopped) => {
@@ -62,7 +71,7 @@ pub(super) async fn call<S: SerializableStep>(
             .as_ref()
             .err()
             .map_or(Verdict::Works, |error| verdict(error, is_idempotent));
-        match (attempts.should_retry(verdict, Some(caller.deadline)), result) {
+        match (attempts.should_retry(verdict, Some(deadline)), result) {
             (Some(pause), _) => tokio::time::sleep(pause).await,
             (None, Ok(output)) => return Ok(output),
             (None, Err(error)) => break error,

@@ -65,6 +65,7 @@ impl Breaker {
         let mut circuits = self.0.lock();
         match circuits
             .get_mut(destination)
+            .filter(|circuit| now < circuit.last_failure + FORGOTTEN_AFTER)
             .and_then(|circuit| circuit.open.as_mut())
         {
             None => true,
@@ -170,6 +171,7 @@ mod tests {
         assert!(!breaker.admits("a", now) && breaker.admits("b", now));
         assert_eq!(breaker.open_circuits(now)[0].destination, "a");
         assert!(breaker.open_circuits(now + FORGOTTEN_AFTER).is_empty());
+        assert!((0..3).all(|_| breaker.admits("a", now + FORGOTTEN_AFTER)));
     }
 
     #[test]

@@ -36,7 +36,6 @@ impl ActorHttp for ActorRequests {
         caller: &'a Invocation,
         callee: Callee,
         span: &'a Span,
-        due: Option<Instant>,
         request: Request<WasiBody>,
     ) -> BoxFuture<'a, Result<Response<WasiBody>, CallError>> {
         async move {
@@ -49,7 +48,7 @@ impl ActorHttp for ActorRequests {
             let canary = split.and_then(|split| split.choose(name));
             let counted = split.map(|split| split.stats.begin(canary.is_some()));
             let response = self
-                .deliver(caller, canary.unwrap_or(callee), span, due, request)
+                .deliver(caller, canary.unwrap_or(callee), span, request)
                 .await;
             if let Some(counted) = counted {
                 counted.end(
@@ -70,7 +69,6 @@ impl ActorRequests {
         caller: &Invocation,
         callee: Callee,
         span: &Span,
-        due: Option<Instant>,
         mut request: Request<WasiBody>,
     ) -> Result<Response<ResponseBody>, CallError> {
         let info = caller.state.info(callee);
@@ -102,13 +100,12 @@ impl ActorRequests {
                 let sender = Sender {
                     name: caller.actor.name.as_str(),
                     hops: caller.next_hop()?,
-                    due,
                 };
                 let response = forward(remote, span, sender, secure, request).await;
                 return response.inspect_err(|error| remote.record_if_unreached(error, span));
             }
         };
-        let call = caller.child(at, span, &Name::request(request.method()), due)?;
+        let call = caller.child(at, span, &Name::request(request.method()), None)?;
         let (tasks, scheme) = (
             self.tasks.clone(),
             if secure { Scheme::Https } else { Scheme::Http },

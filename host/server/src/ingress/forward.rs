@@ -3,8 +3,6 @@
 //! Owns the conversion of a received request to the call that carries it, and back. The actor's limits are applied
 //! where it runs; here, the call itself only enforces the deadline.
 
-use std::time::Instant;
-
 use http::{Request, Response};
 use weft_lattice::rpc;
 use weft_observability::trace::Span;
@@ -22,8 +20,6 @@ pub(crate) struct Sender<'a> {
     pub(crate) name: &'a str,
     /// The number of calls that led to the request.
     pub(crate) hops: u8,
-    /// The sender's own deadline.
-    pub(crate) due: Option<Instant>,
 }
 
 impl Sender<'_> {
@@ -31,7 +27,6 @@ impl Sender<'_> {
     pub(crate) const CLIENT: Self = Self {
         name: "http",
         hops: 0,
-        due: None,
     };
 }
 
@@ -53,7 +48,7 @@ pub(crate) async fn forward(
         interface: HTTP.to_owned(),
         function: "handle".to_owned(),
         body: bytes::Bytes::new(),
-        deadline: sender.due.map_or(deadline, |due| due.min(deadline)).into(),
+        deadline: deadline.into(),
         hops: sender.hops,
         trace: Some(wire_trace(span)),
         caller: sender.name.to_owned(),

@@ -188,7 +188,7 @@ impl Handler {
         let target = RequestTarget::of(state, route.target);
         let info = target.info(state);
         let mut parent = self.tracer.extract(&head.headers);
-        parent.fault_marks = state.fault_marks(&head.headers);
+        parent.fault_marks = state.fault_marks(&info.name, &head.headers);
         let mut span = self.tracer.start(
             parent,
             Kind::Server,

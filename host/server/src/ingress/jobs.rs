@@ -141,8 +141,10 @@ impl Worker {
         if !is_ending {
             self.queue.prepare().await?;
         }
-        self.renew().await?;
+        // A store that refuses a renewal, for example at its disk limit, may still delete the jobs that have succeeded.
+        let renewed = self.renew().await;
         self.store_outcomes().await?;
+        renewed?;
         if is_ending {
             return Ok(POLL_INTERVAL);
         }

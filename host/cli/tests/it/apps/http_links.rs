@@ -11,7 +11,7 @@ use weft_servers::eventually;
 
 use super::component;
 use super::link_options::text;
-use crate::support::guests::{CALLEE, ECHO, FAULT, FETCH, MIDDLEWARE, SERVICE};
+use crate::support::guests::{CALLEE, ECHO, FAULT, FETCH, MIDDLEWARE, RESILIENT, SERVICE};
 use crate::support::{AppFile, Weft, assert_has, weft};
 
 /// An app whose actor `front` runs `guest` with these links.
@@ -59,6 +59,38 @@ async fn request_goes_to_the_link_that_its_host_names_and_otherwise_to_the_defau
     );
     host.wait_until_idle().await;
     assert!(!host.cli(&["get", "links", "front"]).await.contains("false"));
+
+    host.cli(&["link", "delete", "front", "wasi:http/outgoing-handler#broken"])
+        .await;
+    assert_eq!(text(&host, "/?url=http://Broken/ok").await, "HttpRequestDenied\n");
+}
+
+#[tokio::test]
+async fn timeout_of_a_link_does_not_limit_the_callees_work_after_its_response() {
+    let [front, back] = [FETCH, RESILIENT].map(component);
+    let file = AppFile::new(&format!(
+        "
+apiVersion: weft/v1
+name: web
+actors:
+  front: {{ component: {front}, links: {{ wasi:http/outgoing-handler: {{ actor: back, timeout: 1s }} }} }}
+  back:
+    component: {back}
+    links: {{ test:resilient/work: {{ actor: back }}, wasi:keyvalue: {{ provider: keys }}, weft:sql: {{ provider: db }} }}
+providers:
+  keys: {{ capability: key-value, backend: memory }}
+  db: {{ capability: sql, backend: sqlite }}
+routes: [{{ actor: front }}]
+"
+    ));
+    let host = Weft::app(&file, &[]);
+    eventually("it answers", async || {
+        text(&host, "/?url=http://back/afterwards")
+            .await
+            .starts_with("200")
+    })
+    .await;
+    host.wait_for_log("afterwards: Ok(").await;
 }
 
 #[tokio::test]

@@ -69,10 +69,18 @@ async fn jobs_follow_their_transactions_and_options(db: &str) {
         "name=delayed&delay=300",
         "name=later&delay=3600000",
         "name=first&key=k",
-        "name=second&key=k&end=commit",
     ] {
         enqueue(&host, query).await;
     }
+    // On Postgres, a duplicate conflicts with the worker that claims or finishes the first job at the same moment.
+    let mut answer = String::new();
+    for _ in 0..3 {
+        answer = text(&host, "/enqueue?name=second&key=k&end=commit").await;
+        if answer != "Error::Busy" {
+            break;
+        }
+    }
+    assert_eq!(answer, "ended");
     assert_eq!(host.get("/enqueue?name=trapped&end=trap").await.status, 500);
     // A job that can't be stored fails its transaction, or else its caller.
     assert_has(

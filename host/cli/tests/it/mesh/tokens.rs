@@ -68,6 +68,10 @@ async fn the_deployer_of_an_app_changes_no_other_one_until_it_is_revoked() {
         &["actor", "place", "shop-2", "--host", "h1"],
         &["link", "delete", "shop-2", "wasi:keyvalue"],
         &["call", "shop-2", "a:b/c.d"],
+        &["fault", "shop-2", "wasi:keyvalue", "--fail", "1%"],
+        &["fault", "shop-2", "--stop"],
+        &["jobs", "retry", "shop-2", "--dead"],
+        &["jobs", "cancel", "shop-2", "--dead"],
     ] {
         assert_has(
             &lattice.by_token(&token, refused).unwrap_err(),

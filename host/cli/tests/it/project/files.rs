@@ -15,6 +15,7 @@ fn each_template_takes_actors_of_all_languages_and_all_packages() {
             for package in $(weft wit list | grep -o '^w[^ ]*' | grep -v postgres); do weft wit add $package --to in-js; done
             weft wit add wasmcloud:postgres --to in-rust
             before=$({DIGESTS}); weft wit add wasi:keyvalue/store --to in-js; test \"$before\" = \"$({DIGESTS})\"
+            test $(grep -c 'onFailure: error' app.yaml) = 4
             ! grep -rE '[{{]{{2}}|^#(if|end)' ."
         ));
         let mut resolve = wit_parser::Resolve::new();

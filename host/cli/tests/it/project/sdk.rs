@@ -57,19 +57,28 @@ async fn the_typescript_template_is_built_served_and_rebuilt() {
     assert_has(&dev.wait_for("StoreError"), "nowhere");
     dev.wait_for(&format!("api/app.ts:{}", line_of("/broken")));
 
-    for (code, message) in [
+    for (code, message, fails) in [
         (
             "process.env.TOKEN;",
             "cannot use the variable TOKEN: move that code into a handler",
+            true,
         ),
-        ("kv.open().get('a');", "cannot use stores"),
-        ("'a'.localeCompare('b');", "localeCompare compares code points"),
+        ("kv.open().get('a');", "cannot use stores", true),
+        (
+            "'a'.localeCompare('b');",
+            "localeCompare compares code points",
+            false,
+        ),
     ] {
         project.write("api/app.ts", &format!("{edited}{code}"));
         assert_has(
             &dev.wait_for(message),
             &format!("api/app.ts:{}", edited.lines().count() + 1),
         );
+        // If a file changes only during builds, `weft dev` takes it for an output of the build, and slows down.
+        if fails {
+            dev.wait_for("waiting for a change");
+        }
     }
 }
 
@@ -87,6 +96,10 @@ fn the_sdks_pass_their_checks_and_packages_answer_as_on_node_and_cpython() {
         format!("{ROOT}/docs/packages.md"),
     );
     assert!(table.matches("| works |").count() >= 40, "{table}");
+    assert_eq!(
+        [" npm ", " PyPI "].map(|registry| table.matches(&format!("|{registry}|")).count()),
+        [30, 15]
+    );
     let text = std::fs::read_to_string(&page).unwrap();
     let (head, _) = text.split_once("\n## Results\n").unwrap();
     std::fs::write(page, format!("{head}\n## Results\n\n{table}")).unwrap();

@@ -19,16 +19,20 @@ use crate::link::handling::{Stopped, Verdict, verdict, within};
 use crate::link::{HttpActor, HttpRoute, LinkTable, Links};
 
 /// The links whose name the host of `uri` is, if they send requests to an actor. The host is `NAME`, `NAME.internal`, or
-/// `NAME.spin.internal` as in Spin's service chaining.
+/// `NAME.spin.internal` as in Spin's service chaining. If such a link was deleted or denied, the result allows nothing,
+/// so that the request does not reach the target of the default link.
 pub(super) fn links_of_host<'a>(table: &'a LinkTable, import: HttpImport, uri: &Uri) -> Option<&'a Links> {
     let host = uri.host()?;
     let (name, domain) = host.split_once('.').unwrap_or((host, "internal"));
     let is_internal = ["internal", "spin.internal"]
         .iter()
         .any(|known| known.eq_ignore_ascii_case(domain));
-    table
+    let linked = table
         .named_like(name)
-        .filter(|links| is_internal && links.http_routes[import.1].actor.is_some())
+        .filter(|links| links.http_routes[import.1].actor.is_some());
+    linked
+        .or_else(|| table.closed_http_link(name))
+        .filter(|_| is_internal)
 }
 
 /// The request of one attempt.
@@ -222,7 +226,7 @@ async fn to_actor(
         let target = actor.callee.zip(call.state.actor_http.as_ref());
         let (callee, host) =
             target.ok_or_else(|| CallError::refused(ErrorKind::NotFound, Some(missing())))?;
-        let response = within(due, host.send(call, callee, &running.span, due, request)).await;
+        let response = within(due, host.send(call, callee, &running.span, request)).await;
         response.unwrap_or(Err(CallError::started(ErrorKind::Deadline)))
     };
     let response = running.run(sent).await;
