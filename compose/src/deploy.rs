@@ -6,6 +6,7 @@
 //! Every change also writes the app's own record, so only one of two concurrent changes can succeed.
 
 mod desired;
+mod files;
 mod placement;
 pub mod rollout;
 mod secret;
@@ -337,6 +338,8 @@ fn plan_revision(
     };
     let before = current.app.as_ref();
     let replaced = replaced(current, &actors);
+    let triggers = desired::triggers(manifest, digests);
+    let replaced_files = files::replaced(current, &triggers, at);
     merge(&current.actors, actors, revision, &mut change);
     merge(
         &current.providers,
@@ -344,12 +347,7 @@ fn plan_revision(
         revision,
         &mut change,
     );
-    merge(
-        &current.triggers,
-        desired::triggers(manifest),
-        revision,
-        &mut change,
-    );
+    merge(&current.triggers, triggers, revision, &mut change);
     // Placements are made by operators, and stay as long as the actor exists.
     let mut placements = current.placements.clone();
     let has_actor = |record: &PlacementRecord| manifest.actors.contains_key(record.actor.name());
@@ -382,6 +380,7 @@ fn plan_revision(
         by: by.to_owned(),
         at: at.to_owned(),
         before: replaced,
+        replaced_files,
         previous: before
             .map(|app| app.record.revision)
             .filter(|previous| previous + 1 != revision),

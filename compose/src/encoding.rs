@@ -3,7 +3,7 @@
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize as _, Deserializer, Serialize};
 
-/// The current version of all records.
+/// The version of all records, except for routes with certain options.
 pub const VERSION: u32 = 1;
 
 /// A stored value can't be decoded as a record.
@@ -33,10 +33,15 @@ pub fn encode<T: Serialize>(record: &T) -> Vec<u8> {
 
 /// Refuses records of a version that this build does not know.
 pub(crate) fn known_version<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
+    version_up_to::<VERSION, D>(from)
+}
+
+/// Like [`known_version`], for a kind of record whose versions go up to `NEWEST`.
+pub(crate) fn version_up_to<'de, const NEWEST: u32, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
     match u32::deserialize(from)? {
-        VERSION => Ok(VERSION),
+        v if (VERSION..=NEWEST).contains(&v) => Ok(v),
         v => Err(D::Error::custom(format!(
-            "the stored entry has format version {v}, but this host supports only version {VERSION}: upgrade this host"
+            "the stored entry has format version {v}, but this host supports only version {NEWEST}: upgrade this host"
         ))),
     }
 }

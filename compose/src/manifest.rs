@@ -32,6 +32,7 @@ use crate::rollout::Strategy;
 use crate::scope::AppPattern;
 use crate::secret::{self, SecretSource};
 use crate::trigger::route::RouteRecord;
+use crate::trigger::route::options::Files;
 use crate::trigger::{DeclaredTrigger, Trigger, TriggerKind};
 
 /// An app as its authors declared it. Comparisons ignore positions.
@@ -203,10 +204,17 @@ impl Manifest {
     pub fn routes(&self) -> impl Iterator<Item = &RouteRecord> {
         self.triggers
             .iter()
-            .filter_map(|declared| match &declared.trigger {
-                Trigger::Route(route) => Some(route),
-                _ => None,
-            })
+            .filter_map(|declared| declared.trigger.as_route())
+    }
+
+    /// The static files of its routes, with their positions.
+    pub fn static_files(&self) -> impl Iterator<Item = (&Files, Span)> {
+        self.triggers.iter().filter_map(|declared| {
+            Some((
+                declared.trigger.as_route()?.options.files.as_ref()?,
+                declared.actor,
+            ))
+        })
     }
 
     /// Returns a normalized copy, comparable to a manifest that was reconstructed from records. Components and files
@@ -225,6 +233,9 @@ impl Manifest {
         }
         for provider in resolved.providers.values_mut() {
             provider.home = HostSelector::default();
+        }
+        for declared in &mut resolved.triggers {
+            declared.trigger.resolve(digests);
         }
         resolved.sort_triggers();
         resolved

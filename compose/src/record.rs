@@ -59,6 +59,20 @@ pub struct AppRecord {
     /// How it was rolled out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Strategy>,
+    /// The static files that recent deploys have replaced, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaced_files: Vec<ReplacedFiles>,
+}
+
+/// Static files that a route served before a deploy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplacedFiles {
+    /// The [id](crate::RouteRecord::id) of the route.
+    pub route: String,
+    /// The digest of the files.
+    pub digest: String,
+    /// The time of that deploy, in RFC 3339 format.
+    pub at: String,
 }
 
 /// A replaced revision of an app. Its components are retained, so that it can be deployed again.

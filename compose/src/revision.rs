@@ -71,6 +71,7 @@ pub(crate) fn parts_of(app: &AppRecord, manifest: &Manifest) -> Vec<RevisionReco
                 .into_iter()
                 .chain([actor.component.value.to_string()])
         })
+        .chain(manifest.static_files().map(|(files, _)| files.source.clone()))
         .collect();
     let components: Vec<_> = components.into_iter().collect();
     let mut texts = text.as_bytes().chunks(TEXT_LEN_MAX);

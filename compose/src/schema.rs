@@ -124,6 +124,7 @@ fn shape(of: &Shape) -> Value {
             "examples": ["blog", "default/blog", "default/*"],
         }),
         Shape::Object(item) => object(item),
+        Shape::Either(one, other) => json!({ "anyOf": [shape(one), shape(other)] }),
     }
 }
 

@@ -9,6 +9,7 @@ pub mod schedule;
 pub mod subscription;
 pub mod watch;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
@@ -52,8 +53,11 @@ pub(crate) trait TriggerRecord: Serialize + DeserializeOwned + PartialEq {
     /// if the key is malformed.
     fn app_of_key(key: &str) -> Option<Option<AppName>>;
 
-    /// The actor that it calls.
-    fn actor(&self) -> &ActorName;
+    /// The app that declares it.
+    fn app(&self) -> AppName;
+
+    /// The actor that it calls, if it calls one.
+    fn actor(&self) -> Option<&ActorName>;
 
     /// The provider that its events come from.
     fn provider(&self) -> Option<&ProviderName>;
@@ -139,8 +143,15 @@ macro_rules! triggers {
                 }
             }
 
-            /// The actor that it calls.
-            pub fn actor(&self) -> &ActorName {
+            /// The app that declares it.
+            pub fn app(&self) -> AppName {
+                match self {
+                    $(Self::$kind(record) => record.app()),+
+                }
+            }
+
+            /// The actor that it calls; `None` for a route that serves files or redirects.
+            pub fn actor(&self) -> Option<&ActorName> {
                 match self {
                     $(Self::$kind(record) => record.actor()),+
                 }
@@ -203,9 +214,22 @@ triggers! {
 }
 
 impl Trigger {
-    /// The app that declares it.
-    pub fn app(&self) -> AppName {
-        self.actor().app_name()
+    /// The route, if this trigger is a route.
+    pub fn as_route(&self) -> Option<&RouteRecord> {
+        match self {
+            Self::Route(route) => Some(route),
+            _ => None,
+        }
+    }
+
+    /// Replaces the source of a route's files by its entry in `digests`.
+    pub(crate) fn resolve(&mut self, digests: &BTreeMap<String, String>) {
+        if let Self::Route(route) = self
+            && let Some(files) = &mut route.options.files
+            && let Some(digest) = digests.get(&files.key())
+        {
+            files.source.clone_from(digest);
+        }
     }
 }
 
@@ -214,7 +238,7 @@ impl Trigger {
 pub struct DeclaredTrigger {
     /// The trigger.
     pub trigger: Trigger,
-    /// The position of its actor's name.
+    /// The position of its actor's name, or of a route's other target.
     pub actor: Span,
     /// The position of its provider's name, if it has one.
     pub provider: Span,

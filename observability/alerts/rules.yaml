@@ -183,3 +183,10 @@ groups:
         annotations:
           summary: "A job of {{ $labels.weft_actor }} has been due for over 5 minutes."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftjobslate"
+      - alert: WeftRouteImpaired
+        expr: max by (job, weft_app, weft_subject) (weft_condition_active{weft_kind=~"push|keys|route"}) > 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.weft_app }} has had a problem for 3 minutes: {{ $labels.weft_subject }}."
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftrouteimpaired"

@@ -330,3 +330,15 @@ tests:
             exp_annotations:
               summary: "A job of a has been due for over 5 minutes."
               runbook: /user/runbooks.html#weftjobslate
+  - input_series:
+      - { series: 'weft_condition_active{weft_kind="keys", weft_subject="keys of route /", weft_app="a", job="bad"}', values: 1x9 }
+      - { series: 'weft_condition_active{weft_kind="push", weft_subject="push of a", weft_app="a", job="brief"}', values: _x4 1 1 }
+      - { series: 'weft_condition_active{weft_kind="quota", weft_subject="quota a", job="good"}', values: 1x9 }
+    alert_rule_test:
+      - alertname: WeftRouteImpaired
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning, weft_app: a, weft_subject: keys of route / }
+            exp_annotations:
+              summary: "a has had a problem for 3 minutes: keys of route /."
+              runbook: /user/runbooks.html#weftrouteimpaired

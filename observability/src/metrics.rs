@@ -81,6 +81,10 @@ pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
         &JOBS_STORED,
         &JOBS_OLDEST_AGE,
         &JOB_ATTEMPTS,
+        &PUSH_CONNECTIONS,
+        &PUSH_SUBJECTS,
+        &PUSH_MESSAGES,
+        &PUSH_CLOSED,
     ];
     metrics.into_iter().map(|metric| metric.name)
 }

@@ -27,6 +27,8 @@ pub enum Series {
     Call(Arc<str>, Arc<str>),
     /// The operations of a provider.
     Provider(Arc<str>),
+    /// The deliveries to the connections that the host holds for an app.
+    Push(Arc<str>),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,6 +48,21 @@ pub struct Total {
     /// When the last error was counted.
     pub last_error: Option<SystemTime>,
     pub(crate) counts: Counts,
+}
+
+impl Total {
+    /// The total of a series that has no durations.
+    pub fn of(since: SystemTime, calls: u64, errors: u64) -> Self {
+        Self {
+            since,
+            last_error: None,
+            counts: Counts {
+                calls,
+                errors,
+                ..Counts::default()
+            },
+        }
+    }
 }
 
 impl Counts {

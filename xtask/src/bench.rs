@@ -20,12 +20,14 @@ mod interpreters;
 mod jobs;
 mod lattice;
 mod placement;
+mod postgres;
 mod probe;
 mod process;
 mod regions;
 mod shop;
 mod telemetry;
 mod wasi_0_3;
+mod web;
 
 use std::fs;
 use std::net::SocketAddr;
@@ -85,6 +87,8 @@ enum Part {
     Interpreters,
     /// Durable calls on Postgres, compared with Graphile Worker
     Jobs,
+    /// Static files against nginx, WebSockets against Pushpin, and Conduit against Node
+    Web,
     /// Thumbnails and text classification, compared with native code
     Compute,
     /// Where the instructions and the time of an HTTP hello go
@@ -227,6 +231,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Handler => handler::measure(&subjects, &mut rows),
             Part::Interpreters => interpreters::measure(project, &subjects, &mut rows),
             Part::Jobs => jobs::measure(project, &subjects, &mut rows),
+            Part::Web => web::measure(project, &subjects, &mut rows),
             Part::Compute => compute::measure(project, &subjects, &mut rows),
             Part::Instructions => instructions::measure(&subjects, &mut rows),
             Part::Growth => growth::measure(&subjects, &mut rows),
@@ -272,7 +277,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
             wac: tool(parts.contains(&Part::Handler), setup::bench::wac)?,
             valgrind: tool(parts.contains(&Part::Instructions), setup::bench::valgrind)?,
         };
-        if [Part::Objects, Part::Servers, Part::Jobs]
+        if [Part::Objects, Part::Servers, Part::Jobs, Part::Web]
             .iter()
             .any(|part| parts.contains(part))
         {
@@ -294,6 +299,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
         "echo",
         "fault",
         "logger",
+        "pusher",
         "resilient",
     ];
     guests.extend(actors::SHOP);
@@ -338,7 +344,7 @@ fn build(project: &Project, profile: Profile, parts: &[Part]) -> anyhow::Result<
     if parts.contains(&Part::Lattice) {
         programs.push("lattice-calls");
     }
-    if parts.contains(&Part::Jobs) {
+    if parts.contains(&Part::Jobs) || parts.contains(&Part::Web) {
         programs.push("postgres-server");
     }
     project.release(profile, &programs)

@@ -54,6 +54,10 @@ const BORDERS: &[(&str, &[&str])] = &[
         &["axum", "wasmparser", "wasmtime*", "wit-parser"],
     ),
     ("host/runtime", &["axum", "clap", "weft", "weft-api", "weft-host"]),
+    (
+        "host/web",
+        &["axum", "clap", "wasmparser", "wasmtime*", "weft-lattice"],
+    ),
     ("host/api", &["futures*", "tokio*", "wasmtime*"]),
     ("host/server", &["clap", "weft"]),
     ("host/cli", &[]),

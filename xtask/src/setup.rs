@@ -32,6 +32,8 @@ pub(crate) enum What {
     Nats,
     /// nats-py and cbor2, from PyPI, for the example of an external provider in Python
     Provider,
+    /// The WebSocket client `websockets`, from PyPI
+    Websockets,
     /// Azurite, a server of Azure's protocol, from npm
     Azure,
     /// otel-tui, which contains the OTLP receiver of the OpenTelemetry Collector, from conda-forge with micromamba
@@ -66,7 +68,8 @@ pub(crate) fn run<'a>(project: &Project, what: impl IntoIterator<Item = &'a What
             What::Bench => bench(&cache)?,
             What::Console => console(project, &cache)?,
             What::Nats => nats(&cache)?,
-            What::Provider => provider(project, &cache)?,
+            What::Provider => environment(project, &cache, &venv::PROVIDER)?,
+            What::Websockets => environment(project, &cache, &venv::WEBSOCKETS)?,
             What::Azure => server(&cache, Server::Azure)?,
             What::Collector => server(&cache, Server::Collector)?,
             What::Pgbouncer => server(&cache, Server::PgBouncer)?,
@@ -140,8 +143,8 @@ fn nats(cache: &Cache) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn provider(project: &Project, cache: &Cache) -> anyhow::Result<()> {
-    let python = venv::ensure(cache, &venv::PROVIDER, project)?;
+fn environment(project: &Project, cache: &Cache, packages: &venv::Environment) -> anyhow::Result<()> {
+    let python = venv::ensure(cache, packages, project)?;
     eprintln!("ready: {}", python.display());
     Ok(())
 }

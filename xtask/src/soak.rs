@@ -65,6 +65,8 @@ enum Part {
     Templates,
     /// The SDKs for JavaScript and Python, and 45 packages; writes the table of packages in the docs
     Sdk,
+    /// The example Conduit on both databases, and in two browsers
+    Conduit,
     /// Components built with the SDKs of Spin, wasmCloud and others; writes their table in the docs
     Foreign,
     /// A call of over two minutes in a secured lattice, and signatures; needs cosign 2.6 or later
@@ -109,6 +111,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         }
         Some(Part::Foreign) => return Ok(ExitCode::from(u8::from(!foreign::run(project)?.met))),
         Some(Part::Sdk) => return test::sdk(project),
+        Some(Part::Conduit) => return test::conduit(project),
         Some(Part::Access) => return test::access(project),
         Some(Part::Simulation) => return test::simulations(project, args.seeds),
         Some(Part::Overload | Part::Mixed | Part::Memory | Part::Templates) | None => {}
@@ -130,6 +133,10 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             Part::Sdk => {
                 let passed = test::sdk(project)? == ExitCode::SUCCESS;
                 vec![Finding::new("SDKs and packages", "1 test", "it passes", passed)]
+            }
+            Part::Conduit => {
+                let passed = test::conduit(project)? == ExitCode::SUCCESS;
+                vec![Finding::new("Conduit", "1 test", "it passes", passed)]
             }
             Part::Foreign => vec![foreign::run(project)?],
             Part::Access => {

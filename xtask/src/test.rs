@@ -23,7 +23,13 @@ pub(crate) fn run(project: &Project, args: &[String]) -> anyhow::Result<ExitCode
     // This releases the lock on the cache before the tests start, because they may run xtask.
     setup::run(
         project,
-        &[What::Guests, What::Nats, What::Provider, What::Servers],
+        &[
+            What::Guests,
+            What::Nats,
+            What::Provider,
+            What::Websockets,
+            What::Servers,
+        ],
     )?;
     actors::run(project, &[] as &[&str])?;
     let guests = match args {
@@ -86,6 +92,11 @@ pub(crate) fn access(project: &Project) -> anyhow::Result<ExitCode> {
 /// Runs the long test of the SDKs for JavaScript and Python.
 pub(crate) fn sdk(project: &Project) -> anyhow::Result<ExitCode> {
     run(project, &["--", "--ignored", "project::sdk::"].map(str::to_owned))
+}
+
+/// Builds the example Conduit, and tests it on both databases and in a browser.
+pub(crate) fn conduit(project: &Project) -> anyhow::Result<ExitCode> {
+    run(project, &["--", "--ignored", "web::conduit"].map(str::to_owned))
 }
 
 /// Runs only the simulations, which need no server.
@@ -233,7 +244,11 @@ fn npm_check(folder: &Path) -> Command {
 /// The linter, the formatter and the type checker for the Python SDK.
 fn python_checks(project: &Project) -> anyhow::Result<[Command; 3]> {
     let python = setup::venv::ensure(&Cache::open()?, &setup::venv::SDK_CHECKS, project)?;
-    let ruff = |verb: &str| format!("ruff {verb} --quiet --no-cache --config pyproject.toml . ../tests");
+    let ruff = |verb: &str| {
+        format!(
+            "ruff {verb} --quiet --no-cache --config pyproject.toml . ../tests ../../../host/cli/tests/clients"
+        )
+    };
     Ok(
         [ruff("check"), ruff("format --check"), "mypy .".to_owned()].map(|args| {
             let mut check = Command::new(&python);

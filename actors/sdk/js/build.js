@@ -1,14 +1,15 @@
 #!/usr/bin/env node
-// Usage: `node .weft-sdk/js/build.js ACTOR`, in the project's folder.
+// Usage: `node .weft-sdk/js/build.js ACTOR [--condition NAME]`, in the project's folder.
 //
 // Builds build/ACTOR.wasm from ACTOR/app.js or ACTOR/app.ts. The slow steps depend only on the actor's WIT world, so
 // they produce an engine that is kept in build/.cache. Each later build runs the top-level code in that engine, and
-// stores the resulting memory in the component.
+// stores the resulting memory in the component. With a condition, the build resolves the `imports` and `exports` of
+// packages under that condition, and writes build/ACTOR-NAME.wasm.
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { BuildError, installPackages } from "./tools/project.js";
 
-/** @param {string} actor */
-async function build(actor) {
+/** @param {string} actor @param {string[]} conditions */
+async function build(actor, conditions) {
   installPackages();
   // These modules need the packages that were just installed.
   const { bundle } = await import("./tools/bundle.js");
@@ -18,23 +19,26 @@ async function build(actor) {
   const { withMemory } = await import("./tools/wasm.js");
 
   mkdirSync(`build/.cache/${actor}`, { recursive: true });
-  const typeCheck = checkTypes(actor);
+  const typeCheck = checkTypes(actor, conditions);
   try {
-    const script = await bundle(actor);
+    const script = await bundle(actor, conditions);
     const engine = await engineFor(actor, script);
     const component = withMemory(engine.component, initialize(engine, script));
     if (!(await typeCheck)) throw new BuildError(`${actor} has type errors`);
-    writeFileSync(`build/${actor}.wasm.tmp`, component);
-    renameSync(`build/${actor}.wasm.tmp`, `build/${actor}.wasm`);
+    const file = `build/${[actor, ...conditions].join("-")}.wasm`;
+    writeFileSync(`${file}.tmp`, component);
+    renameSync(`${file}.tmp`, file);
   } finally {
     await typeCheck;
   }
 }
 
 try {
-  const [, , actor] = process.argv;
+  const [, , actor, ...options] = process.argv;
   if (!actor) throw new BuildError("name the actor to build, as in `node .weft-sdk/js/build.js api`");
-  await build(actor);
+  const condition = options.join(" ").match(/^--condition[ =]([\w-]+)$/);
+  if (options.length && !condition) throw new BuildError("the only option after the actor is `--condition NAME`");
+  await build(actor, condition?.slice(1) ?? []);
 } catch (error) {
   console.error(error instanceof BuildError ? `error: ${error.message}` : error);
   process.exitCode = 1;

@@ -59,7 +59,7 @@ providers:
 subscriptions:
   - { provider: messages, subject: echo, actor: ts }
 routes:
-  - { actor: ts, path: /ts, stripPrefix: true }
-  - { actor: py, path: /py, stripPrefix: true }
+  - { actor: ts, path: /ts, stripPrefix: true, push: true }
+  - { actor: py, path: /py, stripPrefix: true, push: true }
   - { actor: npm, path: /npm }
   - { actor: pypi, path: / }

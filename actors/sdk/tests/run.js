@@ -12,6 +12,7 @@ import { gzipSync } from "node:zlib";
 import { drizzle } from "drizzle-orm/sqlite-proxy";
 import { SqliteDialect } from "kysely";
 import initSqlite from "sql.js";
+import { WebSocket } from "ws";
 import { packages } from "./npm/packages.js";
 import { web } from "./npm/web.js";
 
@@ -58,6 +59,18 @@ for (const actor of ["ts", "py"]) {
   for (const name of JSON.parse((await ask(WEFT, `/${actor}/`)).body)) {
     test(`${actor}: ${name}`, async () => assert.equal((await ask(WEFT, `/${actor}/${name}`)).body, "ok"));
   }
+  test(`${actor}: push`, { timeout: 20_000 }, async () => {
+    const stream = await fetch(`${WEFT}/${actor}/events`);
+    const socket = new WebSocket(`${WEFT}/${actor}/socket`, "chat");
+    await once(socket, "open");
+    for (const message of ["", "c:é\r\n", Buffer.of(0, 255)]) {
+      socket.send(message);
+      assert.deepEqual(await once(socket, "message"), [Buffer.from(message), typeof message !== "string"]);
+    }
+    socket.send("leave");
+    assert.equal(String(await once(socket, "close")), "4000,é🧶");
+    assert.equal(await stream.text(), ":\nid: 0\ndata: a\ndata: b\n\nevent: left\nid: 4000\ndata: é🧶\n\n");
+  });
   test(`${actor}: random numbers and clocks differ between requests`, async () => {
     const answers = [];
     for (let count = 0; count < 5; count++, await setTimeout(5))

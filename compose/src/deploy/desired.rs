@@ -133,10 +133,12 @@ pub(super) fn links(manifest: &Manifest, by: &str) -> BTreeMap<String, LinkRecor
 }
 
 /// A trigger is stored once for each of its keys.
-pub(super) fn triggers(manifest: &Manifest) -> BTreeMap<String, Trigger> {
+pub(super) fn triggers(manifest: &Manifest, digests: &BTreeMap<String, String>) -> BTreeMap<String, Trigger> {
     let triggers = manifest.triggers.iter().map(|declared| &declared.trigger);
     let records = triggers.flat_map(|trigger| trigger.keys().into_iter().map(|key| (key, trigger.clone())));
-    records.collect()
+    let mut records: BTreeMap<_, _> = records.collect();
+    records.values_mut().for_each(|trigger| trigger.resolve(digests));
+    records
 }
 
 impl Record for ActorRecord {

@@ -19,6 +19,7 @@ use crate::record::ProviderRecord;
 use crate::record::{ActorRecord, AppRecord, LinkRecord};
 use crate::revision::{RevisionRecord, manifest_of, parts_of};
 use crate::rollout::{Phase, RolloutRecord};
+use crate::trigger::route::RouteRecord;
 
 /// The revision that is being rolled out.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,7 +74,8 @@ impl Canary {
     }
 }
 
-/// Whether a planned deploy changes actors, links or the server of a provider, which are the parts that a rollout can test.
+/// Whether a planned deploy changes actors, links, static files or the server of a provider, which are the parts that a
+/// rollout can test.
 #[must_use]
 pub fn is_testable(current: &CurrentApp, deploy: &Change) -> bool {
     let changes_server = |(key, value): &(String, Vec<u8>)| {
@@ -83,9 +85,19 @@ pub fn is_testable(current: &CurrentApp, deploy: &Change) -> bool {
         decode::<ProviderRecord>(key, value)
             .is_ok_and(|new| is_server(&new.backend) && !new.has_backend_of(before))
     };
+    let changes_files = |(key, value): &(String, Vec<u8>)| {
+        let before = current
+            .triggers
+            .get(key)
+            .and_then(|stored| stored.record.as_route());
+        before.is_some_and(|before| {
+            decode::<RouteRecord>(key, value).is_ok_and(|new| new.options.files != before.options.files)
+        })
+    };
     let mut keys = deploy.puts.iter().map(|(key, _)| key).chain(&deploy.deletes);
     keys.any(|key| key.starts_with(key::ACTORS) || key.starts_with(key::LINKS))
         || deploy.puts.iter().any(changes_server)
+        || deploy.puts.iter().any(changes_files)
 }
 
 /// Turns the planned `deploy` of a manifest into the start of a rollout, which replaces any rollout in progress. The

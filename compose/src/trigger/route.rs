@@ -1,4 +1,4 @@
-//! Routes: actors are called for HTTP requests.
+//! Routes: HTTP requests are answered by an actor, with static files or with a redirect.
 //!
 //! If several routes match a request, the most specific host wins. Ties are broken by the most specific path, then by
 //! an explicit method, and then by the number of headers. The runtime's `routes.rs` implements this order.
@@ -6,6 +6,8 @@
 //! A claim is one combination of host, path, method and headers. A route is stored once for each of its claims, with
 //! the claim as the key, so two routes cannot make the same claim, even in different apps.
 
+pub mod guards;
+pub mod options;
 pub(crate) mod pattern;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,32 +15,38 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use self::options::{REDIRECT_STATUSES, RouteOptions, TEXT_LEN_MAX};
 pub use self::pattern::normal_path;
 pub(crate) use self::pattern::{HEADER_LEN_MAX, METHODS, PATH_LEN_MAX};
 use super::{DeclaredTrigger, Trigger, TriggerRecord, differing};
-use crate::encoding::{VERSION, known_version};
+use crate::encoding::{VERSION, version_up_to};
 use crate::fault::{FaultKind, Suggestion};
 use crate::key_parts::{KEY_LEN_MAX, escape, unescape};
 use crate::name::{ActorName, AppName, ProviderName};
 use crate::text::{excerpt, one_of};
 use crate::yaml::reader::Reader;
-use crate::yaml::shape::{Object, Shape, optional, required};
+use crate::yaml::shape::{Object, Shape, optional};
 use crate::yaml::tree::{Entry, Node};
 use crate::yaml::write::{Keys, Yaml, texts};
 
 /// The suffix that marks the path in a claim as exact. It is unambiguous because paths cannot contain spaces.
 pub const EXACT: &str = " exactly";
 
+/// The version of a route with `files`, `redirect` or `jwt`. An older host that joins later rejects such a record, instead of
+/// serving the route without checking tokens.
+const VERSION_WITH_OPTIONS: u32 = 2;
+
 /// A route of an app, stored once for each of its claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteRecord {
-    /// [`VERSION`].
-    #[serde(deserialize_with = "known_version")]
+    /// [`VERSION`], or 2 if older hosts must not serve the route.
+    #[serde(deserialize_with = "version_up_to::<VERSION_WITH_OPTIONS, _>")]
     pub v: u32,
     /// The app that declares it.
     pub app: AppName,
-    /// The actor that handles the requests.
-    pub actor: ActorName,
+    /// The actor that handles the requests; `None` if the route serves files or redirects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actor: Option<ActorName>,
     /// A lower-case host name or `*.suffix`; `None` for any host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
@@ -60,6 +68,9 @@ pub struct RouteRecord {
     /// Whether requests get the `spin-*` headers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spin_headers: bool,
+    /// Its files, guards and other options.
+    #[serde(flatten)]
+    pub options: Box<RouteOptions>,
 }
 
 /// The requests that a route claims, for one of its methods. Two routes of a lattice never have the same claim.
@@ -84,7 +95,8 @@ impl RouteRecord {
         Self {
             v: VERSION,
             app: actor.app_name(),
-            actor,
+            actor: Some(actor),
+            options: Box::default(),
             host: None,
             path: "/".to_owned(),
             methods: Vec::new(),
@@ -92,6 +104,25 @@ impl RouteRecord {
             strip_prefix: false,
             exact: false,
             spin_headers: false,
+        }
+    }
+
+    /// The key of its first claim, which identifies the route across revisions.
+    pub fn id(&self) -> String {
+        self.claims().next().map(|claim| claim.key()).unwrap_or_default()
+    }
+
+    /// The digest of its static files, if they are named by their digest.
+    pub fn files_digest(&self) -> Option<&String> {
+        self.options.files.as_ref()?.digest()
+    }
+
+    /// The full name of its actor, or a name such as `default/shop/(files)`, under which its requests are measured.
+    pub fn target_name(&self) -> String {
+        match (&self.actor, &self.options.files) {
+            (Some(actor), _) => actor.to_string(),
+            (None, Some(_)) => format!("{}/(files)", self.app),
+            (None, None) => format!("{}/(redirect)", self.app),
         }
     }
 
@@ -179,9 +210,9 @@ impl fmt::Display for RouteRecord {
 pub(crate) static KEYS: Object = Object {
     place: "a route",
     keys: &[
-        required(
+        optional(
             "actor",
-            "Actor of this app that handles the requests.",
+            "Actor of this app that handles the requests. A route has either `actor`, `files` or `redirect`.",
             Shape::Label,
         ),
         optional(
@@ -218,6 +249,57 @@ pub(crate) static KEYS: Object = Object {
             "spinHeaders",
             "Add the `spin-*` headers, from which Spin components read their route and its parameters. Default: false.",
             Shape::Bool,
+        ),
+        optional(
+            "files",
+            "Folder of static files that the host serves, relative to the manifest.",
+            Shape::Text {
+                len_max: TEXT_LEN_MAX,
+            },
+        ),
+        optional(
+            "fallback",
+            "With `files`: the file that is served for a page that does not exist, such as `index.html`.",
+            Shape::Text {
+                len_max: TEXT_LEN_MAX,
+            },
+        ),
+        optional(
+            "redirect",
+            "URL or path to which requests are redirected. The rest of the path and the query are appended.",
+            Shape::Text {
+                len_max: TEXT_LEN_MAX,
+            },
+        ),
+        optional(
+            "status",
+            "With `redirect`: 301, 302, 303, 307 or 308. Default: 302.",
+            Shape::Count(REDIRECT_STATUSES),
+        ),
+        optional(
+            "compress",
+            "Compress responses with Brotli or gzip. Default: true for `files`, and false for an actor.",
+            Shape::Bool,
+        ),
+        optional(
+            "cors",
+            "Other origins whose pages may use this route.",
+            Shape::Object(&guards::CORS),
+        ),
+        optional(
+            "rateLimit",
+            "Limit on the requests of each client.",
+            Shape::Object(&guards::RATE_LIMIT),
+        ),
+        optional(
+            "jwt",
+            "Require a bearer token, and pass its claims to the actor in the header `Weft-Claims`.",
+            Shape::Object(&guards::JWT),
+        ),
+        optional(
+            "push",
+            "Let the actor accept WebSockets and event streams, which the host holds: `true`, or a map of limits.",
+            Shape::Either(&Shape::Bool, &Shape::Object(&options::PUSH)),
         ),
     ],
 };
@@ -261,11 +343,14 @@ impl TriggerRecord for RouteRecord {
                 .and_then(|e| reader.boolean(e))
                 .unwrap_or_default()
         });
+        let options = Box::new(RouteOptions::read(reader, node, &fields));
         // Without its faulty part, a route could be taken for a duplicate of another one.
         if reader.faults.count() > found {
             return None;
         }
-        let actor = actor?;
+        let target = ["actor", "files", "redirect"]
+            .into_iter()
+            .find_map(|key| fields.get(key))?;
         let record = Self {
             host,
             path: path.unwrap_or_else(|| "/".to_owned()),
@@ -274,7 +359,14 @@ impl TriggerRecord for RouteRecord {
             exact,
             strip_prefix,
             spin_headers,
-            ..Self::new(actor.value)
+            v: if actor.is_none() || options.jwt.is_some() {
+                VERSION_WITH_OPTIONS
+            } else {
+                VERSION
+            },
+            app: AppName::new(&reader.namespace, &reader.app).ok()?,
+            actor: actor.map(|actor| actor.value),
+            options,
         };
         let len = record.keys().iter().map(String::len).max()?;
         if len > KEY_LEN_MAX {
@@ -286,14 +378,16 @@ impl TriggerRecord for RouteRecord {
         }
         Some(DeclaredTrigger {
             trigger: Trigger::Route(record),
-            actor: actor.span,
+            actor: target.node.span,
             provider: node.span,
         })
     }
 
     fn write(&self) -> Keys {
         let mut keys = Keys::default();
-        keys.text("actor", self.actor.name());
+        if let Some(actor) = &self.actor {
+            keys.text("actor", actor.name());
+        }
         if let Some(host) = &self.host {
             keys.text("host", host);
         }
@@ -305,6 +399,7 @@ impl TriggerRecord for RouteRecord {
         keys.map("headers", texts(&self.headers));
         keys.flag("stripPrefix", self.strip_prefix);
         keys.flag("spinHeaders", self.spin_headers);
+        self.options.write(&mut keys);
         keys
     }
 
@@ -321,8 +416,12 @@ impl TriggerRecord for RouteRecord {
         Claim::of_key(&format!("{}{key}", Self::PREFIX)).map(|_| None)
     }
 
-    fn actor(&self) -> &ActorName {
-        &self.actor
+    fn app(&self) -> AppName {
+        self.app.clone()
+    }
+
+    fn actor(&self) -> Option<&ActorName> {
+        self.actor.as_ref()
     }
 
     fn provider(&self) -> Option<&ProviderName> {
@@ -337,13 +436,15 @@ impl TriggerRecord for RouteRecord {
     }
 
     fn changes(&self, before: &Self) -> Vec<String> {
-        differing([
+        let mut changes = differing([
             ("actor", self.actor != before.actor),
             ("methods", self.methods != before.methods),
             ("path", self.path != before.path),
             ("spinHeaders", self.spin_headers != before.spin_headers),
             ("stripPrefix", self.strip_prefix != before.strip_prefix),
-        ])
+        ]);
+        changes.extend(self.options.changes(&before.options));
+        changes
     }
 
     fn duplicate(first: u32, key: &str) -> FaultKind {

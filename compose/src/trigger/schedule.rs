@@ -302,8 +302,12 @@ impl TriggerRecord for ScheduleRecord {
         Some(Some(key.parse::<ScheduleName>().ok()?.app_name()))
     }
 
-    fn actor(&self) -> &ActorName {
-        &self.actor
+    fn app(&self) -> AppName {
+        self.actor.app_name()
+    }
+
+    fn actor(&self) -> Option<&ActorName> {
+        Some(&self.actor)
     }
 
     fn provider(&self) -> Option<&ProviderName> {

@@ -166,8 +166,12 @@ impl TriggerRecord for SubscriptionRecord {
         parse_key(key).map(|(actor, ..)| Some(actor.app_name()))
     }
 
-    fn actor(&self) -> &ActorName {
-        &self.actor
+    fn app(&self) -> AppName {
+        self.actor.app_name()
+    }
+
+    fn actor(&self) -> Option<&ActorName> {
+        Some(&self.actor)
     }
 
     fn provider(&self) -> Option<&ProviderName> {

@@ -172,8 +172,12 @@ impl TriggerRecord for WatchRecord {
         watched.contains('/').then(|| Some(actor.app_name()))
     }
 
-    fn actor(&self) -> &ActorName {
-        &self.actor
+    fn app(&self) -> AppName {
+        self.actor.app_name()
+    }
+
+    fn actor(&self) -> Option<&ActorName> {
+        Some(&self.actor)
     }
 
     fn provider(&self) -> Option<&ProviderName> {

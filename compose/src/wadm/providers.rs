@@ -32,9 +32,7 @@ pub(super) fn nearest(key: &str) -> (bool, &'static str) {
         ),
         "timeout_ms" => (false, "use `limits.timeout`"),
         "root" => (false, "Weft stores the objects in the host's data folder"),
-        _ if key == "cache_control" || key.starts_with("cors") => {
-            (true, "let the actor or a proxy set the headers")
-        }
+        _ if key == "cache_control" || key.starts_with("cors") => (true, "add `cors` to the route"),
         _ if key.starts_with("alias") => (false, "a link's `bucket` chooses the container"),
         _ => (false, "Weft has no equivalent setting"),
     }

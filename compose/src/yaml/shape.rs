@@ -69,6 +69,8 @@ pub(crate) enum Shape {
     /// An app, or all apps of a namespace.
     Apps,
     Object(&'static Object),
+    /// One of two types.
+    Either(&'static Shape, &'static Shape),
 }
 
 pub(crate) const fn required(name: &'static str, about: &'static str, shape: Shape) -> Key {

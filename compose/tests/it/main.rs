@@ -12,3 +12,4 @@ mod migration;
 mod planner;
 mod records;
 mod revisions;
+mod routes;

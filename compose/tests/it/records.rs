@@ -40,7 +40,8 @@ fn golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, recor
         *record,
         "an unknown field is not ignored"
     );
-    newer["v"] = json!(VERSION + 1);
+    let newest = if name == "route" { 2 } else { VERSION };
+    newer["v"] = json!(newest + 1);
     let refused = decode::<T>(name, newer.to_string().as_bytes()).unwrap_err();
     assert_eq!(
         refused.to_string(),
@@ -49,7 +50,7 @@ fn golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, recor
     let source = std::error::Error::source(&refused).unwrap().to_string();
     assert!(
         source.starts_with(
-            "the stored entry has format version 2, but this host supports only version 1: upgrade this host"
+            &format!("the stored entry has format version {}, but this host supports only version {newest}: upgrade this host", newest + 1)
         ),
         "{source}"
     );
@@ -57,6 +58,7 @@ fn golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, recor
 
 fn app() -> AppRecord {
     AppRecord {
+        replaced_files: Vec::new(),
         previous: None,
         rollout: None,
         v: VERSION,
@@ -350,7 +352,8 @@ fn stored_form_of_a_route_is_unchanged() {
         &RouteRecord {
             v: VERSION,
             app: "default/shop".parse().unwrap(),
-            actor: "default/shop/storefront".parse().unwrap(),
+            actor: "default/shop/storefront".parse().ok(),
+            options: Box::default(),
             host: Some("shop.example".into()),
             path: "/".into(),
             methods: vec!["GET".into(), "POST".into()],

@@ -44,10 +44,11 @@ pub struct App {
     pub conditions: u64,
 }
 
-/// An HTTP route to an actor.
+/// An HTTP route to an actor, to static files or to a redirect.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Route {
-    /// Full name of the actor that handles the requests.
+    /// Full name of the actor that handles the requests. For other routes, the name of the app followed by `/(files)` or
+    /// `/(redirect)`.
     pub actor: String,
     /// Host name that a request must have; null for any.
     pub host: Option<String>,
@@ -62,6 +63,15 @@ pub struct Route {
     pub headers: BTreeMap<String, String>,
     /// Whether `path` is removed from the path that the actor sees.
     pub strip_prefix: bool,
+    /// Manifest keys of the options that the route uses, such as `cors` or `push`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<String>,
+    /// Digest of the static files that the route serves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<String>,
+    /// Target of the route's redirect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redirect: Option<String>,
 }
 
 /// A deployed actor.

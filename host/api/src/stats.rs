@@ -47,6 +47,9 @@ pub struct Stats {
     pub calls: Vec<StatsRow>,
     /// Operations by provider.
     pub providers: Vec<StatsRow>,
+    /// Deliveries to held connections, for each app with `push`. A dropped message counts as an error.
+    #[serde(default)]
+    pub push: Vec<StatsRow>,
     /// Invocations over time, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<StatsSample>,
@@ -85,6 +88,9 @@ pub struct StatsRow {
     /// The current load of an app, actor or host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<Load>,
+    /// In `push`: the connections that hosts hold at the moment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connections: Option<u64>,
     /// With `local`: the number of calls in each duration bucket.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub buckets: Vec<u64>,

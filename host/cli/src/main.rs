@@ -282,7 +282,7 @@ fn main() -> ExitCode {
         Command::Delete(delete) => delete::run(&delete, output),
         Command::Push(push) => push::run(&push, output),
         Command::Artifacts(artifacts) => artifacts::run(&artifacts, output),
-        Command::Validate(validate) => validate::files(&validate.files, output),
+        Command::Validate(validate) => validate::files(&validate.files, &Default::default(), output),
         Command::Schema => validate::schema(),
         Command::Logs(logs) => logs::run(&logs, output),
         Command::Top(top) => top::run(&top, output),

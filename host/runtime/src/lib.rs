@@ -54,3 +54,4 @@ pub mod store;
 pub mod system;
 pub mod trace_context;
 pub mod value;
+pub mod web_route;

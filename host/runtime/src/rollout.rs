@@ -159,6 +159,12 @@ pub struct CanaryCall<'a> {
 }
 
 impl CanaryCall<'_> {
+    /// Ends the call without counting it, however long it has taken.
+    pub fn discard(self) {
+        self.counters.running.fetch_sub(1, Relaxed);
+        std::mem::forget(self);
+    }
+
     /// Counts the call.
     pub fn end(mut self, failed: bool) {
         self.failed = Some(failed);

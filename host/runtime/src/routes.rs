@@ -7,15 +7,18 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use http::header::HOST;
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
+use weft_compose::ActorName;
 use weft_compose::trigger::route::normal_path;
 
 use crate::callee::Callee;
+use crate::web_route::WebRoute;
 
 /// The maximum length of a DNS name. No route has a longer host, so longer hosts in requests are not looked up.
 const HOST_LEN_MAX: usize = 253;
@@ -23,7 +26,7 @@ const HOST_LEN_MAX: usize = 253;
 const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
 /// One route.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Route {
     /// A host name, a wildcard such as `*.example.com`, or `None` for any host. In lower case, without a port.
     pub host: Option<String>,
@@ -39,8 +42,10 @@ pub struct Route {
     pub headers: Vec<(HeaderName, HeaderValue)>,
     /// Whether to remove the route's path from the request's path, and pass it in `X-Forwarded-Prefix` instead.
     pub strip_prefix: bool,
-    /// The actor that answers.
-    pub target: Callee,
+    /// The actor that answers; `None` if the host answers.
+    pub target: Option<Callee>,
+    /// The state of its options; `None` if requests go straight to the actor.
+    pub web: Option<Arc<WebRoute>>,
 }
 
 impl Route {
@@ -94,6 +99,8 @@ pub struct Routes {
     /// By the part after the `*`, which starts with a dot.
     wildcard: HashMap<String, PathTree>,
     any: PathTree,
+    /// The actors that have a route with `push`.
+    pushing: HashSet<ActorName>,
 }
 
 /// The routes of one host at a path and below it. The tree has one level for each path segment.
@@ -151,6 +158,13 @@ impl Routes {
         routes.sort_by_key(|route| Reverse((route.exact, !route.methods.is_empty(), route.headers.len())));
         let mut table = Self::default();
         for route in routes {
+            table.pushing.extend(
+                route
+                    .web
+                    .as_ref()
+                    .filter(|web| web.speaks_grip)
+                    .and_then(|web| web.record.actor.clone()),
+            );
             let group = match route.host.as_deref().map(|host| (host, host.strip_prefix('*'))) {
                 None => &mut table.any,
                 Some((_, Some(suffix))) => table.wildcard.entry(suffix.to_owned()).or_default(),
@@ -178,6 +192,11 @@ impl Routes {
             }
         }
         self.any.find(path, request)
+    }
+
+    /// Whether `actor` has a route with `push`, and therefore trusts the headers of GRIP.
+    pub fn has_push(&self, actor: &ActorName) -> bool {
+        self.pushing.contains(actor)
     }
 
     /// All routes.
@@ -241,7 +260,8 @@ mod tests {
             strip_prefix: false,
             exact: false,
             spin_headers: false,
-            target: Callee::Local(target),
+            target: Some(Callee::Local(target)),
+            web: None,
         }
     }
 
@@ -419,7 +439,7 @@ mod tests {
                     route.headers.len(),
                 ))
             });
-        found.map(|(_, _, route)| route.target)
+        found.and_then(|(_, _, route)| route.target)
     }
 
     proptest::proptest! {
@@ -447,13 +467,13 @@ mod tests {
             let routes: Vec<Route> = std::iter::zip(&names, routes)
                 .map(|(name, (host, path, exact, post, header))| Route {
                     exact,
-                    target: Callee::Local(indices[name]),
+                    target: Some(Callee::Local(indices[name])), web: None,
                     ..route(0, host.as_deref(), &path, post.then_some(Method::POST), header)
                 })
                 .collect();
             let method = if post { Method::POST } else { Method::GET };
             let request = request(method, &host, &path, tenant);
-            let found = Routes::new(routes.clone()).find(&request).map(|route| route.target);
+            let found = Routes::new(routes.clone()).find(&request).and_then(|route| route.target);
             proptest::prop_assert_eq!(found, find_in_order(&routes, &request));
         }
     }

@@ -135,7 +135,12 @@ impl Snapshot {
         if self.splits.is_empty() {
             return None;
         }
-        self.splits.get(actor.app_prefix())
+        self.split_of(actor.app_prefix())
+    }
+
+    /// Like [`Self::split`], for the app with the prefix `NAMESPACE/APP/`.
+    pub fn split_of(&self, app_prefix: &str) -> Option<&Split> {
+        self.splits.get(app_prefix)
     }
 
     /// Finds an actor in the revision of its app that another host has chosen. If that revision is older and no longer

@@ -20,6 +20,7 @@ pub mod repeat;
 pub(crate) mod rollouts;
 pub(crate) mod schema;
 mod secrets;
+mod static_files;
 mod tokens;
 
 use std::collections::{BTreeMap, HashMap};
@@ -562,7 +563,7 @@ impl Deployer {
         mut files: BTreeMap<String, ComponentBytes>,
         digests: &BTreeMap<String, Digest>,
     ) -> Result<BTreeMap<String, Arc<LazyComponent>>, DeployError> {
-        let mut loaded = BTreeMap::new();
+        let mut loaded = self.load_static_files(manifest, &mut files, digests).await?;
         for (name, actor) in &manifest.actors {
             let digest = match &actor.component.value {
                 ComponentRef::Digest(text) => text.parse().ok(),
@@ -762,12 +763,12 @@ fn check_scope(manifest: &Manifest, desired: &Desired, faults: &mut Collector) {
         ..
     } in &manifest.triggers
     {
-        let Some(provider) = trigger.provider() else {
+        let (Some(actor), Some(provider)) = (trigger.actor(), trigger.provider()) else {
             continue;
         };
         let known = desired.providers.get(provider);
         if known.is_some_and(|known| !known.allows(app)) {
-            faults.push(*at, || FaultKind::not_allowed(trigger.actor(), provider.as_str()));
+            faults.push(*at, || FaultKind::not_allowed(actor, provider.as_str()));
         }
     }
 }
@@ -844,6 +845,13 @@ fn pins(desired: &Desired) -> Pins {
             pins.entry(digest).or_default().push(name.to_string());
         }
     }
+    for (app, digest) in desired.static_files().collect::<std::collections::BTreeSet<_>>() {
+        if let Ok(digest) = digest.parse() {
+            pins.entry(digest)
+                .or_default()
+                .push(format!("{app} (static files)"));
+        }
+    }
     pins
 }
 
@@ -872,8 +880,10 @@ fn transaction(change: &Change, by: &str) -> Transaction {
 /// Routes each actor of `manifest` at `/NAME`. This is used for a bare component whose route belongs to another app.
 pub fn route_under_name(manifest: &mut Manifest) {
     for declared in &mut manifest.triggers {
-        if let Trigger::Route(route) = &mut declared.trigger {
-            route.path = format!("/{}", route.actor.name());
+        if let Trigger::Route(route) = &mut declared.trigger
+            && let Some(actor) = &route.actor
+        {
+            route.path = format!("/{}", actor.name());
             route.strip_prefix = true;
         }
     }

@@ -248,6 +248,24 @@ impl Desired {
         records.filter_map(|(name, record)| Some((self.providers.get(name)?.backup.as_ref()?, &**record)))
     }
 
+    /// The routes that are deployed or being rolled out. A deployed route appears once for each of its claims.
+    pub(crate) fn all_routes(&self) -> impl Iterator<Item = &weft_compose::RouteRecord> {
+        let deployed = self.triggers.values().filter_map(|trigger| trigger.as_route());
+        deployed.chain(self.canaries.values().flat_map(|canary| canary.manifest.routes()))
+    }
+
+    /// The digests of the static files that routes serve or have served recently, each with its app.
+    pub(crate) fn static_files(&self) -> impl Iterator<Item = (&AppName, &String)> {
+        let current = self
+            .all_routes()
+            .filter_map(|route| Some((&route.app, route.files_digest()?)));
+        current.chain(
+            self.apps
+                .iter()
+                .flat_map(|(name, app)| app.replaced_files.iter().map(move |files| (name, &files.digest))),
+        )
+    }
+
     /// An actor of another app that is linked to a provider, or gets its events.
     pub(crate) fn foreign_user(&self, provider: &ProviderName) -> Option<&ActorName> {
         let links = self.links.values().flat_map(|links| links.iter());
@@ -259,7 +277,7 @@ impl Desired {
             .filter(|trigger| trigger.provider() == Some(provider));
         let mut users = links
             .map(|link| &link.actor)
-            .chain(triggers.map(|trigger| trigger.actor()));
+            .chain(triggers.filter_map(|trigger| trigger.actor()));
         users.find(|actor| actor.app_prefix() != provider.app_prefix())
     }
 
@@ -281,7 +299,7 @@ impl Desired {
             providers: of(&self.providers, |name, _| name.namespace() == namespace),
             links: of(&self.links, |name, _| name.namespace() == namespace),
             triggers: of(&self.triggers, |_, trigger| {
-                trigger.actor().namespace() == namespace
+                trigger.app().namespace() == namespace
             }),
             placements: of(&self.placements, |name, _| name.namespace() == namespace),
             manual_placements: of(&self.manual_placements, |name, _| name.namespace() == namespace),

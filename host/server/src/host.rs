@@ -298,6 +298,7 @@ impl Host {
             control.hand_over().await;
         }
         shutdown.drain.cancel();
+        services.deployer.invoker.push.stop(drain_timeout);
         shutdown.tasks.close();
         // Both waits share one deadline, so that the timeout counts once.
         let deadline = tokio::time::Instant::now() + drain_timeout;

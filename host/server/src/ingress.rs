@@ -3,7 +3,8 @@
 //! This module owns the listeners and connections, and handles a request until it reaches an actor. It must not depend
 //! on how a component runs, beyond passing a [`weft_runtime::invocation::Invocation`]. See [`listener`] for connections,
 //! [`handler`] for requests, [`invoke`] for the call into the guest, [`triggers`] for messages and key changes,
-//! [`jobs`] for durable calls, and [`actor_http`] for requests from other actors.
+//! [`jobs`] for durable calls, [`actor_http`] for requests from other actors, [`web`] for the options of routes, and
+//! [`push`] for connections that the host holds.
 
 pub(crate) mod actor_http;
 pub mod answer;
@@ -18,11 +19,13 @@ pub(crate) mod invoker;
 pub mod io;
 pub(crate) mod jobs;
 pub(crate) mod listener;
+pub(crate) mod push;
 mod revision;
 mod spin_headers;
 pub mod streams;
 pub mod tls;
 pub(crate) mod triggers;
+mod web;
 pub(crate) mod workers;
 
 use std::time::Duration;

@@ -162,6 +162,7 @@ impl Monitoring {
                 guard.health.latency.total(),
             )
         }));
+        totals.extend(self.deployer.invoker.push.totals());
         totals
     }
 

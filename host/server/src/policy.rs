@@ -204,10 +204,7 @@ impl<'a> Check<'a> {
             } else {
                 host.clone()
             };
-            let pattern = AllowPattern::to("tcp", &bracketed, Some(*port));
-            if !pattern.is_some_and(|pattern| self.policy.names_destination(&pattern))
-                && !self.policy.has(Kind::Destination, "*:*")
-            {
+            if !self.allows_server(&bracketed, *port) {
                 let (what, rule) = match shown(host, "").as_str() {
                     "" => (
                         "the server that its secret names".to_owned(),
@@ -265,7 +262,24 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// Whether the host may connect to a server on behalf of the namespace, even at a private address.
+    fn allows_server(&self, host: &str, port: u16) -> bool {
+        AllowPattern::to("tcp", host, Some(port))
+            .is_some_and(|pattern| self.policy.names_destination(&pattern))
+            || self.policy.has(Kind::Destination, "*:*")
+    }
+
     fn route(&mut self, route: &RouteRecord, others: &[RouteScope]) {
+        if let Some((host, port)) = route.options.jwt.as_ref().and_then(|jwt| jwt.server())
+            && !self.allows_server(host, port)
+        {
+            let server = format!("{host}:{port}");
+            self.refuse(
+                &format!("the {route} fetches keys from {server}"),
+                Kind::Destination,
+                &server,
+            );
+        }
         let scope = RouteScope::of(route);
         match routes::check(&self.policy, &scope, others) {
             Ok(()) => {}
@@ -308,17 +322,9 @@ impl<'a> Check<'a> {
 
 /// The routes that are deployed or being rolled out, of one app or of all apps.
 fn routes_of<'d>(desired: &'d Desired, app: Option<&AppName>) -> Vec<&'d RouteRecord> {
-    let deployed = desired.triggers.values().filter_map(|trigger| match &**trigger {
-        Trigger::Route(route) => Some(route),
-        _ => None,
-    });
-    let all = deployed.chain(
-        desired
-            .canaries
-            .values()
-            .flat_map(|canary| canary.manifest.routes()),
-    );
-    all.filter(|route| app.is_none_or(|app| *app == route.app))
+    desired
+        .all_routes()
+        .filter(|route| app.is_none_or(|app| *app == route.app))
         .collect()
 }
 

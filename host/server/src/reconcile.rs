@@ -5,7 +5,8 @@
 //! it reads the changed records and runs a *round* over the whole desired state:
 //!
 //! 1. It opens providers within the quota on [`connections`], and applies the current step of [`migrations`].
-//! 2. It loads actors, and the new revisions of [`rollouts`]. [`placing`] decides which hosts get an actor's calls.
+//! 2. It loads actors, the files of routes ([`web`]), and the new revisions of [`rollouts`]. [`placing`] decides which hosts
+//!    get an actor's calls.
 //! 3. It links everything into a new [`snapshot`] and swaps that in. [`scope`] checks links into other apps.
 //! 4. It starts [`probes`], [`triggers`] and the workers of queues, closes unused providers, and publishes its [`Progress`].
 //!
@@ -20,10 +21,12 @@ mod migrations;
 mod placing;
 mod probes;
 mod rollouts;
+mod routes;
 mod scope;
 mod servers;
 mod snapshot;
 mod triggers;
+mod web;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -119,6 +122,7 @@ pub(crate) struct Reconciler {
     actors: BTreeMap<ActorName, (Arc<ActorRecord>, Arc<Actor>)>,
     placing: PlacementTracker,
     rollouts: Rollouts,
+    web: web::WebState,
     invoker: Invoker,
     triggers: Triggers,
     /// The context of triggers, which the workers of queues use too.
@@ -198,6 +202,7 @@ impl Reconciler {
             actors: BTreeMap::new(),
             placing: PlacementTracker::new(),
             rollouts: Rollouts::default(),
+            web: web::WebState::default(),
             invoker,
             context: triggers.clone(),
             triggers: Triggers::new(triggers),
@@ -273,6 +278,7 @@ impl Reconciler {
         self.state.store(Arc::default());
         self.actors.clear();
         self.rollouts = Rollouts::default();
+        self.web = web::WebState::default();
         let open = self.providers.values().chain(&self.retiring);
         for (_, provider) in open.chain(self.targets.values()) {
             provider.close().await;
@@ -325,9 +331,17 @@ impl Reconciler {
         let asked = desired.apps.iter().map(|(name, app)| (name.clone(), app.reserve));
         self.pool_slots.reserve(&asked.collect());
         self.load_actors(&desired, &mut found).await;
+        self.load_routes(&desired, &mut found).await;
         self.load_canaries(&desired, &mut found).await;
         let state = self.snapshot(&desired, &BTreeMap::new(), &mut found);
-        let before = self.state.swap(Arc::new(state));
+        let push = &self.invoker.push;
+        let before = push.apply(self.pushing_apps(&desired), || self.state.swap(Arc::new(state)));
+        push.set_drained(
+            self.mesh
+                .as_ref()
+                .and_then(|mesh| desired.cordons.get(&mesh.name))
+                .is_some_and(|cordon| cordon.drain),
+        );
         self.open_new_servers(&desired).await;
         self.probe_canaries(&desired);
         self.run_triggers(&desired, &before, &mut found).await;
@@ -376,6 +390,7 @@ impl Reconciler {
                 commands: self.commands.clone(),
                 mesh: self.mesh.as_ref().map(Arc::downgrade),
                 schedules: self.invoker.schedules.clone(),
+                push: self.invoker.push.clone(),
                 state: self.state.clone(),
                 started: self.started,
             })),

@@ -66,3 +66,6 @@ export function sender(by) {
     .replace(/^token:/, "token ");
   return `${who}${viaNats ? " via NATS" : ""}${details.length ? ` (${details.join(", ")})` : ""}${rest}`;
 }
+
+/** Whether a name stands for the static files or the redirects of an app, which have no page. @param {string} name */
+export const isBuiltIn = (name) => name.endsWith(")");

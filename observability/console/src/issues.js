@@ -1,6 +1,6 @@
 // Finds problems, and sorts causes before their effects. docs/console.md lists the rules.
 
-import { appOf, capital, clock, count, duration, percent, seconds, sender, short, span } from "./format.js";
+import { appOf, capital, clock, count, duration, percent, seconds, sender, short, span, isBuiltIn } from "./format.js";
 
 const ORDER = [
   "nats",
@@ -72,10 +72,11 @@ export async function findIssues(reader) {
   // Without a leader, no host is recorded as gone, so unreachable hosts are also taken from the conditions.
   const homes = conditions.flatMap(({ reason }) => /^the host that has its data, ([^,]+),/.exec(reason)?.[1] ?? []);
   const deployed = new Set(apps.map(({ name }) => name));
+  // Static files fail only if they cannot be loaded, which is a condition.
   /** @type {Find} */
   const find = (list, holds) => {
     const rows = [minute, moment].flatMap((stats) =>
-      stats[list].filter((row) => deployed.has(appOf(row.name)) && holds(row, stats)),
+      stats[list].filter((row) => deployed.has(appOf(row.name)) && !isBuiltIn(row.name) && holds(row, stats)),
     );
     return [...Map.groupBy(rows, (row) => row.name).values()].map(([first]) => first);
   };

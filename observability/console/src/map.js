@@ -1,6 +1,6 @@
 // The call graph of an app: routes, actors and providers, with their statistics on the arrows.
 
-import { appOf, duration, percent, rate, short } from "./format.js";
+import { appOf, duration, percent, rate, short, isBuiltIn } from "./format.js";
 import { address, matches } from "./ui.js";
 import { Graph, layout } from "./vendor/dagre.esm.js";
 import { html, svg } from "./vendor/lit-html.js";
@@ -110,7 +110,7 @@ function node({ kind, name, label, detail, isFailing, width, height, x, y }) {
   const box = svg`<g class="node ${kind} ${isFailing ? "failing" : ""}" transform="translate(${x} ${y})">
     <rect x=${-width / 2} y=${-height / 2} width=${width} height=${height} rx=${kind === "provider" ? 22 : 6} />
     <text class="name" y="-3">${label}</text><text y="13">${detail}</text></g>`;
-  return kind === "route" ? box : svg`<a href=${address({ view: kind, name })}>${box}</a>`;
+  return kind === "route" || isBuiltIn(name) ? box : svg`<a href=${address({ view: kind, name })}>${box}</a>`;
 }
 
 /** @param {{ row?: Api["StatsRow"], points: { x: number, y: number }[], x: number, y: number }} edge */

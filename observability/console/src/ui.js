@@ -1,7 +1,7 @@
 // Elements that all pages use. The URL contains the entire state of a page.
 
 import { post, search } from "./api.js";
-import { count, duration, percent, rate, short } from "./format.js";
+import { count, duration, percent, rate, short, isBuiltIn } from "./format.js";
 import { html } from "./vendor/lit-html.js";
 
 /** The number of rows that a table shows before it offers a "Show all" button. */
@@ -22,7 +22,7 @@ export const address = (page) => search({ ...page, window: params().window });
 export const link = (page, content) => html`<a href=${address(page)}>${content}</a>`;
 
 /** @param {"app" | "actor" | "provider" | "host"} view @param {string} name */
-export const named = (view, name) => link({ view, name }, short(name));
+export const named = (view, name) => (isBuiltIn(name) ? short(name) : link({ view, name }, short(name)));
 
 /** Text whose parts in backticks are commands or names. @param {string} text */
 export const prose = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));

@@ -16,14 +16,18 @@ export const [WIDE, PHONE] = [
 /** Starts a console and a page that has not signed in. @param {object} env What the console connects to. */
 export async function prepare(env = { WEFT_NATS: NATS }) {
   const { link } = await start("console", [WEFT, "console", "--listen", "127.0.0.1:0"], env).next();
-  const baseURL = new URL(link).origin;
+  return { page: await newPage(new URL(link).origin), link };
+}
+
+/** Opens an empty page with its own cookies and connections. @param {string} baseURL */
+export async function newPage(baseURL) {
   const page = await browser.newPage({ baseURL, viewport: WIDE });
   page.setDefaultTimeout(WAIT_MS);
   page.on("pageerror", (error) => errors.push(String(error.stack)));
   page.on("console", (line) => line.text().includes("Content Security Policy") && errors.push(line.text()));
   page.on("request", (request) => request.url().startsWith(baseURL) || errors.push(request.url()));
   page.on("dialog", (dialog) => dialog.accept());
-  return { page, link };
+  return page;
 }
 
 /** The first screen. @param {object} [env] */

@@ -49,7 +49,7 @@ catalog! {
         HTTP_ACTIVE_REQUESTS: UpDownCounter, count("{request}"), "http.server.active_requests", [],
             "Requests in progress.";
         HTTP_REQUESTS_REJECTED: Counter, count("{request}"), "weft.http.requests.rejected", [WEFT_REASON],
-            "Requests that the host answered without calling an actor.";
+            "Requests that the host rejected without calling an actor, such as `no-route`, `rate-limit` or `unauthorized`.";
         HTTP_CONNECTIONS: Gauge, count("{connection}"), "weft.http.connections", [],
             "Open client connections.";
         HTTP_CONNECTIONS_REFUSED: Counter, count("{connection}"), "weft.http.connections.refused", [],
@@ -58,6 +58,18 @@ catalog! {
             "Expiry of the certificate of a server name, as a Unix time.";
         TLS_RELOAD: Counter, count("{reload}"), "weft.tls.reload", [WEFT_OUTCOME],
             "Reloads of certificates: `ok`, or `failed`, after which the previous ones stay in use.";
+    }
+    "Push" {
+        PUSH_CONNECTIONS: Gauge, count("{connection}"), "weft.push.connections", [WEFT_APP],
+            "WebSockets, event streams and long polls that the host holds for an app.";
+        PUSH_SUBJECTS: Gauge, count("{subject}"), "weft.push.subjects", [WEFT_APP],
+            "Different subjects that the held connections of an app follow.";
+        PUSH_MESSAGES: Counter, count("{message}"), "weft.push.messages", [WEFT_APP, WEFT_OUTCOME],
+            "Messages that were `received` from clients, and published messages that were `delivered` to the queue of a \
+             connection or `dropped`. A published message counts once for each connection.";
+        PUSH_CLOSED: Counter, count("{connection}"), "weft.push.closed", [WEFT_APP, WEFT_REASON],
+            "Held connections that ended or were refused: `client`, `actor`, `host` (a drain, a changed route or an expired \
+             token), `timeout`, `protocol`, `slow`, `limit`, `failed` (the actor or the messaging provider failed).";
     }
     "Invocations" {
         INVOCATION_QUEUE_DURATION: Histogram, SECONDS, "weft.invocation.queue.duration", [WEFT_ACTOR],

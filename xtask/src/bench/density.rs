@@ -86,7 +86,7 @@ impl<'a> Host<'a> {
     }
 
     fn resident_kib(&self) -> anyhow::Result<f64> {
-        memory_kib(&self.child, "status", "VmRSS:")
+        memory_kib(self.child.id(), "status", "VmRSS:")
     }
 
     fn deploy(&self, manifest: &Path) -> anyhow::Result<()> {

@@ -4,15 +4,14 @@
 //! backlog, that wait is the time in which the backlog was worked off.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use serde_json::{Value, json};
 
+use super::postgres::Postgres;
 use super::process::{Kind, Server, get};
 use super::{Row, Subjects, measured, median};
 use crate::hosts::free_address;
@@ -118,26 +117,17 @@ fn compare(what: &str, unit: &str, weft: &[f64], name: &str, baseline: &[f64]) -
 struct Bench<'a> {
     subjects: &'a Subjects,
     baseline: PathBuf,
-    postgres: Child,
-    url: String,
+    postgres: Postgres,
 }
 
 impl<'a> Bench<'a> {
     fn start(project: &Project, subjects: &'a Subjects) -> anyhow::Result<Self> {
         let baseline =
             setup::js::locked_packages("Graphile Worker", project.root().join("xtask/bench/jobs"))?;
-        let mut postgres = Command::new(subjects.weft.with_file_name("postgres-server"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .context("failed to start postgres-server")?;
-        let mut lines = BufReader::new(postgres.stdout.take().context("no output")?).lines();
-        let url = lines.next().context("Postgres did not start")??;
         Ok(Self {
             subjects,
             baseline,
-            postgres,
-            url,
+            postgres: Postgres::start(subjects)?,
         })
     }
 
@@ -155,7 +145,7 @@ impl<'a> Bench<'a> {
             }
             Side::Graphile | Side::GraphileBatched => {
                 command.arg("node").arg(self.baseline.join("worker.js"));
-                command.args([&self.url, &address.port().to_string()]);
+                command.args([&self.postgres.url, &address.port().to_string()]);
                 command.args(matches!(side, Side::GraphileBatched).then_some("batched"));
             }
         }
@@ -178,7 +168,7 @@ impl<'a> Bench<'a> {
             "name": "jobs",
             "actors": { "front": actor(link), "back": actor(json!({ "actor": "back" })) },
             "providers": {
-                "db": { "capability": "sql", "backend": "postgres", "config": { "url": self.url } },
+                "db": { "capability": "sql", "backend": "postgres", "config": { "url": self.postgres.url } },
                 "keys": { "capability": "key-value", "backend": "memory" },
             },
             "routes": [{ "actor": "front" }],
@@ -200,13 +190,6 @@ impl<'a> Bench<'a> {
             (used() - before) / begun.elapsed().as_secs_f64() / 1e7
         });
         Ok(median(windows.collect()))
-    }
-}
-
-impl Drop for Bench<'_> {
-    fn drop(&mut self) {
-        // Waiting closes the program's input, which stops the server.
-        let _ = self.postgres.wait();
     }
 }
 

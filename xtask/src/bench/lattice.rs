@@ -300,7 +300,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     let resident = |field| -> anyhow::Result<Vec<f64>> {
         hosts
             .iter()
-            .map(|host| Ok(memory_kib(&host.0, "status", field)? / 1024.0))
+            .map(|host| Ok(memory_kib(host.0.id(), "status", field)? / 1024.0))
             .collect()
     };
     let before = resident("VmRSS:")?;

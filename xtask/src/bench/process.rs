@@ -126,6 +126,8 @@ pub(super) fn wasmtime_serve(program: Option<&PathBuf>, address: SocketAddr) -> 
 /// A running server that has responded once. Killed on drop.
 pub(super) struct Server {
     child: Child,
+    /// Whether the server's children do its work. They are measured and killed with it.
+    has_children: bool,
     pub(super) address: SocketAddr,
     /// The time from the start of the process to its first response.
     pub(super) start: Duration,
@@ -139,6 +141,24 @@ impl Server {
 
     /// Starts a server of this kind with the given command.
     pub(super) fn run(kind: Kind, command: &mut Command, address: SocketAddr) -> anyhow::Result<Self> {
+        Self::spawn(kind, command, address, false)
+    }
+
+    /// Like [`Self::run`], for a server that consists of several processes.
+    pub(super) fn run_with_children(
+        kind: Kind,
+        command: &mut Command,
+        address: SocketAddr,
+    ) -> anyhow::Result<Self> {
+        Self::spawn(kind, command, address, true)
+    }
+
+    fn spawn(
+        kind: Kind,
+        command: &mut Command,
+        address: SocketAddr,
+        has_children: bool,
+    ) -> anyhow::Result<Self> {
         let started = Instant::now();
         let child = command
             .stdin(Stdio::null())
@@ -150,6 +170,7 @@ impl Server {
             child,
             address,
             start: Duration::ZERO,
+            has_children,
         };
         while get(address, kind.path()).is_err() {
             if let Some(status) = server.child.try_wait()? {
@@ -179,9 +200,32 @@ impl Server {
         self.child.id()
     }
 
-    /// The processor time that the process has used so far, in user space and in the kernel.
+    /// The ids of the processes that are measured.
+    fn processes(&self) -> anyhow::Result<Vec<u32>> {
+        let children = self
+            .has_children
+            .then(|| fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.id())))
+            .transpose()?;
+        Ok(children
+            .unwrap_or_default()
+            .split_whitespace()
+            .flat_map(str::parse)
+            .chain([self.id()])
+            .collect())
+    }
+
+    /// The processor time that the server has used so far, in user space and in the kernel.
     pub(super) fn cpu(&self) -> anyhow::Result<[Duration; 2]> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id()))?;
+        let each = self
+            .processes()?
+            .into_iter()
+            .map(Self::cpu_of)
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        Ok([0, 1].map(|at| each.iter().map(|times| times[at]).sum()))
+    }
+
+    fn cpu_of(process: u32) -> anyhow::Result<[Duration; 2]> {
+        let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
         // The name in brackets may contain anything, so fields are counted after it.
         let (_, fields) = stat.rsplit_once(')').context("failed to read /proc/PID/stat")?;
         let field = |n: usize| {
@@ -213,13 +257,16 @@ impl Server {
     }
 
     fn mib(&self, file: &str, field: &str) -> anyhow::Result<f64> {
-        Ok(memory_kib(&self.child, file, field)? / 1024.0)
+        self.processes()?
+            .into_iter()
+            .map(|process| Ok(memory_kib(process, file, field)? / 1024.0))
+            .sum()
     }
 }
 
 /// The value in KiB of a field in a file of `/proc/PID`.
-pub(super) fn memory_kib(child: &Child, file: &str, field: &str) -> anyhow::Result<f64> {
-    let text = fs::read_to_string(format!("/proc/{}/{file}", child.id()))?;
+pub(super) fn memory_kib(process: u32, file: &str, field: &str) -> anyhow::Result<f64> {
+    let text = fs::read_to_string(format!("/proc/{process}/{file}"))?;
     let line = text.lines().find_map(|line| line.strip_prefix(field));
     let kib = line.with_context(|| format!("no {field}"))?;
     Ok(kib.trim().trim_end_matches(" kB").parse()?)
@@ -227,6 +274,15 @@ pub(super) fn memory_kib(child: &Child, file: &str, field: &str) -> anyhow::Resu
 
 impl Drop for Server {
     fn drop(&mut self) {
+        if self.has_children
+            && let Ok(processes) = self.processes()
+        {
+            // The parent comes first, so that it cannot start new children.
+            let _ = Command::new("kill")
+                .arg("-KILL")
+                .args(processes.iter().rev().map(u32::to_string))
+                .status();
+        }
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

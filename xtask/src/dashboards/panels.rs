@@ -634,6 +634,29 @@ fn stores() -> Vec<Vec<Panel>> {
                 "The caller survives these failures. For `rejected` calls, `weft get conditions` names the destination.",
             ),
         ],
+        vec![
+            graph(
+                "Held connections",
+                "none",
+                "{{weft_app}}",
+                "sum by (weft_app) (weft_push_connections{JOB})",
+                "After a sudden fall, the panel of closed connections shows the reason.",
+            ),
+            graph(
+                "Pushed messages",
+                "ops",
+                "{{weft_app}} {{weft_outcome}}",
+                &rate("weft_app, weft_outcome", "weft_push_messages_total{JOB}"),
+                "A message is `dropped` if its client is too slow, or if `weft get conditions` shows a failure of push.",
+            ),
+            graph(
+                "Closed connections",
+                "ops",
+                "{{weft_app}} {{weft_reason}}",
+                &rate("weft_app, weft_reason", "weft_push_closed_total{JOB}"),
+                "For `failed` and `limit`, `weft get conditions` shows the cause.",
+            ),
+        ],
     ]
 }
 

@@ -79,3 +79,21 @@ pub(crate) fn wrk(cache: &Cache) -> anyhow::Result<PathBuf> {
     let folder = folder.context("wrk is missing. Install it (Debian: apt-get install wrk)")?;
     Ok(folder.join("wrk"))
 }
+
+/// The folder of nginx and Pushpin. Its script `run` starts the program that its first argument names.
+pub(crate) fn web_servers(cache: &Cache) -> anyhow::Result<PathBuf> {
+    let folder = cache.entry("web-servers", |folder| {
+        if sh::which("nginx").is_none() || sh::which("pushpin").is_none() {
+        debian::unpack_missing("nginx and Pushpin", &["nginx", "pushpin", "condure"], &cache.path("apt-web"), folder)?;
+        }
+        let own = debian::library_folder()?;
+        let script = format!(
+            "#!/bin/sh\n\
+             usr=\"${{0%/*}}/usr\"\n\
+             export PATH=\"$usr/bin:$usr/sbin:$PATH:/usr/sbin\" LD_LIBRARY_PATH=\"$usr/lib/{own}:$usr/../lib/{own}\"\n\
+             exec \"$@\"\n"
+        );
+        debian::write_script(&folder.join("run"), &script)
+    });
+    folder.context("nginx or Pushpin is missing. Install them (Debian: apt-get install nginx pushpin)")
+}

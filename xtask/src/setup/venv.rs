@@ -42,6 +42,13 @@ pub(crate) const PROVIDER: Environment = Environment {
     requirements: "capabilities/provider/examples/requirements.txt",
     modules: "cbor2, nats",
 };
+/// The second client with which WebSockets are tested.
+pub(crate) const WEBSOCKETS: Environment = Environment {
+    name: "websockets-python",
+    what: "websockets",
+    requirements: "host/cli/tests/clients/requirements.txt",
+    modules: "websockets",
+};
 /// Checks the Python SDK.
 pub(crate) const SDK_CHECKS: Environment = Environment {
     name: "sdk-checks",

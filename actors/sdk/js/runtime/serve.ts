@@ -6,7 +6,7 @@ import { hooks } from "./hooks.ts";
 interface App {
   fetch(request: Request, env: object, event?: FetchEvent): Response | Promise<Response>;
   /** The router of a Hono app. */
-  router?: { match?(method: string, path: string): unknown };
+  router?: { match?(method: string, path: string): unknown; activeRouter?: object };
   routes?: { method: string; path: string }[];
 }
 
@@ -48,6 +48,10 @@ async function warm(app: App): Promise<void> {
   // The constructor of another class could be the user's code.
   if (!/^_?Hono\d*$/.test(app.constructor?.name)) return;
   const spare = new (app.constructor as new () => Hono)();
+  // The result of `basePath` has Hono's base class, which creates no router.
+  const router = app.router?.activeRouter ?? app.router;
+  if (!router) return;
+  spare.router ??= new (router.constructor as new () => object)();
   spare.use("/json", (_, next) => next());
   spare.get("/json", async (c) => c.json([c.req.query("a"), c.req.header("accept")]));
   spare.get("/*", (c) => c.text(`${c.req.method} ${c.req.path}`));

@@ -42,7 +42,6 @@ async function run(actor, entry, options) {
       outfile: `build/${actor}.js`,
       bundle: true,
       format: "esm",
-      conditions: ["worker", "module"],
       define: { "process.env.NODE_ENV": '"production"', global: "globalThis" },
       sourcemap: "external",
       sourcesContent: false,
@@ -59,8 +58,9 @@ async function run(actor, entry, options) {
   }
 }
 
-/** @type {(actor: string) => Promise<Script>} */
-export async function bundle(actor) {
+/** @type {(actor: string, custom: string[]) => Promise<Script>} */
+export async function bundle(actor, custom) {
+  const conditions = ["worker", "module", ...custom];
   const app = ["ts", "tsx", "js", "jsx", "mjs"].map((extension) => `./${actor}/app.${extension}`).find(existsSync);
   if (!app) throw new BuildError(`${actor}/app.js or ${actor}/app.ts is missing`);
   /** @type {(file: string) => string} */
@@ -69,6 +69,7 @@ export async function bundle(actor) {
   const plain = await run(actor, `export * from ${quoted(app)}; import * as all from ${quoted(app)}; app(all);`, {
     // The bundle's own comments are removed, but those of a license could name a feature.
     legalComments: "none",
+    conditions,
   });
   reportGaps(actor, plain);
   const { imports, supported } = polyfillsFor(actor, plain);
@@ -80,7 +81,7 @@ export async function bundle(actor) {
     // The engine runs all pending promise jobs before it takes the snapshot.
     "finish(app).catch(console.error);",
   ];
-  const { code, map, output } = await run(actor, entry.join("\n"), { supported, logLevel: "error" });
+  const { code, map, output } = await run(actor, entry.join("\n"), { conditions, supported, logLevel: "error" });
   writeFileSync(`build/${actor}.js`, code);
   return {
     code,

@@ -97,12 +97,14 @@ function writeTypes(actor) {
  * Starts tsc if the actor has a tsconfig.json. The result says whether the types are right.
  * @param {string} actor
  * @returns {Promise<boolean>}
+ * @param {string[]} conditions
  */
-export function checkTypes(actor) {
+export function checkTypes(actor, conditions) {
   writeTypes(actor);
   if (!existsSync(`${actor}/tsconfig.json`)) return Promise.resolve(true);
   const tsc = join(dirname(createRequire(import.meta.url).resolve("typescript/package.json")), "bin/tsc");
   const cache = ["--incremental", "--tsBuildInfoFile", `build/.cache/${actor}/tsbuildinfo`];
-  const child = spawn(process.execPath, [tsc, "--project", actor, ...cache], { stdio: "inherit" });
+  const custom = conditions.flatMap((name) => ["--customConditions", name]);
+  const child = spawn(process.execPath, [tsc, "--project", actor, ...cache, ...custom], { stdio: "inherit" });
   return new Promise((resolve) => child.on("close", (code) => resolve(code === 0)));
 }

@@ -25,7 +25,7 @@ from sqlalchemy import orm
 from wit_world.imports import ts
 
 import weft_sdk.sqlalchemy  # noqa: F401 (registers the dialects)
-from weft_sdk import StoreError, blobs, config, dbapi, jobs, kv, messages, passwords, secrets, sql
+from weft_sdk import StoreError, blobs, config, dbapi, jobs, kv, messages, passwords, push, secrets, sql
 from weft_sdk.http import Request, Response, fetch
 from weft_sdk.links import Link
 
@@ -255,7 +255,27 @@ class Py:
             jobs.fail("not yet")
 
 
+def chat(socket: push.WebSocket) -> Response:
+    if socket.event == "open":
+        socket.state, socket.protocol = "é🧶", "chat"
+        socket.subscribe("room")
+    elif socket.event == "close":
+        for item in push.event(socket.data, event="left", id=socket.code), push.closing():
+            messages.publish("items", item)
+    elif socket.data == "leave":
+        socket.close(4000, socket.state)
+    elif isinstance(socket.data, str):
+        messages.publish("room", socket.data)
+    else:
+        socket.send(socket.data)
+    return socket.response()
+
+
 def app(request: Request) -> Response:
+    if request.path == "/events":
+        return push.event_stream(request.headers, "items", format="grip", first=[{"data": "a\nb", "id": 0}])
+    if request.path == "/socket":
+        return chat(push.WebSocket(request.headers, request.body))
     if request.path == "/":
         return Response([name for name in globals() if name.startswith("check_")])
     if request.path == "/fresh":

@@ -11,6 +11,7 @@ import { postgresDialect, sqliteDialect } from "@weft/sdk/kysely";
 import { link } from "@weft/sdk/links";
 import * as messages from "@weft/sdk/messages";
 import * as passwords from "@weft/sdk/passwords";
+import * as push from "@weft/sdk/push";
 import * as secrets from "@weft/sdk/secrets";
 import * as sql from "@weft/sdk/sql";
 import * as py from "app:actors/py";
@@ -220,5 +221,22 @@ const app = new Hono();
 app.onError((error, c) => c.text(`${error.stack}`, 500));
 app.get("/", (c) => c.json(Object.keys(checks)));
 app.get("/fresh", (c) => c.json([Math.random(), crypto.randomUUID(), Date.now(), env(c).COLOR]));
+app.get("/events", (c) => push.eventStream(c.req.raw, "items", { format: "grip", first: [{ data: "a\nb", id: 0 }] }));
+app.post("/socket", (c) =>
+  push.webSocket<string>(c.req.raw, {
+    open(socket) {
+      Object.assign(socket, { state: "é🧶", protocol: "chat" }).subscribe("room");
+    },
+    message(socket, data) {
+      if (data === "leave") socket.close(4000, socket.state);
+      else if (typeof data === "string") messages.publish("room", data);
+      else socket.send(data);
+    },
+    close(_, code, reason) {
+      for (const item of [push.event(reason, { event: "left", id: code }), push.closing()])
+        messages.publish("items", item);
+    },
+  }),
+);
 app.get("/:name", async (c) => (await checks[c.req.param("name")](), c.text("ok")));
 export default app;

@@ -115,7 +115,7 @@ pub fn then_end(target: &Target, response_out: ResponseOutparam) {
 }
 
 /// Writes the complete response and does not finish its body. It drops the body, or leaves it open with `end=return` and
-/// `end=exit`. With `length=1`, the head announces the length.
+/// `end=exit`. With `end=finish`, it finishes the body while its stream is open. With `length=1`, the head announces the length.
 pub fn unfinished(target: &Target, response_out: ResponseOutparam) {
     let response = response(target, (target.number("length", 0) == 1).then_some(6));
     let body = response.body().expect("it was not taken yet");
@@ -125,6 +125,13 @@ pub fn unfinished(target: &Target, response_out: ResponseOutparam) {
     match target.text("end").as_deref() {
         Some("return") => std::mem::forget((stream, body)),
         Some("exit") => std::process::exit(0),
+        Some("finish") => {
+            let _ = OutgoingBody::finish(body, None);
+            println!(
+                "a write after the end fails: {}",
+                stream.write_all(b"more").is_err()
+            );
+        }
         _ => drop((stream, body)),
     }
 }

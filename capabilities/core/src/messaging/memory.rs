@@ -14,8 +14,10 @@ use super::{
     Subscription, matches, subscription,
 };
 
-/// The maximum number of subscriptions of one backend: each message is compared with all of them.
-pub(crate) const SUBSCRIPTIONS_MAX: usize = 10_000;
+/// The maximum number of subscriptions with wildcards of one backend: each message is compared with all of them.
+const WILDCARDS_MAX: usize = 10_000;
+/// The maximum number of all subscriptions of one backend. It is above the number of subjects that an app's connections follow.
+const SUBSCRIPTIONS_MAX: usize = 200_000;
 /// The maximum number of requests that wait for replies at once.
 pub const REQUESTS_MAX: usize = 65_536;
 
@@ -28,7 +30,8 @@ struct Broker {
     closed: bool,
     /// The last id given to a subscription or a request.
     next: u64,
-    listeners: BTreeMap<u64, Listener>,
+    /// The subscriptions by their subject and id. A pattern with wildcards is listed under the empty subject.
+    listeners: BTreeMap<(String, u64), Listener>,
     /// The pending requests, by the full subject of the reply.
     requests: HashMap<String, oneshot::Sender<Message>>,
     /// For the round-robin within groups.
@@ -108,17 +111,27 @@ impl MemoryMessaging {
         listen.check_group()?;
         let pattern = scope.pattern(&listen.pattern)?;
         let mut broker = self.open()?;
-        if broker.listeners.len() >= SUBSCRIPTIONS_MAX {
+        let has_wildcard = pattern.contains(['*', '>']);
+        if broker.listeners.len() >= SUBSCRIPTIONS_MAX
+            || has_wildcard && listed_under(&broker.listeners, "").count() >= WILDCARDS_MAX
+        {
             return Err(MessagingError::Overloaded);
         }
         let (subscriber, subscription) = subscription(listen.queue_len);
-        let name = broker.name();
+        let name = (
+            if has_wildcard {
+                String::new()
+            } else {
+                pattern.clone()
+            },
+            broker.name(),
+        );
         let listener = Listener {
             pattern,
             group: listen.group,
             subscriber,
         };
-        broker.listeners.insert(name, listener);
+        broker.listeners.insert(name.clone(), listener);
         let leave = move |broker: &mut Broker| drop(broker.listeners.remove(&name));
         Ok(subscription.until(Guard(Arc::downgrade(&self.0), Some(leave))))
     }
@@ -140,10 +153,9 @@ impl Broker {
     fn deliver(&mut self, full: &str, message: &Message) -> Delivered {
         let mut delivered = Delivered::default();
         let mut groups: BTreeMap<&str, Vec<&Subscriber>> = BTreeMap::new();
-        for listener in self
-            .listeners
-            .values()
+        for listener in listed_under(&self.listeners, "")
             .filter(|listener| matches(&listener.pattern, full))
+            .chain(listed_under(&self.listeners, full))
         {
             match &listener.group {
                 Some(group) => groups.entry(group).or_default().push(&listener.subscriber),
@@ -158,6 +170,15 @@ impl Broker {
         }
         delivered
     }
+}
+
+fn listed_under<'l>(
+    listeners: &'l BTreeMap<(String, u64), Listener>,
+    subject: &str,
+) -> impl Iterator<Item = &'l Listener> {
+    listeners
+        .range((subject.to_owned(), 0)..=(subject.to_owned(), u64::MAX))
+        .map(|(_, listener)| listener)
 }
 
 impl Delivered {

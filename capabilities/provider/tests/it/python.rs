@@ -1,7 +1,7 @@
 //! Tests of the provider in Python.
 
 use std::io::{BufRead as _, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -11,34 +11,13 @@ use weft_servers::Nats;
 
 use crate::{Host, STORES, name, server};
 
-/// Finds a Python with nats-py and cbor2.
-fn python() -> PathBuf {
-    let folder = |name| std::env::var_os(name).map(PathBuf::from);
-    let root = folder("WEFT_CACHE_DIR")
-        .or_else(|| Some(folder("XDG_CACHE_HOME")?.join("weft")))
-        .or_else(|| Some(folder("HOME")?.join(".cache/weft")));
-    let entries = root
-        .and_then(|root| std::fs::read_dir(root).ok())
-        .into_iter()
-        .flatten();
-    let python = entries
-        .filter_map(|entry| Some(entry.ok()?.path()))
-        .filter(|path| {
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            name.starts_with("provider-python-") && path.extension().is_none()
-        })
-        .map(|path| path.join("bin/python"))
-        .find(|python| python.exists());
-    python.expect("nats-py and cbor2 are missing: get them by `cargo xtask setup provider`")
-}
-
 /// The process of the example. It is killed when this is dropped.
 struct Example(Child);
 
 impl Example {
     fn start(nats: &Nats, names: &[String]) -> Self {
         let url = nats.url().replace("nats://", "nats://provider:x@");
-        let process = Command::new(python())
+        let process = Command::new(weft_servers::python("provider"))
             .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/provider.py"))
             .args([&url, "one"])
             .args(names)
@@ -123,7 +102,7 @@ assert runs(b"d", 1_000) and served.seen == {b"d" * 16}, "ids are kept for ever"
 #[test]
 fn python_provider_drops_duplicate_requests_within_their_ttl() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
-    let run = Command::new(python())
+    let run = Command::new(weft_servers::python("provider"))
         .args(["-B", "-c", DUPLICATES])
         .env("PYTHONPATH", examples)
         .output()

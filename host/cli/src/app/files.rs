@@ -223,6 +223,12 @@ pub(crate) fn references(manifest: &Manifest) -> impl Iterator<Item = &str> {
             ComponentRef::Path(_) | ComponentRef::Digest(_) => None,
         })
         .chain(files)
+        .chain(
+            manifest
+                .static_files()
+                .map(|(files, _)| files.source.as_str())
+                .filter(|source| is_reference(source)),
+        )
 }
 
 /// Reads the components that the manifest in `file` refers to by path or registry reference, and its schema migrations.
@@ -247,9 +253,9 @@ pub(crate) fn with_components(
         }
         let read = match &actor.component.value {
             ComponentRef::Digest(_) => continue,
-            ComponentRef::Path(path) if actor.build.is_some() && !folder.join(path).exists() => {
-                Err(format!("{path} is not built yet: run `weft build`"))
-            }
+            ComponentRef::Path(path) if actor.build.is_some() && !folder.join(path).exists() => Err(format!(
+                "{path} is not built yet: run `weft build`, with the same overlays if you use any"
+            )),
             ComponentRef::Path(path) => {
                 let read = preview1::read(&folder.join(path));
                 read.map_err(|error| match suggested_reference(Path::new(path), &error) {
@@ -269,6 +275,15 @@ pub(crate) fn with_components(
                 let kind = FaultKind::Found(reason);
                 faults.push(manifest.fault(actor.component.span, kind).render(text));
             }
+        }
+    }
+    for (of_route, span) in manifest
+        .static_files()
+        .filter(|(files, _)| files.digest().is_none())
+    {
+        match packing::pack_static(folder, of_route, registries) {
+            Ok(packed) => drop(files.insert(of_route.key(), packed)),
+            Err(reason) => faults.push(manifest.fault(span, FaultKind::Found(reason)).render(text)),
         }
     }
     let mut migrations = BTreeMap::new();

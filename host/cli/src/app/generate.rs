@@ -195,10 +195,11 @@ pub(crate) fn combine_components(parts: &[(&Manifest, Option<Description>)]) -> 
             whole.actors.insert(label.clone(), actor);
         }
         for route in part.routes() {
-            let actor = named(route.actor.name())?;
+            let Some(actor) = &route.actor else { continue };
+            let actor = named(actor.name())?;
             let route = RouteRecord {
                 app: actor.app_name(),
-                actor,
+                actor: Some(actor),
                 ..route.clone()
             };
             whole.triggers.push(Trigger::Route(route).into());

@@ -1,5 +1,5 @@
-//! Packs the files that an actor's `files` entries list into one artifact. Identical files produce an identical digest
-//! on any machine.
+//! Packs the files that the `files` of an actor or of a route name into one artifact. Identical files produce an identical
+//! digest on any machine.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,9 +9,11 @@ use walkdir::WalkDir;
 use wasm_encoder::{ComponentSection as _, CustomSection};
 use weft_compose::fault::{Span, Spanned};
 use weft_compose::mount::Mount;
+use weft_compose::trigger::route::options::Files;
 use weft_runtime::artifact::files::{FILES_MAX, PATH_LEN_MAX, SECTION, entries};
 use weft_runtime::component::{COMPONENT_LEN_MAX, ComponentBytes};
 use weft_runtime::digest::Digest;
+use weft_web::files::is_hidden;
 
 use super::oci::Registries;
 use super::source::{self, is_reference};
@@ -29,6 +31,8 @@ struct Packer {
     /// entry.
     files: BTreeMap<String, Vec<u8>>,
     len: u64,
+    /// Whether clients can read the files. Hidden files are then left out, and no link may leave their folder.
+    is_public: bool,
     /// The local files that were found, if they are only listed and not read.
     listed: Option<Vec<PathBuf>>,
 }
@@ -68,29 +72,48 @@ pub(crate) fn pack(
             reason: format!("failed to pack {source}: {text}"),
         })?;
     }
-    let mut bytes = wasm_encoder::Component::HEADER.to_vec();
-    for (path, content) in packer.files {
-        CustomSection {
-            name: format!("{SECTION}{path}").into(),
-            data: content.into(),
-        }
-        .append_to_component(&mut bytes);
-    }
-    if entries(&bytes).is_none() {
-        let text = format!(
-            "failed to pack the actor's `files`: expected at most {FILES_MAX} files and folders, with paths of 1 to \
-             {PATH_LEN_MAX} bytes, and no path that is both a file and a folder"
-        );
-        return Err(PackError {
-            span: mounts.first().map(|mount| mount.span).unwrap_or_default(),
-            reason: text,
-        });
-    }
-    Ok(ComponentBytes {
-        path: "the files".into(),
-        digest: Digest::of(&bytes),
-        bytes,
+    packer.finish().map_err(|reason| PackError {
+        span: mounts.first().map(|mount| mount.span).unwrap_or_default(),
+        reason,
     })
+}
+
+/// The entry that selects the static files of a route.
+pub(crate) fn mount_of(files: &Files) -> Mount {
+    match files.digest() {
+        Some(digest) => Mount::Stored(digest.clone()),
+        None => Mount::Source {
+            source: files.source.clone(),
+            path: Some(String::new()),
+        },
+    }
+}
+
+/// Packs the static files of a route, whose source is relative to `folder`.
+pub(crate) fn pack_static(
+    folder: &Path,
+    files: &Files,
+    registries: &Registries,
+) -> Result<ComponentBytes, String> {
+    let (mut packer, source) = (
+        Packer {
+            is_public: true,
+            ..Packer::default()
+        },
+        &files.source,
+    );
+    let added = if is_reference(source) {
+        packer.add_artifact(source, "", registries)
+    } else if folder.join(source).is_dir() {
+        packer.add_local(&Path::new(".").join(folder), source, Some(""))
+    } else {
+        return Err(format!(
+            "there is no folder {source}: build your front end first, or correct the path, which is relative to the manifest"
+        ));
+    };
+    added.map_err(|text| format!("failed to pack {source}: {text}"))?;
+    files.check_fallback(|path| packer.files.contains_key(path))?;
+    packer.finish()
 }
 
 /// Lists the local files that [`pack`] would read. Errors are ignored, because `pack` reports them.
@@ -139,6 +162,29 @@ fn joined<const N: usize>(parts: [&str; N]) -> String {
 }
 
 impl Packer {
+    fn finish(self) -> Result<ComponentBytes, String> {
+        let mut bytes = wasm_encoder::Component::HEADER.to_vec();
+        for (path, content) in self.files {
+            CustomSection {
+                name: format!("{SECTION}{path}").into(),
+                data: content.into(),
+            }
+            .append_to_component(&mut bytes);
+        }
+        if entries(&bytes).is_none() {
+            let text = format!(
+                "failed to pack `files`: expected at most {FILES_MAX} files and folders, with paths of 1 to \
+             {PATH_LEN_MAX} bytes, and no path that is both a file and a folder"
+            );
+            return Err(text);
+        }
+        Ok(ComponentBytes {
+            path: "the files".into(),
+            digest: Digest::of(&bytes),
+            bytes,
+        })
+    }
+
     fn add_local(&mut self, folder: &Path, source: &str, to: Option<&str>) -> Result<(), String> {
         let (base, pattern) = split(folder, source);
         let real = |path: &Path| path.canonicalize().map_err(|error| error.to_string());
@@ -154,8 +200,9 @@ impl Packer {
             .max_depth(depth)
             .into_iter();
         let mut has_found = false;
-        for entry in
-            walk.filter_entry(|entry| entry.depth() == 0 || !is_private(&entry.file_name().to_string_lossy()))
+        let is_left_out: fn(&str) -> bool = if self.is_public { is_hidden } else { is_private };
+        for entry in walk
+            .filter_entry(|entry| entry.depth() == 0 || !is_left_out(&entry.file_name().to_string_lossy()))
         {
             // Check exclusions before errors, because an excluded folder may contain broken symbolic links.
             let path = entry
@@ -180,6 +227,11 @@ impl Packer {
             if let Some(listed) = self.listed.as_mut().filter(|listed| listed.len() < FILES_MAX) {
                 listed.push(file.to_owned());
                 continue;
+            }
+            if self.is_public && !real(file)?.starts_with(&allowed[1]) {
+                return Err(format!(
+                    "a symbolic link leads from {shown} out of the folder: replace the link with a copy if its target is meant to be public"
+                ));
             }
             if !real(file).map(|real| allowed.iter().any(|folder| real.starts_with(folder)))? {
                 return Err(format!(
@@ -226,7 +278,7 @@ impl Packer {
             Ok(())
         } else {
             Err(format!(
-                "an actor is limited to {FILES_MAX} files and {} MiB in total: use a blob store for more",
+                "an actor or a route is limited to {FILES_MAX} files and {} MiB in total: use a blob store for more",
                 COMPONENT_LEN_MAX >> 20
             ))
         }

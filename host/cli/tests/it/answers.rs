@@ -418,3 +418,13 @@ async fn request_body_may_pause_up_to_the_pause_limit() {
         assert_eq!(weft.log().contains("--body-pause"), !served, "{}", weft.log());
     }
 }
+
+#[tokio::test]
+async fn a_body_that_is_finished_while_its_stream_is_open_is_delivered() {
+    let weft = Weft::start(&[FAULT], &[]);
+    for length in [0, 1, 0] {
+        let reply = weft.get(&format!("/unfinished?end=finish&length={length}")).await;
+        assert_eq!((reply.status, reply.text()), (200, "whole\n"));
+    }
+    weft.wait_for_log("a write after the end fails: true").await;
+}

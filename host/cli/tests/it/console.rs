@@ -21,7 +21,7 @@ fn run_with_all_views(args: &[&str]) {
     );
 }
 
-fn run_with(args: &[&str], env: &[(&str, &Path)]) {
+pub(crate) fn run_with(args: &[&str], env: &[(&str, &Path)]) {
     let (nats, folder) = (Nats::start_with_jetstream(""), tempfile::tempdir().unwrap());
     let status = Command::new("node")
         .args(args)

@@ -30,3 +30,4 @@ mod restore;
 mod reuse;
 mod support;
 mod tutorial;
+mod web;

@@ -58,6 +58,7 @@ pub(crate) mod guests {
     pub(crate) const MESSENGER_STREAMS: &str = "messenger-streams";
     pub(crate) const MIDDLEWARE: &str = "middleware";
     pub(crate) const POSTGRES: &str = "postgres";
+    pub(crate) const PUSHER: &str = "pusher";
     pub(crate) const REPLY: &str = "reply";
     pub(crate) const RESILIENT: &str = "resilient";
     pub(crate) const SECRET: &str = "secret";
@@ -108,6 +109,7 @@ impl AppFile {
     /// Writes another file into the manifest's folder.
     pub(crate) fn beside(&self, name: &str, bytes: impl AsRef<[u8]>) -> PathBuf {
         let path = self.0.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, bytes).unwrap();
         path
     }

@@ -1,4 +1,4 @@
-//! The files of an actor, as an artifact and as a folder.
+//! The files of an actor or of a route, as an artifact, as a folder and as a site.
 //!
 //! The artifact is a component without code that has a custom section for each file. It can therefore be uploaded,
 //! fetched, pushed, retained and backed up like any other component. The format has no symbolic links and no file
@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use bytes::Bytes;
 use wasmparser::{Parser, Payload};
 use weft_compose::mount::is_normal;
+use weft_web::files::Site;
 
 use super::lazy::LazyComponent;
 use super::{ArtifactError, Components};
@@ -58,6 +60,28 @@ pub fn entries(artifact: &[u8]) -> Option<Vec<(&str, &[u8])>> {
 }
 
 impl Components {
+    /// The files in an artifact, for serving over HTTP. They are mapped, so the kernel keeps only the files in use in memory.
+    ///
+    /// # Errors
+    /// [`ArtifactError`].
+    pub async fn site(&self, digest: Digest) -> Result<Site, ArtifactError> {
+        let _artifact = self.get(digest).await?;
+        let (packed, path) = (self.bytes_of(digest).await?, self.path(digest, "wasm"));
+        let indexed = tokio::task::spawn_blocking(move || {
+            // SAFETY: The mapped file must not change. An artifact gets its name by a rename once it is complete, and is never
+            // opened for writing again. Removing it leaves the mapping intact, and the data folder is locked against other hosts.
+            let mapped = fs::File::open(path).and_then(|file| unsafe { memmap2::Mmap::map(&file) });
+            let bytes = mapped.map_or_else(|_| packed.bytes.into(), Bytes::from_owner);
+            let files = entries(&bytes).ok_or(ArtifactError::NoFiles(digest))?;
+            Ok(Site::new(
+                files
+                    .into_iter()
+                    .map(|(path, content)| (path, bytes.slice_ref(content))),
+            ))
+        });
+        indexed.await.map_err(ArtifactError::Broken)?
+    }
+
     /// The files in an artifact, which is fetched and unpacked if necessary.
     ///
     /// # Errors

@@ -186,10 +186,11 @@ impl Pipe {
         self.side == Side::Response && self.announced == Some(state.read)
     }
 
-    /// Whether the reader left before it received the whole body. If it did receive the announced length, the stream
-    /// stays open, so that excess bytes are detected.
+    /// Whether the body has ended, or the reader left before it received the whole body. If the reader did receive the
+    /// announced length, the stream stays open, so that excess bytes are detected.
     fn is_closed(&self, state: &State) -> bool {
-        state.is_reader_gone && !(self.is_delivered(state) && state.written == state.read)
+        state.end.is_some()
+            || state.is_reader_gone && !(self.is_delivered(state) && state.written == state.read)
     }
 
     /// Logs that a guest wrote more than it announced. The reader already has the announced length, so it cannot report
@@ -290,7 +291,7 @@ impl Pollable for BodyStream {
     async fn ready(&mut self) {
         poll_fn(|context| {
             let mut state = self.0.lock();
-            if state.is_reader_gone || self.0.room(&state) > 0 {
+            if state.is_reader_gone || state.end.is_some() || self.0.room(&state) > 0 {
                 return Poll::Ready(());
             }
             state.writer = Some(context.waker().clone());
@@ -534,7 +535,8 @@ fn write(mut context: Context<'_>, (body,): (Resource<OutgoingBody>,)) -> Made<D
         return Ok((Err(()),));
     }
     let stream: DynOutputStream = Box::new(BodyStream(known.pipe.clone()));
-    Ok((Ok(table.push_child(stream, &body)?),))
+    // The stream is not a child of the body, because existing components finish a body while its stream is still open.
+    Ok((Ok(table.push(stream)?),))
 }
 
 fn finish(

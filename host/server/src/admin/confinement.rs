@@ -70,6 +70,12 @@ fn users_of(desired: &Desired, digest: Digest) -> Vec<AppName> {
     current
         .map(|actor| actor.name.app_name())
         .chain(others.map(|revision| revision.app.clone()))
+        .chain(
+            desired
+                .static_files()
+                .filter(|(_, used)| **used == digest)
+                .map(|(app, _)| app.clone()),
+        )
         .collect()
 }
 
@@ -193,6 +199,18 @@ impl Admin {
         let Some(signatures) = artifacts.signatures else {
             return;
         };
+        for (files, span) in manifest.static_files() {
+            let digest = files
+                .source
+                .parse()
+                .ok()
+                .or(artifacts.digests.get(&files.key()).copied());
+            if let Some(digest) = digest.filter(|digest| self.confinement.is_foreign(scope, desired, *digest))
+            {
+                check.at = span;
+                check.report(format!("a route serves {digest}, which belongs to another app: name the folder instead of the digest"));
+            }
+        }
         for (name, actor) in &manifest.actors {
             let named = |text: Option<&String>, key: &str| {
                 text.and_then(|text| text.parse().ok())

@@ -46,6 +46,7 @@ struct Sums {
     routes: Rows,
     calls: Rows,
     providers: Rows,
+    push: Rows,
     history: BTreeMap<u64, Interval>,
 }
 
@@ -65,6 +66,7 @@ struct Sum {
     /// Calls per second. Rates are summed per host, because a host that started during the window covers less of it.
     rate: f64,
     load: Option<Load>,
+    connections: Option<u64>,
     last_error_age_ms: Option<u64>,
 }
 
@@ -86,6 +88,8 @@ impl Sums {
             .as_ref()
             .is_none_or(|host| *host == admin.status.host_id);
         let is_wanted = |name: &str| is_here && scope.can_see_actor(Some(name)) && is_named(name);
+        // Permissions and the filter apply to names inside an app.
+        let is_app_wanted = |app: &str| is_wanted(&format!("{app}/"));
         let now = jiff::Timestamp::now().as_millisecond() as f64 / 1e3;
         let until = query.until.unwrap_or(u64::MAX).min(now as u64 + 1);
         let (mut samples, last_errors) = admin.services.monitoring.samples();
@@ -111,6 +115,7 @@ impl Sums {
                     Series::Provider(provider) if is_wanted(provider) => {
                         row(&mut sums.providers, provider, None)
                     }
+                    Series::Push(app) if is_app_wanted(app) => row(&mut sums.push, app, None),
                     _ => continue,
                 };
                 sum.counts.add(counts);
@@ -147,6 +152,11 @@ impl Sums {
                 ..Sum::default()
             });
         }
+        for (app, connections) in admin.services.deployer.invoker.push.connections() {
+            if is_app_wanted(app.as_str()) {
+                row(&mut sums.push, app.as_str(), None).connections = Some(connections);
+            }
+        }
         for sum in sums.actors.values() {
             row(&mut sums.hosts, &admin.status.host_id, None).add(sum);
         }
@@ -174,6 +184,7 @@ impl Sums {
             (&mut self.routes, other.routes),
             (&mut self.calls, other.calls),
             (&mut self.providers, other.providers),
+            (&mut self.push, other.push),
         ] {
             for one in more {
                 let mut counts = Counts {
@@ -187,6 +198,7 @@ impl Sums {
                     counts,
                     rate: one.rate,
                     load: one.load,
+                    connections: one.connections,
                     last_error_age_ms: one.last_error_age_ms,
                 });
             }
@@ -228,6 +240,7 @@ impl Sums {
             routes: list(self.routes),
             calls: list(self.calls),
             providers: list(self.providers),
+            push: list(self.push),
             history: self
                 .history
                 .into_iter()
@@ -243,6 +256,11 @@ impl Sum {
     fn add(&mut self, other: &Self) {
         self.counts.add(&other.counts);
         self.rate += other.rate;
+        self.connections = self
+            .connections
+            .into_iter()
+            .chain(other.connections)
+            .reduce(u64::saturating_add);
         self.last_error_age_ms = self
             .last_error_age_ms
             .into_iter()
@@ -275,6 +293,7 @@ impl Sum {
             p99_ms,
             rate: (self.rate * 1e4).round() / 1e4,
             load: self.load,
+            connections: self.connections,
             last_error_age_ms: self.last_error_age_ms,
             buckets: if with_buckets && calls > 0 {
                 buckets.into()

@@ -460,12 +460,12 @@ fn triggers<'a>(
     let known = progress.desired.actors.keys();
     let only = completed(scope, "actor", filter.name.as_deref(), known)?;
     let listed = progress.desired.triggers.values();
-    let listed = listed.filter(move |trigger| only.as_ref().is_none_or(|only| only == trigger.actor()));
+    let listed = listed.filter(move |trigger| only.as_ref().is_none_or(|only| Some(only) == trigger.actor()));
     Ok(listed.map(move |trigger| {
         let subject = trigger.to_string();
         let mut of_subject = progress.conditions.iter().filter(|one| one.subject == subject);
         let reason = of_subject.next().map(|condition| condition.reason.clone());
-        let served = reason.is_none() && running(&state, trigger.actor()).is_some();
+        let served = reason.is_none() && trigger.actor().and_then(|actor| running(&state, actor)).is_some();
         (&**trigger, served, reason)
     }))
 }
@@ -500,10 +500,18 @@ fn shown(all: &[&RouteRecord]) -> Vec<api::Route> {
             &route.methods,
             &route.headers,
             &route.actor,
+            route.exact,
         ))
     });
     let shown = routes.map(|route| api::Route {
-        actor: route.actor.to_string(),
+        actor: route.target_name(),
+        options: route.options.names(),
+        files: route.files_digest().cloned(),
+        redirect: route
+            .options
+            .redirect
+            .as_ref()
+            .map(|redirect| redirect.to.clone()),
         host: route.host.clone(),
         path: route.path.clone(),
         methods: route.methods.clone(),

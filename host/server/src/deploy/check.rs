@@ -156,7 +156,7 @@ fn check_commands(manifest: &Manifest, faults: &mut Collector) {
 fn check_callees(manifest: &Manifest, components: &BTreeMap<String, &Description>, faults: &mut Collector) {
     for declared in &manifest.triggers {
         let trigger = &declared.trigger;
-        let component = components.get(trigger.actor().name());
+        let component = trigger.actor().and_then(|actor| components.get(actor.name()));
         if let Some(missing) = component.and_then(|component| missing_export(trigger, component)) {
             faults.push(declared.actor, || FaultKind::Found(missing));
         }

@@ -17,7 +17,7 @@ use weft_runtime::provider::health::HealthState;
 
 use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
 use crate::desired::Desired;
-use crate::mesh::{KNOWS_BACKUPS, KNOWS_PASSWORDS, KNOWS_RESILIENCE, KNOWS_WASI_0_3};
+use crate::mesh::{KNOWS_BACKUPS, KNOWS_PASSWORDS, KNOWS_RESILIENCE, KNOWS_WASI_0_3, KNOWS_WEB};
 
 /// How long a deploy waits for a provider's new server. A slower server is checked in a rollout, which waits longer.
 const SERVER_WAIT: Duration = Duration::from_secs(3);
@@ -81,6 +81,13 @@ impl Deployer {
             {
                 mesh.check_level_from(KNOWS_BACKUPS, "the provider setting `backup`")
                     .map_err(DeployError::refused)?;
+            }
+            if let Some(route) = manifest.routes().find(|route| !route.options.is_empty()) {
+                mesh.check_level_from(
+                    KNOWS_WEB,
+                    &format!("the options of the {route}, such as `files`, `cors` or `push`"),
+                )
+                .map_err(DeployError::refused)?;
             }
             for (package, level) in [
                 ("weft:passwords", KNOWS_PASSWORDS),

@@ -27,6 +27,7 @@ use crate::ingress::handler::Handler;
 use crate::ingress::invoke::GuestTasks;
 use crate::ingress::invoker::Invoker;
 use crate::ingress::listener::Ingress;
+use crate::ingress::push::hub::Hub;
 use crate::ingress::workers::Workers;
 
 /// Limit on the cached machine code of a development host, in bytes. It fits ten JavaScript or Python actors.
@@ -59,6 +60,7 @@ impl Guests {
             busy: BusyThreads::start(cores(), shutdown.end.clone()).map_err(HostError::Threads)?,
             abort: shutdown.abort.clone(),
         };
+        let push = Arc::new(Hub::new(system.open_files, shutdown.tasks.clone()));
         Ok(Self {
             components,
             reusable_slots: ReusableSlots::of_pool(engine.slots())
@@ -71,6 +73,7 @@ impl Guests {
                 tracer: setup.telemetry.tracer(),
                 slots,
                 schedules: Arc::default(),
+                push,
             },
         })
     }
@@ -98,6 +101,7 @@ impl Guests {
             tracer: setup.telemetry.tracer(),
             metrics: setup.metrics().clone(),
             active: Arc::default(),
+            push: self.invoker.push.clone(),
         });
         super::metrics::observe_requests(setup.metrics(), &handler, workers.clone());
         Ok(Ingress::new(

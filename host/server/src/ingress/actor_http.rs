@@ -85,6 +85,19 @@ impl ActorRequests {
                 None,
             ));
         }
+        let is_same_app = info.name.app_prefix() == caller.actor.name.app_prefix();
+        // A caller without `push` may pass on the headers of a client, which the host has not checked.
+        let routes = &caller.state.routes;
+        if routes.has_push(&info.name)
+            && !(is_same_app && routes.has_push(&caller.actor.name))
+            && let Err(refusal) = super::push::reject_forgery(request.headers_mut())
+        {
+            return Ok(refusal.into_response());
+        }
+        if !is_same_app {
+            // Only the host and the callee's own app may vouch for claims.
+            request.headers_mut().remove(weft_web::jwt::CLAIMS);
+        }
         let secure = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);
         if let Some(Ok(host)) = request
             .uri()

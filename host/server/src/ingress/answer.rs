@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderValue, Response, StatusCode};
+use http::{HeaderName, HeaderValue, Response, StatusCode};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::InvocationId;
 
@@ -13,6 +13,38 @@ use super::body::ResponseBody;
 
 /// Seconds after which a rejected client may retry. A queue drains within its wait of one second.
 const RETRY_AFTER_S: HeaderValue = HeaderValue::from_static("1");
+
+/// The host's own answer to a request that it does not serve.
+pub(super) struct Refusal {
+    status: StatusCode,
+    pub(super) code: &'static str,
+    detail: &'static str,
+    header: Option<Box<(HeaderName, HeaderValue)>>,
+}
+
+pub(super) const fn refuse(status: StatusCode, code: &'static str, detail: &'static str) -> Refusal {
+    Refusal {
+        status,
+        code,
+        detail,
+        header: None,
+    }
+}
+
+impl Refusal {
+    pub(super) fn with(self, name: HeaderName, value: HeaderValue) -> Self {
+        Self {
+            header: Some(Box::new((name, value))),
+            ..self
+        }
+    }
+
+    pub(super) fn into_response(self) -> Response<ResponseBody> {
+        let mut response = problem(self.status, self.code, self.detail, None);
+        response.headers_mut().extend(self.header.map(|header| *header));
+        response
+    }
+}
 
 /// A problem document for `status`; `code` is the machine-readable kind, `detail` a sentence.
 pub fn problem(

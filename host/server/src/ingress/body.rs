@@ -104,6 +104,33 @@ impl RequestBody {
     }
 }
 
+/// The body of a request that the handler passes to an actor: a client's body, or an event of a WebSocket.
+pub(super) trait IntoRequestBody {
+    fn into_request_body(
+        self,
+        actor: Arc<ActorInfo>,
+        limits: &IngressLimits,
+        version: Version,
+    ) -> RequestBody;
+}
+
+impl IntoRequestBody for Incoming {
+    fn into_request_body(
+        self,
+        actor: Arc<ActorInfo>,
+        limits: &IngressLimits,
+        version: Version,
+    ) -> RequestBody {
+        RequestBody::new(self, actor, limits, version)
+    }
+}
+
+impl IntoRequestBody for Bytes {
+    fn into_request_body(self, actor: Arc<ActorInfo>, limits: &IngressLimits, _: Version) -> RequestBody {
+        RequestBody::of_host(crate::lattice_http::whole(self), actor, limits)
+    }
+}
+
 impl Rate {
     fn new(limits: &IngressLimits, has_length: bool, pause: Option<Duration>) -> Self {
         Self {

@@ -17,21 +17,25 @@ use hyper::body::Incoming;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use weft_observability::metrics::{Timing, Value};
 use weft_observability::trace::{Kind, Name, Span, Tracer};
-use weft_observability::{HostMetrics, Outcome};
+use weft_observability::{ActorMetrics, HostMetrics, Outcome};
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::callee::{ActorIndex, Callee};
 use weft_runtime::group::RemoteActor;
 use weft_runtime::invocation::Invocation;
-use weft_runtime::routes::Route;
+use weft_runtime::routes::{Route, Routes};
 use weft_runtime::snapshot::Snapshot;
+use weft_web::jwt::CLAIMS;
 
-use super::answer::{failed, problem};
-use super::body::{RequestBody, ResponseBody, without_forbidden_content};
+use super::answer::{Refusal, failed, refuse};
+use super::body::{IntoRequestBody, RequestBody, ResponseBody, without_forbidden_content};
 use super::forward::{Sender, forward};
 use super::forwarded::Peer;
 use super::invoke::{GuestTasks, answer};
+use super::push::handover::Handover;
+use super::push::hub::Hub;
 use super::revision::Choice;
 use super::streams::OpenStream;
+use super::web::{Exchange, preflight_route};
 use super::{IngressLimits, spin_headers};
 
 /// The state that all requests of a host share.
@@ -50,23 +54,71 @@ pub struct Handler {
     pub metrics: HostMetrics,
     /// Requests whose response has no head yet.
     pub active: Arc<AtomicU64>,
+    /// The connections that the host holds.
+    pub(crate) push: Arc<Hub>,
 }
 
-/// A refusal before any actor is called.
-struct Refusal {
-    status: StatusCode,
-    code: &'static str,
-    detail: &'static str,
+const NO_ROUTE: Refusal = refuse(StatusCode::NOT_FOUND, "no-route", "no route matches this request");
+pub(super) const NO_WEBSOCKET: Refusal = refuse(
+    StatusCode::NOT_IMPLEMENTED,
+    "websocket",
+    "WebSocket is not supported on this path: only a route with `push: true` accepts it",
+);
+
+/// The route of a request, in the revision that was chosen for the request.
+pub(super) struct Routed<'s> {
+    pub(super) route: &'s Route,
+    /// Boxed, because only requests during a rollout need a choice.
+    choice: Option<Box<Choice<'s>>>,
 }
 
-const fn refuse(status: StatusCode, code: &'static str, detail: &'static str) -> Refusal {
-    Refusal { status, code, detail }
+impl<'s> Routed<'s> {
+    pub(super) fn to(route: &'s Route) -> Self {
+        Self { route, choice: None }
+    }
+
+    /// The routes of the chosen revision.
+    pub(super) fn table(&self, state: &'s Snapshot) -> &'s Routes {
+        self.choice
+            .as_ref()
+            .and_then(|choice| choice.new_routes())
+            .unwrap_or(&state.routes)
+    }
+
+    /// Keeps the request out of the counts of a rollout.
+    pub(super) fn uncounted(mut self) -> Self {
+        if let Some(counted) = self.choice.as_mut().and_then(|choice| choice.counted.take()) {
+            counted.discard();
+        }
+        self
+    }
+
+    /// Counts the response for the rollout and in `metrics`.
+    pub(super) fn finish(
+        self,
+        metrics: &ActorMetrics,
+        method: &Method,
+        response: &mut Response<ResponseBody>,
+        timing: Timing,
+    ) {
+        if let Some(choice) = self.choice {
+            choice.finish(response);
+        }
+        let status = response.status().as_u16();
+        metrics.record_http(method, status, timing);
+        metrics.record_route(
+            [self.route.host.as_deref().unwrap_or_default(), &self.route.path],
+            status,
+            timing,
+        );
+    }
 }
 
 /// The state that the requests of one connection share.
 pub(super) struct Client {
     pub(super) handler: Arc<Handler>,
     pub(super) peer: Peer,
+    pub(super) handover: Arc<Handover>,
 }
 
 impl Client {
@@ -81,60 +133,56 @@ impl Client {
         mut request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> {
         async move {
-            let Self { handler, peer } = &*self;
+            let Self { handler, peer, .. } = &*self;
             let _active = Active::enter(&handler.active);
             let state = handler.state.load_full();
             let method = request.method().clone();
             let finish = |response| {
                 Ok(without_forbidden_content(&method, response).map(|body| body.of_stream(stream)))
             };
-            let (route, info, choice) = match handler.route(&state, peer, &mut request) {
-                Ok(found) => found,
-                Err(refusal) => {
-                    handler.metrics.request_rejected(refusal.code);
-                    return finish(problem(refusal.status, refusal.code, refusal.detail, None));
-                }
+            let routed = match handler.route(&state, peer, &mut request) {
+                Ok(routed) => routed,
+                Err(refusal) => return finish(handler.reject(refusal)),
             };
-            let (mut response, timing) = handler.call(&state, route, peer, request).await;
-            if let Some(choice) = choice {
-                choice.finish(&mut response);
+            let route = routed.route;
+            if let (Some(target), None) = (route.target, &route.web) {
+                let (mut response, timing) = handler.invoke(&state, route, target, peer, request).await;
+                routed.finish(&state.info(target).metrics, &method, &mut response, timing);
+                return finish(response);
             }
-            let status = response.status().as_u16();
-            info.metrics.record_http(&method, status, timing);
-            info.metrics.record_route(
-                [route.host.as_deref().unwrap_or_default(), &route.path],
-                status,
-                timing,
-            );
-            finish(response)
+            finish(match &route.web {
+                // Boxed, so that routes without options do not pay for the size of this future.
+                Some(web) => {
+                    Box::pin(
+                        Exchange {
+                            client: &self,
+                            state: &state,
+                            routed,
+                            web,
+                        }
+                        .respond(request),
+                    )
+                    .await
+                }
+                None => handler.reject(NO_ROUTE),
+            })
         }
     }
 }
 
 impl Handler {
-    /// The route and the actor of a request, unless it can't be served at all.
+    /// The route of a request, unless it can't be served at all.
     fn route<'a>(
         &self,
         state: &'a Snapshot,
         peer: &Peer,
         request: &mut Request<Incoming>,
-    ) -> Result<(&'a Route, &'a ActorInfo, Option<Box<Choice<'a>>>), Refusal> {
+    ) -> Result<Routed<'a>, Refusal> {
         if request.method() == Method::CONNECT {
             return Err(refuse(
                 StatusCode::NOT_IMPLEMENTED,
                 "connect",
                 "CONNECT and tunnels are not supported",
-            ));
-        }
-        if request
-            .headers()
-            .get(UPGRADE)
-            .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"))
-        {
-            return Err(refuse(
-                StatusCode::NOT_IMPLEMENTED,
-                "websocket",
-                "WebSocket is not supported: an actor serves one request at a time. Server-sent events work",
             ));
         }
         if !normalize_host(request, &peer.own) {
@@ -144,38 +192,81 @@ impl Handler {
                 "the request must specify exactly one valid host name",
             ));
         }
-        let route = state.routes.find(request).ok_or(refuse(
-            StatusCode::NOT_FOUND,
-            "no-route",
-            "no route matches this request",
-        ))?;
-        let split = state.split(&state.info(route.target).name);
-        // Boxed, because only requests during a rollout need a choice.
-        let choice = split.map(|split| Box::new(Choice::of(split, peer, &self.previews, request)));
-        let route = choice.as_ref().and_then(|choice| choice.route).unwrap_or(route);
-        let info = state.info(route.target);
-        let announced = request
-            .headers()
-            .get(CONTENT_LENGTH)
-            .and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
-        if announced.is_some_and(|len| len > info.limits.request_body_bytes) {
-            return Err(refuse(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                "body-too-large",
-                "the request's body exceeds this actor's size limit",
-            ));
+        // An actor may have routes with and without `jwt`, so no route passes this header on.
+        request.headers_mut().remove(&CLAIMS);
+        if let Some(route) = preflight_route(state, request) {
+            return Ok(Routed::to(route));
         }
-        Ok((route, info, choice))
+        let routed = state
+            .routes
+            .find(request)
+            .map(|route| self.choose(state, route, peer, request));
+        // A route with options makes the following checks itself, because its errors need CORS headers.
+        if routed.as_ref().is_none_or(|routed| routed.route.web.is_none()) {
+            if is_websocket(request) {
+                return Err(NO_WEBSOCKET);
+            }
+            if let Some(target) = routed.as_ref().and_then(|routed| routed.route.target) {
+                check_length(request, state.info(target))?;
+            }
+        }
+        routed.ok_or(NO_ROUTE)
+    }
+
+    /// Chooses the revision for a request that matches `route` of the current revision.
+    pub(super) fn choose<'a, B>(
+        &self,
+        state: &'a Snapshot,
+        route: &'a Route,
+        peer: &Peer,
+        request: &Request<B>,
+    ) -> Routed<'a> {
+        let split = match route.target {
+            Some(target) => state.split(&state.info(target).name),
+            None => route
+                .web
+                .as_ref()
+                .and_then(|web| state.split_of(web.app_prefix())),
+        };
+        let choice = split.map(|split| Box::new(Choice::of(split, peer, &self.previews, request)));
+        Routed {
+            route: choice.as_ref().and_then(|choice| choice.route).unwrap_or(route),
+            choice,
+        }
+    }
+
+    /// Counts a refusal, and returns its response.
+    pub(super) fn reject(&self, refusal: Refusal) -> Response<ResponseBody> {
+        self.metrics.request_rejected(refusal.code);
+        refusal.into_response()
+    }
+
+    /// Calls the actor of a route with options, and counts the response.
+    pub(super) async fn call<B: IntoRequestBody>(
+        &self,
+        state: &Arc<Snapshot>,
+        routed: Routed<'_>,
+        peer: &Peer,
+        request: Request<B>,
+    ) -> Response<ResponseBody> {
+        let Some(target) = routed.route.target else {
+            return self.reject(NO_ROUTE);
+        };
+        let method = request.method().clone();
+        let (mut response, timing) = self.invoke(state, routed.route, target, peer, request).await;
+        routed.finish(&state.info(target).metrics, &method, &mut response, timing);
+        response
     }
 
     /// Calls the actor. The request is prepared before the future is created, which keeps the future small.
-    fn call<'a>(
+    fn invoke<'a, B: IntoRequestBody>(
         &'a self,
         state: &'a Arc<Snapshot>,
         route: &'a Route,
+        target: Callee,
         peer: &Peer,
-        request: Request<Incoming>,
-    ) -> impl Future<Output = (Response<ResponseBody>, Timing)> + use<'a> {
+        request: Request<B>,
+    ) -> impl Future<Output = (Response<ResponseBody>, Timing)> + use<'a, B> {
         let arrived = Instant::now();
         let (mut head, body) = request.into_parts();
         peer.apply(&mut head.headers);
@@ -185,7 +276,7 @@ impl Handler {
         if route.spin_headers {
             spin_headers::set(&mut head, route, peer.socket(), secure);
         }
-        let target = RequestTarget::of(state, route.target);
+        let target = RequestTarget::of(state, target);
         let info = target.info(state);
         let mut parent = self.tracer.extract(&head.headers);
         parent.fault_marks = state.fault_marks(&info.name, &head.headers);
@@ -212,7 +303,7 @@ impl Handler {
             });
             (response, timing)
         };
-        let body = RequestBody::new(body, info.clone(), &self.limits, head.version);
+        let body = body.into_request_body(info.clone(), &self.limits, head.version);
         let request = Request::from_parts(head, body);
         match target {
             RequestTarget::Local(at) => {
@@ -233,6 +324,29 @@ impl Handler {
             })),
         }
     }
+}
+
+pub(super) fn is_websocket<B>(request: &Request<B>) -> bool {
+    request
+        .headers()
+        .get(UPGRADE)
+        .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"))
+}
+
+/// Rejects a request that announces a longer body than the actor accepts.
+pub(super) fn check_length<B>(request: &Request<B>, info: &ActorInfo) -> Result<(), Refusal> {
+    let announced = request
+        .headers()
+        .get(CONTENT_LENGTH)
+        .and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
+    if announced.is_some_and(|len| len > info.limits.request_body_bytes) {
+        return Err(refuse(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "body-too-large",
+            "the request's body exceeds this actor's size limit",
+        ));
+    }
+    Ok(())
 }
 
 async fn forwarded(

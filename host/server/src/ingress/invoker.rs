@@ -38,6 +38,7 @@ use weft_runtime::snapshot::{ActorState, Snapshot};
 use super::IngressLimits;
 use super::body::RequestBody;
 use super::invoke::{GuestTasks, answer};
+use super::push::hub::Hub;
 use crate::lattice_http::whole;
 use crate::schedule_state::ScheduleState;
 
@@ -65,6 +66,7 @@ pub struct Invoker {
     pub(crate) tracer: Tracer,
     pub(crate) slots: PoolSlots,
     pub(crate) schedules: Arc<ScheduleState>,
+    pub(crate) push: Arc<Hub>,
 }
 
 /// Describes the export that `component` lacks for `call`, if any. The string completes a sentence that begins with "it

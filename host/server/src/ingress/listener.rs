@@ -15,7 +15,7 @@ use hyper::rt::Executor;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -23,6 +23,7 @@ use tokio_util::task::TaskTracker;
 use super::forwarded::{Peer, TrustedProxies};
 use super::handler::{Client, Handler};
 use super::io::TimedIo;
+use super::push::handover::{Handover, Io, Lent};
 use super::streams::{Streams, until_stalled};
 use super::tls::TlsAcceptor;
 use super::workers::Workers;
@@ -156,19 +157,31 @@ impl Ingress {
         };
         let ingress = self.clone();
         self.workers.spawn(&self.tasks, move || async move {
-            let _open = open;
             let Ok(stream) = TcpStream::from_std(stream) else {
                 return;
             };
             let aborted = ingress.abort.child_token();
-            tokio::select! {
-                () = aborted.cancelled() => {}
-                () = ingress.connection(stream, peer, tls) => {}
-            }
+            let serve = async {
+                let handover = Arc::default();
+                // Boxed, so that a held connection does not keep the memory of this future.
+                Box::pin(ingress.connection(stream, peer, tls, &handover)).await;
+                // Held connections have a limit of their own.
+                drop(open);
+                if let Some(held) = handover.take() {
+                    held.await;
+                }
+            };
+            aborted.run_until_cancelled(std::pin::pin!(serve)).await;
         });
     }
 
-    async fn connection(self: &Arc<Self>, stream: TcpStream, peer: SocketAddr, tls: Option<TlsAcceptor>) {
+    async fn connection(
+        self: &Arc<Self>,
+        stream: TcpStream,
+        peer: SocketAddr,
+        tls: Option<TlsAcceptor>,
+        handover: &Arc<Handover>,
+    ) {
         // Otherwise, a small response may wait 40 ms for the client's acknowledgement.
         if stream.set_nodelay(true).is_err() {
             return;
@@ -176,28 +189,33 @@ impl Ingress {
         let Ok(own) = stream.local_addr() else { return };
         let Some(tls) = tls else {
             let peer = Peer::new(peer, "http", own, &self.proxies);
-            return self.http(stream, peer).await;
+            return self.http(stream, peer, handover.clone()).await;
         };
         match tokio::time::timeout(HANDSHAKE_MAX, tls.accept(stream)).await {
             Ok(Ok(stream)) => {
                 let peer = Peer::new(peer, "https", own, &self.proxies);
-                self.http(stream, peer).await;
+                self.http(stream, peer, handover.clone()).await;
             }
             Ok(Err(error)) => tracing::debug!(%peer, %error, "a TLS handshake failed"),
             Err(_) => tracing::debug!(%peer, "a TLS handshake took too long"),
         }
     }
 
-    async fn http<S>(self: &Arc<Self>, stream: S, peer: Peer)
-    where
-        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    {
+    async fn http(self: &Arc<Self>, stream: impl Io, peer: Peer, handover: Arc<Handover>) {
         let limits = &self.handler.limits;
         let streams: Arc<Streams> = Arc::default();
-        let io = TimedIo::new(stream, limits.head_timeout, limits.write_stall);
+        let io = TimedIo::new(
+            Lent::new(stream, handover.clone()),
+            limits.head_timeout,
+            limits.write_stall,
+        );
         let io = TokioIo::new(io.with_streams(streams.clone(), limits.idle_timeout));
         let handler = self.handler.clone();
-        let client = Arc::new(Client { handler, peer });
+        let client = Arc::new(Client {
+            handler,
+            peer,
+            handover,
+        });
         let service = service_fn(|request: Request<Incoming>| {
             client.clone().handle(streams.open(request.version()), request)
         });
@@ -220,7 +238,9 @@ impl Ingress {
                 }
             }
         };
-        if let Err(error) = ended {
+        if let Err(error) = ended
+            && !client.handover.is_armed()
+        {
             tracing::debug!(
                 address = client.peer.address(),
                 error = error.to_string(),

@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use ipnet::IpNet;
 use weft_compose::rollout::Affinity;
 use weft_runtime::rollout::{CanaryCall, Split};
-use weft_runtime::routes::Route;
+use weft_runtime::routes::{Route, Routes};
 
 use super::body::ResponseBody;
 use super::forwarded::Peer;
@@ -20,7 +20,7 @@ pub(super) struct Choice<'s> {
     /// The route of the new revision, if that gets the request.
     pub(super) route: Option<&'s Route>,
     split: &'s Split,
-    counted: Option<CanaryCall<'s>>,
+    pub(super) counted: Option<CanaryCall<'s>>,
     /// A header to add to the response.
     header: Option<(HeaderName, HeaderValue)>,
 }
@@ -70,6 +70,11 @@ impl<'s> Choice<'s> {
             counted: route.map(|_| split.stats.begin(is_taken)),
             header,
         }
+    }
+
+    /// The routes of the new revision, if that gets the request.
+    pub(super) fn new_routes(&self) -> Option<&'s Routes> {
+        self.route.map(|_| &self.split.routes)
     }
 
     /// Counts the response for the rollout, and adds the affinity cookie or the revision header.

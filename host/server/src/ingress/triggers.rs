@@ -34,7 +34,7 @@ pub(crate) fn listener(trigger: &Trigger, actor: &Actor, provider: &Provider) ->
 
 /// Returns a message for the operator if `component` lacks the export that `trigger` calls.
 pub(crate) fn missing_export(trigger: &Trigger, component: &Description) -> Option<String> {
-    let actor = trigger.actor();
+    let actor = trigger.actor()?;
     let (is_available, lacks) = match trigger {
         Trigger::Route(_) => (
             component.http,

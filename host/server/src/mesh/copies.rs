@@ -97,6 +97,7 @@ fn deployed(progress: &Progress) -> BTreeSet<ArtifactDigest> {
     let digests = run
         .chain(before)
         .chain(replaced)
+        .chain(progress.desired.static_files().map(|(_, digest)| digest))
         .filter_map(|component| component.parse::<Digest>().ok());
     digests.map(ArtifactDigest::from).collect()
 }

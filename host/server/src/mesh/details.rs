@@ -23,8 +23,10 @@ pub(crate) const KNOWS_POLICIES: u32 = 7;
 pub(crate) const KNOWS_PASSWORDS: u32 = 8;
 /// The feature level that added keys that expire, the policies of links, injected faults and durable calls.
 pub(crate) const KNOWS_RESILIENCE: u32 = 9;
+/// The feature level that added the options of routes, including static files and push.
+pub(crate) const KNOWS_WEB: u32 = 10;
 /// The level of this version.
-pub(crate) const LEVEL: u32 = KNOWS_RESILIENCE;
+pub(crate) const LEVEL: u32 = KNOWS_WEB;
 
 /// The details of one host, as JSON. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

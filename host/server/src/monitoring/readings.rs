@@ -23,6 +23,7 @@ impl Monitoring {
         self.report_host(&progress, out);
         report_process(system, Disk::of(&self.data), out);
         report_conditions(&progress, out);
+        self.deployer.invoker.push.report(out);
         report_links_and_jobs(&self.deployer.invoker.state.load(), out);
         for (name, app) in &progress.desired.apps {
             out.add(&APP_REVISION, [name.as_str()], app.revision);

@@ -39,9 +39,7 @@ fn of_apps(desired: &Desired) -> BTreeMap<AppName, Use> {
         .map(|(name, app)| (name.clone(), [1, 0, app.reserve.unwrap_or_default().into(), 0]))
         .collect();
     for trigger in desired.triggers.values() {
-        if let (Trigger::Schedule(_), Some([_, schedules, ..])) =
-            (&**trigger, apps.get_mut(&trigger.actor().app_name()))
-        {
+        if let (Trigger::Schedule(_), Some([_, schedules, ..])) = (&**trigger, apps.get_mut(&trigger.app())) {
             *schedules += 1;
         }
     }

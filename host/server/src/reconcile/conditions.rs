@@ -11,6 +11,7 @@ use weft_runtime::snapshot::Snapshot;
 
 use super::link_subject;
 use crate::command::ProviderProcesses;
+use crate::ingress::push::hub::Hub;
 use crate::mesh::{Mesh, seconds_now};
 use crate::progress::{Condition, ConditionSource, Progress};
 use crate::schedule_state::ScheduleState;
@@ -20,6 +21,7 @@ pub(super) struct LiveConditions {
     pub(super) commands: Option<Arc<ProviderProcesses>>,
     pub(super) mesh: Option<Weak<Mesh>>,
     pub(super) schedules: Arc<ScheduleState>,
+    pub(super) push: Arc<Hub>,
     pub(super) state: Arc<ArcSwap<Snapshot>>,
     /// When this host started, in seconds since 1970.
     pub(super) started: u64,
@@ -67,6 +69,8 @@ impl ConditionSource for LiveConditions {
         }
         conditions.extend(self.unplaced(progress));
         conditions.extend(backup_conditions(progress));
+        conditions.extend(super::web::conditions(&self.state.load()));
+        conditions.extend(self.push.conditions());
         conditions.extend(super::handling::conditions(&self.state.load()));
         conditions.extend(progress.pending_hosts.iter().map(|(name, pending_hosts)| {
             let hosts: Vec<&str> = pending_hosts.hosts.iter().map(HostName::as_str).collect();

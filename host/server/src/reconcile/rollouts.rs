@@ -193,7 +193,16 @@ impl Reconciler {
     pub(super) async fn load_canaries(&mut self, desired: &Desired, found: &mut Vec<NewCondition>) {
         let mut canaries = std::mem::take(&mut self.rollouts.canaries);
         for (app, running) in &mut canaries {
-            running.is_loaded = true;
+            running.is_loaded = running
+                .canary
+                .manifest
+                .static_files()
+                .all(|(files, _)| self.web.site(&files.source).is_some());
+            if !running.is_loaded {
+                running
+                    .status
+                    .set_waiting("the static files of the new revision are not loaded".to_owned());
+            }
             for (name, actor) in &mut running.revision.actors {
                 actor.hosts = if desired.actors.contains_key(name) {
                     self.placing.hosts(name)

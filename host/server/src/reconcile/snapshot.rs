@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use http::{HeaderName, HeaderValue, Method};
 use weft_compose::rollout::Phase;
 use weft_compose::{
-    ActorName, ActorRecord, AppName, FaultKind, LinkRecord, LinkTarget, ProviderName, RouteRecord, Trigger,
+    ActorName, ActorRecord, AppName, FaultKind, LinkRecord, LinkTarget, ProviderName, Trigger,
 };
 use weft_runtime::actor::Actor;
 use weft_runtime::actor_info::ActorInfo;
@@ -16,13 +15,12 @@ use weft_runtime::group::RemoteActor;
 use weft_runtime::link::{LinkTable, Targets};
 use weft_runtime::provider::Provider;
 use weft_runtime::rollout::Split;
-use weft_runtime::routes::{Route, Routes};
 use weft_runtime::snapshot::{ActorState, Snapshot, indices, remote_indices};
 
 use super::placing::Hosts;
 use super::rollouts::SideRevision;
 use super::scope::allowed_links;
-use super::{NewCondition, Reconciler, link_subject, triggers};
+use super::{NewCondition, Reconciler, link_subject};
 use crate::desired::Desired;
 
 impl Reconciler {
@@ -77,7 +75,8 @@ impl Reconciler {
             ..self.linked(desired, (record, desired.links_of(name)), actor, &targets, found)
         });
         let states = states.collect();
-        let routes = routes(
+        let routes = self.routes(
+            desired,
             desired.triggers.values().map(|trigger| &**trigger),
             &callees(&targets),
             found,
@@ -126,15 +125,15 @@ impl Reconciler {
                 .map(|trigger| &**trigger)
                 .filter(|trigger| {
                     !matches!(trigger, Trigger::Route(_))
-                        && callees.contains_key(trigger.actor())
+                        && trigger.actor().is_some_and(|actor| callees.contains_key(actor))
                         && !declared().any(|own| own == *trigger)
                 });
             let split = Split {
                 revision: record.revision,
                 share: record.share(),
                 affinity: record.strategy.affinity.clone(),
-                routes: routes(declared(), &callees, &mut faults),
-                changed_triggers: changed.map(|trigger| trigger.actor().clone()).collect(),
+                routes: self.routes(desired, declared(), &callees, &mut faults),
+                changed_triggers: changed.filter_map(|trigger| trigger.actor().cloned()).collect(),
                 callees,
                 stats: running.status.stats.clone(),
             };
@@ -324,59 +323,6 @@ fn callees(targets: &Targets<'_>) -> HashMap<ActorName, Callee> {
         .iter()
         .map(|(name, at)| (name.clone(), Callee::Remote(*at)));
     here.chain(there).collect()
-}
-
-fn routes<'t>(
-    triggers: impl Iterator<Item = &'t Trigger>,
-    actors: &HashMap<ActorName, Callee>,
-    found: &mut Vec<NewCondition>,
-) -> Routes {
-    let routes = triggers.filter_map(|trigger| match trigger {
-        Trigger::Route(route) => Some((route, trigger)),
-        _ => None,
-    });
-    let mut routes: Vec<(&RouteRecord, &Trigger)> = routes.collect();
-    // There is one record per claim, so a route with three methods has three.
-    routes.sort_by(|(a, _), (b, _)| {
-        (&a.host, &a.path, a.exact, &a.headers, &a.methods)
-            .cmp(&(&b.host, &b.path, b.exact, &b.headers, &b.methods))
-    });
-    routes.dedup();
-    let mut built = Vec::with_capacity(routes.len());
-    for (record, trigger) in routes {
-        match actors.get(&record.actor) {
-            Some(target) => match route(record, *target) {
-                Ok(route) => built.push(route),
-                Err(reason) => found.push(triggers::failed(trigger, reason)),
-            },
-            None => found.push(triggers::failed(
-                trigger,
-                format!("{} is not deployed", record.actor),
-            )),
-        }
-    }
-    Routes::new(built)
-}
-
-fn route(record: &RouteRecord, target: Callee) -> Result<Route, String> {
-    let methods = record.methods.iter().map(|method| method.parse::<Method>());
-    let headers = record.headers.iter().map(|(name, value)| {
-        let name = name.parse::<HeaderName>().map_err(|error| error.to_string())?;
-        let value = value.parse::<HeaderValue>().map_err(|error| error.to_string())?;
-        Ok((name, value))
-    });
-    Ok(Route {
-        host: record.host.clone(),
-        path: record.path.clone(),
-        methods: methods
-            .collect::<Result<_, _>>()
-            .map_err(|error| error.to_string())?,
-        headers: headers.collect::<Result<_, String>>()?,
-        strip_prefix: record.strip_prefix,
-        exact: record.exact,
-        spin_headers: record.spin_headers,
-        target,
-    })
 }
 
 /// The current revision of the app of `actor`.

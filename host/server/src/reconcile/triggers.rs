@@ -21,7 +21,7 @@ impl Reconciler {
     ) {
         let mut listeners = BTreeMap::new();
         for (key, trigger) in &desired.triggers {
-            let (name, Some(provider)) = (trigger.actor(), trigger.provider()) else {
+            let (Some(name), Some(provider)) = (trigger.actor(), trigger.provider()) else {
                 continue;
             };
             let Some((_, actor)) = self.actors.get(name) else {

@@ -53,6 +53,49 @@ function actorTable(stats) {
   return table("actors", rows, [["Actor", (row) => named("actor", row.name), "name"], ...FIGURES, ...LOAD]);
 }
 
+/** @param {Api["Route"][]} routes @param {Api["Stats"]} stats */
+function routeTable(routes, stats) {
+  const rows = routes.map((route) => {
+    const target = `${route.host ?? ""}${route.path}`;
+    return {
+      ...route,
+      ...figuresOf(
+        stats.routes.filter((row) => row.target === target),
+        route.actor,
+      ),
+      target,
+    };
+  });
+  return table(
+    "routes",
+    rows.filter((row) => matches(row.target, row.actor)),
+    [
+      ["Route", (row) => `${row.methods.join(", ")} ${row.target}`, "name"],
+      ["Target", (row) => row.redirect ?? (row.files ? "static files" : short(row.actor)), "text wide"],
+      ["Options", (row) => row.options?.join(", "), "text wide"],
+      ...FIGURES,
+    ],
+  );
+}
+
+/** The connections that hosts hold, if any app has a route with `push`. @param {Api["Stats"]} stats */
+function pushTable({ push = [] }) {
+  if (!push.length) return "";
+  return section(
+    "Push",
+    table(
+      "apps with push",
+      push.filter((row) => matches(row.name)),
+      [
+        ["App", (row) => named("app", row.name), "name"],
+        ["Connections", (row) => row.connections ?? 0, "number"],
+        ["Delivered", (row) => row.calls - row.errors, "number"],
+        ["Dropped", (row) => (row.errors ? badge(String(row.errors), "bad") : 0), "number"],
+      ],
+    ),
+  );
+}
+
 /** @type {View} */
 export async function apps(reader) {
   const [listed, stats] = await Promise.all([reader.get("/v1/apps"), reader.stats(windowS())]);
@@ -63,6 +106,7 @@ export async function apps(reader) {
       stats,
       25,
     ),
+    pushTable(stats),
     section("Actors", actorTable(stats)),
   ];
 }
@@ -124,6 +168,8 @@ export async function app(reader, params) {
         5,
       ),
     ]),
+    app.routes.length ? section("Routes", routeTable(app.routes, stats)) : "",
+    pushTable(stats),
     section("Actors", actorTable(stats)),
     section(
       "Providers",

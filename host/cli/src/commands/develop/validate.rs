@@ -9,6 +9,7 @@ use weft_capabilities::error_chain;
 use weft_compose::schema::json_schema;
 
 use crate::app::files;
+use crate::app::overrides::Overrides;
 use crate::app::source::RegistryArgs;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
@@ -26,8 +27,8 @@ pub(crate) struct Validate {
     pub(crate) files: Vec<PathBuf>,
 }
 
-pub(crate) fn files(files: &[PathBuf], output: Output) -> Result<(), Failure> {
-    let manifests: Vec<_> = files.iter().map(|file| files::parsed(file)).collect();
+pub(crate) fn files(files: &[PathBuf], overrides: &Overrides, output: Output) -> Result<(), Failure> {
+    let manifests: Vec<_> = files.iter().map(|file| overrides.apply(file)).collect();
     let references = manifests
         .iter()
         .flatten()

@@ -74,6 +74,11 @@ async fn each_refusal_names_the_command_that_allows_the_change() {
             provider("capability: key-value, backend: outside, command: [carts], host: h1"),
             &["command carts"],
         ),
+        (
+            web(HELLO, "")
+                + "routes: [{ actor: web, path: /a, jwt: { issuer: i, jwks: 'http://127.0.0.1:4/' } }]",
+            &["destination 127.0.0.1:4"],
+        ),
     ] {
         let file = app("team", "web", &manifest);
         for verb in ["plan", "deploy"] {

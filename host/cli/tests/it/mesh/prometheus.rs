@@ -180,6 +180,18 @@ async fn each_panel_and_each_selector_of_an_alert_has_series() {
             .replace("routes: [{ actor: front }]", ""),
     );
     lattice.cli(&["deploy", &work.arg()]);
+    // The monitor has no keys at this path, which is a condition.
+    let jwt = format!(
+        "{{ issuer: i, jwks: 'http://{}/keys' }}",
+        lattice.hosts[0].monitor
+    );
+    lattice.cli(&[
+        "deploy",
+        &crate::web::pusher(&format!(
+            "[{{ actor: api, path: /live, push: true, jwt: {jwt} }}]"
+        ))
+        .arg(),
+    ]);
     lattice.cli(&["fault", "work/front", "weft:sql", "--fail", "1%"]);
     lattice.cli(&["drain", "h3", "--keep-data"]);
 

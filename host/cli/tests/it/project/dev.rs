@@ -175,3 +175,19 @@ fn a_change_of_each_packed_file_is_served() {
         dev.served();
     }
 }
+
+#[tokio::test]
+async fn static_files_are_reloaded_even_if_git_ignores_them() {
+    let project = Folder::empty();
+    project.write(
+        "app.yaml",
+        "{ apiVersion: weft/v1, name: site, routes: [{ files: dist }] }",
+    );
+    project.write(".gitignore", "dist");
+    let mut dev = project.open("weft dev");
+    dev.wait_for("waiting for a change");
+    for page in ["first", "second"] {
+        project.write("dist/index.html", page);
+        assert_eq!(get(dev.served(), "/").await.text(), page);
+    }
+}

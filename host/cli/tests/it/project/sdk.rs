@@ -29,7 +29,7 @@ async fn the_typescript_template_is_built_served_and_rebuilt() {
     assert_eq!(get(address, "/world").await.text(), "Hello from /world\n");
     dev.wait_for("visit 1 of /world");
 
-    let edited = template.replace("new Hono();", &format!("new Hono();{ROUTES}"));
+    let edited = template.replace("new Hono();", &format!("new Hono().basePath('/');{ROUTES}"));
     let edited = format!("import {{ etag }} from 'hono/etag';\n{edited}");
     let line_of = |part: &str| edited.lines().position(|line| line.contains(part)).unwrap() + 1;
     project.write("api/app.ts", &edited);

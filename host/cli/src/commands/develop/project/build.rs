@@ -17,7 +17,7 @@ use super::language::Language;
 use super::process::{Process, catch_signals};
 use super::sources::Scanner;
 use super::{Project, ProjectArgs, sdk};
-use crate::app::files;
+use crate::app::overrides::Overrides;
 use crate::commands::develop::validate;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_stderr};
@@ -34,14 +34,16 @@ pub(crate) struct Build {
     force: bool,
     #[command(flatten)]
     project: ProjectArgs,
+    #[command(flatten)]
+    overrides: Overrides,
 }
 
 pub(super) fn run(build: &Build, output: Output) -> Result<(), Failure> {
     let project = build.project.find()?;
     catch_signals()?;
-    let (manifest, _) = files::parsed(&project.manifest)?;
+    let (manifest, _) = build.overrides.apply(&project.manifest)?;
     build_all(&project, &manifest, &mut Scanner::new(&project), build.force)?;
-    validate::files(&[project.manifest], output)
+    validate::files(&[project.manifest], &build.overrides, output)
 }
 
 /// Builds the actors that are out of date, and stops at the first failure. Returns `false` if sources changed during

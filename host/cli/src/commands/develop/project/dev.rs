@@ -103,7 +103,7 @@ struct Watcher<'a> {
     scanner: Scanner<'a>,
     /// The watched paths. `seen` contains their files as of the start of the last build.
     roots: Vec<PathBuf>,
-    /// The `files` of each actor. Unlike sources, they are watched even if they are hidden or ignored by git.
+    /// The `files` of each actor and route. Unlike sources, they are watched even if they are hidden or ignored by git.
     mounts: Vec<Vec<Spanned<Mount>>>,
     seen: Files,
     /// Whether the last build may have read an edit that was reverted since.
@@ -183,6 +183,11 @@ impl Watcher<'_> {
             .actors
             .values()
             .map(|actor| actor.files.clone())
+            .chain(
+                manifest
+                    .static_files()
+                    .map(|(files, _)| vec![packing::mount_of(files).into()]),
+            )
             .collect();
         let migrations = manifest
             .providers

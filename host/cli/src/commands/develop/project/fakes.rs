@@ -250,7 +250,7 @@ fn replace_actor(deployment: &mut Deployment, name: &str, file: &Path) -> Result
             .map_err(|why| refused(format!("{}:{why}", file.display())))?;
         manifest
             .triggers
-            .retain(|declared| declared.trigger.actor().name() != name);
+            .retain(|declared| declared.trigger.actor().is_none_or(|actor| actor.name() != name));
         ComponentBytes {
             path: file.to_owned(),
             digest: Digest::of(&bytes),

@@ -25,6 +25,9 @@ const COLUMNS: &[Column<Route>] = &[
         )
     }),
     ("ACTOR", |route| text(&route.actor)),
+    ("OPTIONS", |route| {
+        crate::table::or_dash(Some(text(&route.options.join(","))).filter(|names| !names.is_empty()))
+    }),
 ];
 
 fn listed(items: impl Iterator<Item = String>) -> String {

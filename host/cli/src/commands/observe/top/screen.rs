@@ -128,7 +128,7 @@ impl Screen {
     fn open(&mut self) {
         let Some(row) = self.selected() else { return };
         let next = match self.view {
-            View::Apps => (View::Actors, Some(row.name.clone())),
+            View::Apps | View::Push => (View::Actors, Some(row.name.clone())),
             View::Actors | View::Routes => (View::Hosts, Some(row.name.clone())),
             View::Calls => (View::Hosts, row.target.clone()),
             View::Providers | View::Hosts => return,

@@ -14,6 +14,8 @@ pub(super) enum View {
     Calls,
     Providers,
     Hosts,
+    /// Held connections, and the messages that were pushed to them.
+    Push,
 }
 
 /// The columns, in their order.
@@ -33,6 +35,8 @@ pub(super) enum Sort {
     /// Calls that were rejected because the actor was overloaded.
     Shed,
     Instances,
+    /// Connections that hosts hold.
+    Connections,
 }
 
 /// The word for `value` on the command line.
@@ -56,6 +60,7 @@ impl Sort {
             Self::InFlight => row.load?.in_flight as f64,
             Self::Queued => row.load?.queued as f64,
             Self::Shed => row.shed as f64,
+            Self::Connections => row.connections? as f64,
             Self::Instances => row.load?.instances as f64,
         })
     }
@@ -70,6 +75,7 @@ impl View {
             Self::Calls => &stats.calls,
             Self::Providers => &stats.providers,
             Self::Hosts => &stats.hosts,
+            Self::Push => &stats.push,
         };
         let filter = service_name(filter).to_lowercase();
         let mut rows: Vec<_> = all
@@ -88,14 +94,25 @@ impl View {
 
     pub(super) fn columns(self) -> &'static [Sort] {
         match self {
-            Self::Apps | Self::Actors | Self::Hosts => Sort::value_variants(),
+            Self::Apps | Self::Actors | Self::Hosts => &Sort::value_variants()[..=Sort::Instances as usize],
+            Self::Push => &[
+                Sort::Name,
+                Sort::Connections,
+                Sort::Calls,
+                Sort::Rate,
+                Sort::Errors,
+            ],
             Self::Routes | Self::Calls | Self::Providers => &Sort::value_variants()[..=Sort::P99 as usize],
         }
     }
 
     pub(super) fn header(self, sorted: Option<Sort>) -> Vec<String> {
-        let title =
-            |column: &Sort| word(column).to_uppercase() + if sorted == Some(*column) { "▼" } else { "" };
+        let name = |column: &Sort| match (self, column) {
+            (Self::Push, Sort::Calls) => "MESSAGES".to_owned(),
+            (Self::Push, Sort::Errors) => "DROPPED".to_owned(),
+            _ => word(column).to_uppercase(),
+        };
+        let title = |column: &Sort| name(column) + if sorted == Some(*column) { "▼" } else { "" };
         self.columns().iter().map(title).collect()
     }
 

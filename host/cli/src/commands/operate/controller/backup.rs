@@ -17,6 +17,7 @@ use weft_compose::encoding::decode;
 use weft_compose::key::{self, Key};
 use weft_compose::record::{ActorRecord, AppRecord, ProviderRecord};
 use weft_compose::revision::RevisionRecord;
+use weft_compose::trigger::route::{Claim, RouteRecord};
 use weft_runtime::digest::Digest;
 
 use super::archive::{Archive, Writer};
@@ -73,6 +74,11 @@ impl Needs {
         let mut needs = Self::default();
         for StoredRecord { key, value, .. } in records {
             let value = value.as_bytes();
+            if let Some(route) = Claim::of_key(key).and_then(|_| decode::<RouteRecord>(key, value).ok())
+                && let Some(digest) = route.files_digest()
+            {
+                needs.component(digest.clone(), format!("{} (static files)", route.app));
+            }
             match key::parse(key) {
                 Some(Key::Actor(name)) => {
                     if let Ok(actor) = decode::<ActorRecord>(key, value) {
@@ -83,6 +89,9 @@ impl Needs {
                 }
                 Some(Key::App(app)) => {
                     let record = decode::<AppRecord>(key, value).ok();
+                    for files in record.iter().flat_map(|record| &record.replaced_files) {
+                        needs.component(files.digest.clone(), format!("{app} (static files)"));
+                    }
                     let Some(before) = record.and_then(|record| record.before) else {
                         continue;
                     };

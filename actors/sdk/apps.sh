@@ -1,0 +1,13 @@
+# Checks the example Conduit and the scripts of the web benchmark. The copies find this folder's packages.
+set -e
+trap 'rm -rf .apps' EXIT
+rm -rf .apps && mkdir -p .apps/node_modules/@weft .apps/wit
+ln -s ../../../js .apps/node_modules/@weft/sdk
+for part in api db mailer tests web package.json; do cp -r ../examples/conduit/$part .apps/; done
+cp ../../xtask/bench/web/*.js .apps/tests/
+grep -v wasi:http ../examples/conduit/wit/actors.wit >.apps/wit/actors.wit
+jco guest-types .apps/wit --world-name api-actor --out-dir .apps/node_modules/types --quiet
+eslint .apps
+prettier --check --log-level warn .apps
+flags="--strict --noEmit --checkJs --skipLibCheck --allowImportingTsExtensions --target es2022 --module preserve"
+tsc $flags --lib esnext,dom,dom.iterable node_modules/.wit/types/wit.d.ts .apps/node_modules/types/*.d.ts .apps/*/app.?s

@@ -1,0 +1,353 @@
+//! Serves the routes that have options.
+//!
+//! A request passes these steps in order: CORS preflight, the rate limit, the token, the route's target, and compression. Every
+//! response then gets the CORS headers. A route without options never gets here.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::header::{ALLOW, CACHE_CONTROL, CONTENT_LENGTH, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
+use hyper::body::Incoming;
+use weft_compose::RouteRecord;
+use weft_compose::trigger::route::guards::LimitKey;
+use weft_observability::Outcome;
+use weft_observability::trace::{Kind, Name};
+use weft_runtime::routes::Route;
+use weft_runtime::snapshot::Snapshot;
+use weft_runtime::web_route::WebRoute;
+use weft_web::compress::{self, Coding};
+use weft_web::files::NoFile;
+use weft_web::jwt::{self, Claims, Rejection};
+use weft_web::{cors, paths, rate_limit};
+
+use super::answer::{Refusal, problem, refuse};
+use super::body::ResponseBody;
+use super::handler::{Client, NO_WEBSOCKET, Routed, check_length, is_websocket};
+use super::push;
+
+/// Finds the route that answers a preflight request, which is the route of the request that the browser wants to send.
+pub(super) fn preflight_route<'s, B>(state: &'s Snapshot, request: &mut Request<B>) -> Option<&'s Route> {
+    *request.method_mut() = cors::preflight_method(request)?;
+    let route = state.routes.find(request);
+    *request.method_mut() = Method::OPTIONS;
+    route.filter(|route| {
+        route
+            .web
+            .as_ref()
+            .is_some_and(|web| web.record.options.cors.is_some())
+    })
+}
+
+/// One request on a route with options.
+pub(super) struct Exchange<'a> {
+    pub(super) client: &'a Client,
+    pub(super) state: &'a Arc<Snapshot>,
+    pub(super) routed: Routed<'a>,
+    pub(super) web: &'a Arc<WebRoute>,
+}
+
+impl Exchange<'_> {
+    pub(super) async fn respond(self, mut request: Request<Incoming>) -> Response<ResponseBody> {
+        let arrived = Instant::now();
+        let cors = self.web.record.options.cors.as_ref();
+        let origin = cors.and_then(|cors| cors::allowed_origin(cors, request.headers()));
+        let mut response = if let Some((cors, method)) = cors.zip(cors::preflight_method(&request)) {
+            let answer = cors::preflight(cors, &method, request.headers()).map(|headers| {
+                let mut response = empty(StatusCode::NO_CONTENT);
+                *response.headers_mut() = headers;
+                response
+            });
+            self.record(
+                &request,
+                arrived,
+                answer.map_err(|detail| refuse(StatusCode::FORBIDDEN, "cors", detail)),
+            )
+        } else {
+            match self.admit(&mut request, arrived).await {
+                Err(refusal) => self.record(&request, arrived, Err(refusal)),
+                // Boxed, because the future is large and static files do not need it.
+                Ok(token_lifetime) if self.routed.route.target.is_some() => {
+                    Box::pin(self.call_actor(request, token_lifetime)).await
+                }
+                Ok(_) => {
+                    let answer = self.answer_without_actor(&request).await;
+                    self.record(&request, arrived, Ok(answer))
+                }
+            }
+        };
+        if let Some(cors) = cors {
+            cors::apply(cors, origin, response.headers_mut());
+        }
+        response
+    }
+
+    /// Applies the route's guards. Returns how long the request's token stays valid, if the route needs a token.
+    async fn admit(
+        &self,
+        request: &mut Request<Incoming>,
+        now: Instant,
+    ) -> Result<Option<Duration>, Refusal> {
+        let options = &self.web.record.options;
+        if options.push.is_none() && is_websocket(request) {
+            return Err(NO_WEBSOCKET);
+        }
+        if self.is_detour(request) {
+            let detail = "the request would reach the target of a guarded route through another route: use the path and the \
+                method of the guarded route, without `..`, repeated slashes or needless escapes";
+            return Err(refuse(StatusCode::BAD_REQUEST, "ambiguous-path", detail));
+        }
+        // Other limits come first, so that they also apply to invalid tokens.
+        let needs_claims = options
+            .rate_limit
+            .as_ref()
+            .is_some_and(|limit| matches!(limit.by, LimitKey::Claim(_)));
+        if !needs_claims {
+            self.count(request, None, now)?;
+        }
+        let claims = self.verify(request).await?;
+        if needs_claims {
+            self.count(request, claims.as_ref(), now)?;
+        }
+        if let Some(target) = self.routed.route.target {
+            check_length(request, self.state.info(target))?;
+        }
+        if self.web.speaks_grip {
+            push::check_request(options, request)?;
+        }
+        Ok(claims.map(|claims| {
+            request.headers_mut().insert(jwt::CLAIMS, claims.to_header());
+            claims.remaining()
+        }))
+    }
+
+    /// Whether the route's target may take the request for a request of another route of its app, which has a guard.
+    fn is_detour(&self, request: &mut Request<Incoming>) -> bool {
+        let (own, routes) = (&self.web.record, self.routed.table(self.state));
+        let path = request.uri().path();
+        let mut readings = paths::other_readings(path);
+        readings.extend(
+            self.web
+                .files
+                .as_ref()
+                .and_then(|files| files.full_path(&own.path, path)),
+        );
+        // Frameworks answer HEAD with their handler for GET, and the events of a WebSocket are POST requests. A route that
+        // lists its methods accepts them on purpose.
+        let method = match request.method() {
+            &Method::HEAD if own.methods.is_empty() => Method::GET,
+            _ if is_websocket(request) && own.methods.is_empty() => Method::POST,
+            _ if readings.is_empty() => return false,
+            method => method.clone(),
+        };
+        readings.push(path.to_owned());
+        let (uri, methods) = (request.uri().clone(), [method, request.method().clone()]);
+        let is_detour = readings.iter().any(|path| {
+            let mut parts = uri.clone().into_parts();
+            parts.path_and_query = path.parse().ok();
+            let Ok(other) = Uri::from_parts(parts) else {
+                return true;
+            };
+            *request.uri_mut() = other;
+            methods.iter().any(|method| {
+                *request.method_mut() = method.clone();
+                let other = routes
+                    .find(request)
+                    .and_then(|route| route.web.as_ref())
+                    .map(|web| &web.record);
+                other.is_some_and(|other| is_bypassed(other, own))
+            })
+        });
+        let [_, method] = methods;
+        (*request.uri_mut(), *request.method_mut()) = (uri, method);
+        is_detour
+    }
+
+    fn count(
+        &self,
+        request: &Request<Incoming>,
+        claims: Option<&Claims>,
+        now: Instant,
+    ) -> Result<(), Refusal> {
+        let (Some(limit), Some(limiter)) = (&self.web.record.options.rate_limit, &self.web.limiter) else {
+            return Ok(());
+        };
+        let claim;
+        let name = match &limit.by {
+            LimitKey::Address => None,
+            LimitKey::Header(name) => request.headers().get(name).map(HeaderValue::as_bytes),
+            LimitKey::Claim(name) => {
+                claim = claims.and_then(|claims| claims.get(name));
+                claim.as_ref().map(String::as_bytes)
+            }
+        };
+        let peer = &self.client.peer;
+        let address =
+            || rate_limit::Client::Address(peer.client(request.headers()).unwrap_or(peer.socket().ip()));
+        limiter
+            .admit(name.map_or_else(address, rate_limit::Client::Named), now)
+            .map_err(|wait| {
+                let seconds = (wait.as_secs_f64().ceil() as u64).max(1);
+                let detail =
+                    "this client has sent too many requests: try again after the time in `Retry-After`";
+                refuse(StatusCode::TOO_MANY_REQUESTS, "rate-limit", detail).with(RETRY_AFTER, seconds.into())
+            })
+    }
+
+    async fn verify(&self, request: &Request<Incoming>) -> Result<Option<Claims>, Refusal> {
+        let options = &self.web.record.options;
+        let Some(settings) = &options.jwt else {
+            return Ok(None);
+        };
+        let in_query = || {
+            jwt::in_query(request.uri()).filter(|_| options.push.is_some() && request.method() == Method::GET)
+        };
+        let verified = match (jwt::bearer(request.headers()).or_else(in_query), &self.web.keys) {
+            (Some(token), Some(keys)) => Box::pin(jwt::verify(settings, keys, token)).await,
+            (Some(_), None) => Err(Rejection::NoKeys),
+            (None, _) => Err(Rejection::Missing),
+        };
+        let unauthorized = |detail, challenge| {
+            refuse(StatusCode::UNAUTHORIZED, "unauthorized", detail)
+                .with(WWW_AUTHENTICATE, HeaderValue::from_static(challenge))
+        };
+        verified.map(Some).map_err(|rejection| match rejection {
+            Rejection::Missing => unauthorized(
+                "this route needs one header `Authorization: Bearer TOKEN`",
+                "Bearer",
+            ),
+            Rejection::Invalid(detail) => unauthorized(detail, "Bearer error=\"invalid_token\""),
+            Rejection::NoKeys => refuse(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "jwks",
+                "the token can't be verified, because the keys of its issuer are unavailable",
+            ),
+        })
+    }
+
+    async fn call_actor(
+        self,
+        request: Request<Incoming>,
+        token_lifetime: Option<Duration>,
+    ) -> Response<ResponseBody> {
+        let (Client { handler, peer, .. }, options) = (self.client, &self.web.record.options);
+        let coding = Coding::preferred(request.headers()).filter(|_| request.method() != Method::HEAD);
+        let mut response = if options.push.is_some() {
+            match push::respond(self, request, token_lifetime).await {
+                push::Answer::Held(response) => return response,
+                push::Answer::Ordinary(response) => response,
+            }
+        } else {
+            handler.call(self.state, self.routed, peer, request).await
+        };
+        if options.compress == Some(true)
+            && compress::offer(&mut response)
+            && let Some(coding) = coding
+        {
+            return compress::response(coding, response)
+                .await
+                .map(ResponseBody::finished);
+        }
+        response
+    }
+
+    async fn answer_without_actor(&self, request: &Request<Incoming>) -> Response<ResponseBody> {
+        let (route, uri) = (&self.routed.route.path, request.uri());
+        if let Some(redirect) = &self.web.record.options.redirect {
+            let mut response = empty(StatusCode::from_u16(redirect.status).unwrap_or(StatusCode::FOUND));
+            let location = paths::location(&redirect.to, paths::below(route, uri.path()), uri.query());
+            response
+                .headers_mut()
+                .extend(HeaderValue::try_from(location).map(|location| (LOCATION, location)));
+            return response;
+        }
+        let Some(files) = &self.web.files else {
+            return problem(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "unavailable",
+                "this host has not loaded the target of this route",
+                None,
+            );
+        };
+        match files
+            .respond(route, request.method(), uri, request.headers())
+            .await
+        {
+            Ok(mut response) => {
+                if response.status() == StatusCode::OK && response.body().is_empty() {
+                    // hyper leaves the length of an empty body out of a response to HEAD.
+                    response.headers_mut().insert(CONTENT_LENGTH, 0.into());
+                }
+                response.map(ResponseBody::full)
+            }
+            Err(NoFile::Method) => refuse(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "method",
+                "static files can only be read",
+            )
+            .with(ALLOW, HeaderValue::from_static("GET, HEAD"))
+            .into_response(),
+            // The file may belong to a revision that this host is about to get, so no cache may remember that it is missing.
+            Err(NoFile::Missing) => refuse(StatusCode::NOT_FOUND, "no-file", "no file has this path")
+                .with(CACHE_CONTROL, HeaderValue::from_static("no-store"))
+                .into_response(),
+        }
+    }
+
+    /// Records the span and the metrics of a request that the host has answered itself.
+    fn record(
+        self,
+        request: &Request<Incoming>,
+        arrived: Instant,
+        answer: Result<Response<ResponseBody>, Refusal>,
+    ) -> Response<ResponseBody> {
+        let (handler, route) = (&self.client.handler, self.routed.route);
+        let mut response = answer.unwrap_or_else(|refusal| handler.reject(refusal));
+        let (status, now) = (response.status(), Instant::now());
+        let span = handler.tracer.start(
+            handler.tracer.extract(request.headers()),
+            Kind::Server,
+            &self.web.name,
+            Name::request(request.method()),
+            arrived,
+        );
+        let timing = span.respond(status.as_u16(), now);
+        span.end(
+            if status.is_server_error() {
+                Outcome::Unavailable
+            } else {
+                Outcome::Ok
+            },
+            now,
+        );
+        span.describe(|| {
+            [
+                ("url.path", request.uri().path().into()),
+                ("http.route", route.path.as_str().into()),
+            ]
+        });
+        // Files and rejections would dilute the share of a rollout's calls that fail.
+        let routed = if status.is_server_error() {
+            self.routed
+        } else {
+            self.routed.uncounted()
+        };
+        routed.finish(&self.web.metrics, request.method(), &mut response, timing);
+        response
+    }
+}
+
+/// Whether a request on the route `own` reaches the target of `guarded` without passing an equal guard.
+fn is_bypassed(guarded: &RouteRecord, own: &RouteRecord) -> bool {
+    let (needed, passed) = (&guarded.options, &own.options);
+    (&guarded.app, &guarded.actor) == (&own.app, &own.actor)
+        && (needed.jwt.is_some() && needed.jwt != passed.jwt
+            || needed.rate_limit.is_some() && needed.rate_limit != passed.rate_limit)
+}
+
+fn empty(status: StatusCode) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::full(Bytes::new()));
+    *response.status_mut() = status;
+    response
+}

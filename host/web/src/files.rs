@@ -1,0 +1,287 @@
+//! Serves static files.
+//!
+//! A request's path is only looked up in a map, and never opened, so no request can leave the files. Responses have no
+//! `Last-Modified`, because a rollback brings back older content and all hosts must agree. The entity tag is a digest instead.
+
+mod conditions;
+mod names;
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use http::header::*;
+use http::{Method, Response, StatusCode, Uri};
+use percent_encoding::percent_decode_str;
+use tokio::sync::Semaphore;
+
+use self::conditions::Selection;
+pub use self::names::is_hidden;
+use crate::compress::{self, Coding};
+use crate::headers::items;
+use crate::paths;
+
+/// The longest file that is compressed, because compressed copies stay in memory.
+const COMPRESSED_LEN_MAX: usize = 32 << 20;
+/// How long a request waits for the first compression of a file, before it gets the file uncompressed.
+const COMPRESS_WAIT: Duration = Duration::from_secs(2);
+/// Files are compressed one at a time, so that each is compressed once and requests keep the other processors.
+static COMPRESSING: Semaphore = Semaphore::const_new(1);
+
+/// One version of a route's files.
+pub struct Site(HashMap<String, Arc<File>>);
+
+struct File {
+    plain: Representation,
+    /// The copy in each [`Coding`], which is made at its first request. `None` if compression does not help.
+    compressed: [OnceLock<Option<Representation>>; 2],
+    content_type: HeaderValue,
+    is_compressible: bool,
+    is_immutable: bool,
+}
+
+struct Representation {
+    content: Bytes,
+    tag: HeaderValue,
+}
+
+impl Representation {
+    fn new(content: Bytes) -> Self {
+        let digest = ring::digest::digest(&ring::digest::SHA256, &content);
+        let tag = format!("\"{}\"", URL_SAFE_NO_PAD.encode(&digest.as_ref()[..15]));
+        Self {
+            content,
+            tag: tag.try_into().expect("base64 is valid in a header"),
+        }
+    }
+}
+
+impl Site {
+    /// Indexes files by their relative paths. This reads all contents, so call it on a thread that may block.
+    pub fn new<'f>(files: impl Iterator<Item = (&'f str, Bytes)>) -> Self {
+        let files = files.filter(|(path, _)| !is_hidden(path));
+        Self(
+            files
+                .map(|(path, content)| (path.to_owned(), Arc::new(File::new(path, content))))
+                .collect(),
+        )
+    }
+
+    /// Whether the file at this relative path is served.
+    pub fn contains(&self, path: &str) -> bool {
+        self.0.contains_key(path)
+    }
+}
+
+impl File {
+    fn new(path: &str, content: Bytes) -> Self {
+        let media_type = names::media_type(path);
+        // Text in another encoding has to declare that encoding itself.
+        let is_utf8 = media_type.starts_with("text/") && str::from_utf8(&content).is_ok();
+        let content_type = format!("{media_type}{}", if is_utf8 { "; charset=utf-8" } else { "" });
+        Self {
+            content_type: content_type
+                .try_into()
+                .expect("a media type is valid in a header"),
+            is_compressible: compress::is_compressible(media_type)
+                && (compress::LEN_MIN..=COMPRESSED_LEN_MAX).contains(&content.len()),
+            is_immutable: names::is_hashed(path),
+            compressed: Default::default(),
+            plain: Representation::new(content),
+        }
+    }
+
+    async fn compressed(self: &Arc<Self>, coding: Coding) -> Option<&Representation> {
+        let copy = &self.compressed[coding as usize];
+        if copy.get().is_none() {
+            let file = self.clone();
+            let compress = async move {
+                let turn = COMPRESSING.acquire().await;
+                tokio::task::spawn_blocking(move || {
+                    let _turn = turn;
+                    file.compressed[coding as usize]
+                        .get_or_init(|| coding.compress(&file.plain.content, 9).map(Representation::new));
+                })
+                .await
+            };
+            let _ = Box::pin(tokio::time::timeout(COMPRESS_WAIT, compress)).await;
+        }
+        copy.get()?.as_ref()
+    }
+}
+
+/// The files of a route, and its settings.
+pub struct FileServer {
+    /// The files of the route's revision.
+    pub site: Arc<Site>,
+    /// The files of other revisions, whose hashed assets are served until the given time, if there is one.
+    pub others: Vec<(Arc<Site>, Option<SystemTime>)>,
+    /// The file for pages that do not exist.
+    pub fallback: Option<String>,
+    /// Whether files are sent compressed.
+    pub compresses: bool,
+    /// Whether only the client's own cache may store responses.
+    pub is_private: bool,
+}
+
+/// Why no file is served.
+#[derive(Debug, PartialEq, Eq)]
+pub enum NoFile {
+    /// The method is neither GET nor HEAD.
+    Method,
+    /// No file has the path.
+    Missing,
+}
+
+impl FileServer {
+    /// Answers a request that matched the route with the path `route`. The response to HEAD still has its content.
+    ///
+    /// # Errors
+    /// [`NoFile`].
+    pub async fn respond(
+        &self,
+        route: &str,
+        method: &Method,
+        uri: &Uri,
+        request: &HeaderMap,
+    ) -> Result<Response<Bytes>, NoFile> {
+        if method != Method::GET && method != Method::HEAD {
+            return Err(NoFile::Method);
+        }
+        let mut without_range;
+        let request = if method == Method::HEAD {
+            // Only GET has ranges (RFC 9110, section 14.2).
+            without_range = request.clone();
+            without_range.remove(RANGE);
+            &without_range
+        } else {
+            request
+        };
+        let rest = paths::below(route, uri.path());
+        let decoded = percent_decode_str(rest)
+            .decode_utf8()
+            .map_err(|_| NoFile::Missing)?;
+        // An escaped slash does not separate the segments of routes, so it must not separate folders either.
+        let has_escaped_slash =
+            decoded.len() != rest.len() && decoded.matches('/').count() != rest.matches('/').count();
+        let path = decoded.strip_prefix('/').unwrap_or(&decoded);
+        let files = &self.site.0;
+        if let Some(file) = self.find(path, rest).filter(|_| !has_escaped_slash) {
+            return Ok(self.send(file, file.is_immutable, request).await);
+        }
+        if !has_escaped_slash
+            && files.contains_key(format!("{decoded}/index.html").get(1..).unwrap_or_default())
+        {
+            // The relative links of a folder's page need the final slash.
+            let location = paths::location("/", &format!("{}/", uri.path()), uri.query());
+            let response = Response::builder()
+                .status(StatusCode::MOVED_PERMANENTLY)
+                .header(LOCATION, location)
+                .header(CACHE_CONTROL, "no-cache");
+            return response.body(Bytes::new()).map_err(|_| NoFile::Missing);
+        }
+        // A script or an image that is missing must not receive a page.
+        let is_page = !names::has_extension(path)
+            || items(request, ACCEPT).any(|accepted| accepted.starts_with("text/html"));
+        if let Some(file) = self
+            .fallback
+            .as_ref()
+            .filter(|_| is_page && !is_hidden(path))
+            .and_then(|name| files.get(name))
+        {
+            return Ok(self.send(file, false, request).await);
+        }
+        let mut response = self
+            .send(
+                files.get("404.html").ok_or(NoFile::Missing)?,
+                false,
+                &HeaderMap::new(),
+            )
+            .await;
+        *response.status_mut() = StatusCode::NOT_FOUND;
+        response.headers_mut().remove(ETAG);
+        response.headers_mut().remove(ACCEPT_RANGES);
+        Ok(response)
+    }
+
+    /// The path with the file's full name, if `path` is a short form such as `/about` or `/about/`.
+    pub fn full_path(&self, route: &str, path: &str) -> Option<String> {
+        let name = percent_decode_str(paths::below(route, path).strip_prefix('/')?)
+            .decode_utf8()
+            .ok()?;
+        let suffix = if path.ends_with('/') {
+            "index.html"
+        } else {
+            ".html"
+        };
+        (!self.site.contains(&name) && self.site.contains(&format!("{name}{suffix}")))
+            .then(|| format!("{path}{suffix}"))
+    }
+
+    /// Finds the file for the decoded `path`. `rest` is that path as the client wrote it.
+    fn find(&self, path: &str, rest: &str) -> Option<&Arc<File>> {
+        let files = &self.site.0;
+        if rest.ends_with('/') {
+            return files.get(&format!("{path}index.html"));
+        }
+        files
+            .get(path)
+            .or_else(|| files.get(&format!("{path}.html")))
+            .or_else(|| {
+                let mut others = self
+                    .others
+                    .iter()
+                    .filter(|(_, until)| until.is_none_or(|until| SystemTime::now() < until));
+                others
+                    .find_map(|(site, _)| site.0.get(path))
+                    .filter(|_| names::may_be_hashed(path))
+            })
+    }
+
+    async fn send(&self, file: &Arc<File>, is_immutable: bool, request: &HeaderMap) -> Response<Bytes> {
+        let mut response = Response::new(Bytes::new());
+        let mut headers = HeaderMap::with_capacity(12);
+        let mut compressed = None;
+        if self.compresses && file.is_compressible {
+            headers.insert(VARY, const { HeaderValue::from_static("accept-encoding") });
+            // Clients that ask for a range mean the bytes of the file itself.
+            if let Some(coding) = Coding::preferred(request).filter(|_| !request.contains_key(RANGE)) {
+                compressed = file.compressed(coding).await.map(|copy| (coding, copy));
+            }
+        }
+        let Representation { content, tag } = compressed.map_or(&file.plain, |(_, copy)| copy);
+        headers.insert(ETAG, tag.clone());
+        let selection = conditions::select(request, tag, content.len());
+        *response.status_mut() = selection.status();
+        let caching = match (
+            is_immutable && !response.status().is_client_error(),
+            self.is_private,
+        ) {
+            (true, false) => "public, max-age=31536000, immutable",
+            (true, true) => "private, max-age=31536000, immutable",
+            (false, false) => "no-cache",
+            (false, true) => "private, no-cache",
+        };
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static(caching));
+        if let Some(range) = selection.content_range(content.len()) {
+            headers.insert(CONTENT_RANGE, range);
+        }
+        if let Selection::Whole(range) | Selection::Part(range) = selection {
+            headers.insert(CONTENT_TYPE, file.content_type.clone());
+            headers.insert(ACCEPT_RANGES, const { HeaderValue::from_static("bytes") });
+            headers.insert(
+                X_CONTENT_TYPE_OPTIONS,
+                const { HeaderValue::from_static("nosniff") },
+            );
+            if let Some((coding, _)) = compressed {
+                headers.insert(CONTENT_ENCODING, HeaderValue::from_static(coding.name()));
+            }
+            *response.body_mut() = content.slice(range);
+        }
+        *response.headers_mut() = headers;
+        response
+    }
+}

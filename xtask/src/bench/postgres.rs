@@ -1,0 +1,39 @@
+//! A Postgres server for the parts that need one.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use anyhow::Context as _;
+
+use super::Subjects;
+
+/// A running server, which stops on drop.
+pub(super) struct Postgres {
+    program: Child,
+    pub(super) url: String,
+}
+
+impl Postgres {
+    pub(super) fn start(subjects: &Subjects) -> anyhow::Result<Self> {
+        let mut program = Command::new(subjects.weft.with_file_name("postgres-server"))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .context("failed to start postgres-server")?;
+        let mut lines = BufReader::new(program.stdout.take().context("no output")?).lines();
+        let url = lines.next().context("Postgres did not start")??;
+        Ok(Self { program, url })
+    }
+
+    /// The process whose descendants are the server.
+    pub(super) fn id(&self) -> u32 {
+        self.program.id()
+    }
+}
+
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        // Waiting closes the program's input, which stops the server.
+        let _ = self.program.wait();
+    }
+}
