@@ -19,6 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use similar::TextDiff;
 
+pub use self::files::keep_canary_files;
 use crate::capability::{Capability, OUTSIDE};
 use crate::diff::{Diff, Sign};
 use crate::encoding::{RecordError, VERSION, decode, encode};
@@ -635,18 +636,18 @@ fn unmigrated_data_warnings(manifest: &Manifest, current: &CurrentApp) -> Vec<St
         let remedy = match was.backend.as_str() {
             OUTSIDE => "copy the data with the provider's own tools",
             "memory" => "the data of the `memory` backend is lost when the backend changes",
-            _ => "if the new store needs that data, deploy the previous manifest again, and then deploy the new \
-                manifest with `weft deploy --copy`",
+            _ => "the data stays in the store that the app leaves; if the app needs that data, make this change with \
+                `weft deploy --copy`, which requires that the app uses that store at the time",
         };
         if stores && !BackendConfig::of(was).has_same_data(&to) {
             if was.backend == to.backend {
                 return Some(format!(
-                    "the settings of {name} changed, and its data was not copied: if the settings still refer to the \
+                    "the settings of {name} change, and its data is not copied: if the settings still refer to the \
                      same store, as after a password change, no action is needed; otherwise, {remedy}"
                 ));
             }
             return Some(format!(
-                "the backend of {name} changed from {} to {}, and its data was not copied: {remedy}",
+                "the backend of {name} changes from {} to {}, and its data is not copied: {remedy}",
                 was.backend, to.backend
             ));
         }

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::CurrentApp;
-use crate::record::ReplacedFiles;
+use super::{Change, CurrentApp};
+use crate::encoding::{decode, encode};
+use crate::key;
+use crate::manifest::Manifest;
+use crate::record::{AppRecord, ReplacedFiles};
 use crate::trigger::Trigger;
 use crate::trigger::route::RouteRecord;
 
@@ -31,21 +34,54 @@ pub(super) fn replaced(
         .app
         .iter()
         .flat_map(|app| app.record.replaced_files.clone());
+    within_limits(newest.chain(older).filter(|files| {
+        let after = triggers.get(&files.route).and_then(Trigger::as_route);
+        route_before(&files.route)
+            .zip(after)
+            .is_some_and(|(before, after)| may_serve(after, before, &files.digest))
+    }))
+}
+
+/// Adds the files of the revision `canary` to the replaced files, if `change` ends the rollout of that revision.
+pub fn keep_canary_files(current: &CurrentApp, canary: Option<&Manifest>, at: &str, change: &mut Change) {
+    let route_after = |id: &String| match change.puts.iter().find(|(key, _)| key == id) {
+        Some((key, value)) => decode::<RouteRecord>(key, value).ok(),
+        None if change.deletes.contains(id) => None,
+        None => current.triggers.get(id)?.record.as_route().cloned(),
+    };
+    let withdrawn: Vec<_> = canary
+        .into_iter()
+        .flat_map(Manifest::routes)
+        .filter_map(|before| {
+            let (route, digest) = (before.id(), before.files_digest()?.clone());
+            may_serve(&route_after(&route)?, before, &digest).then(|| ReplacedFiles {
+                route,
+                digest,
+                at: at.to_owned(),
+            })
+        })
+        .collect();
+    let app_key = key::app(&current.name);
+    if !withdrawn.is_empty()
+        && let Some((_, value)) = change.puts.iter_mut().find(|(key, _)| *key == app_key)
+        && let Ok(mut app) = decode::<AppRecord>(&app_key, value)
+    {
+        app.replaced_files = within_limits(withdrawn.into_iter().chain(app.replaced_files));
+        *value = encode(&app);
+    }
+}
+
+/// Whether `route` may serve, beside its own files, the files `digest` of the route `before`. Files that needed a token must not
+/// become available to other clients.
+fn may_serve(route: &RouteRecord, before: &RouteRecord, digest: &str) -> bool {
+    route.options.jwt == before.options.jwt && route.files_digest().is_some_and(|own| own != digest)
+}
+
+fn within_limits(newest_first: impl Iterator<Item = ReplacedFiles>) -> Vec<ReplacedFiles> {
     let mut kept: Vec<ReplacedFiles> = Vec::new();
-    for files in newest.chain(older) {
-        // Files that needed a token must not become available to other clients.
-        let has_same_guard = |route: &&RouteRecord| {
-            route_before(&files.route).is_some_and(|before| before.options.jwt == route.options.jwt)
-        };
-        let route = triggers
-            .get(&files.route)
-            .and_then(Trigger::as_route)
-            .filter(has_same_guard);
+    for files in newest_first {
         let of_route = || kept.iter().filter(|other| other.route == files.route);
-        if route
-            .and_then(RouteRecord::files_digest)
-            .is_some_and(|digest| *digest != files.digest)
-            && of_route().all(|other| other.digest != files.digest)
+        if of_route().all(|other| other.digest != files.digest)
             && of_route().count() < VERSIONS_MAX
             && kept.len() < ENTRIES_MAX
         {

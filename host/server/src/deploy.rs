@@ -18,12 +18,14 @@ mod policies;
 mod quotas;
 pub mod repeat;
 pub(crate) mod rollouts;
+mod routes;
 pub(crate) mod schema;
 mod secrets;
 mod static_files;
 mod tokens;
 
 use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -44,6 +46,7 @@ use weft_compose::record::AppRecord;
 use weft_compose::rollout::Phase;
 use weft_compose::trigger::DeclaredTrigger;
 use weft_compose::{ActorName, AppName, FaultKind, HostName, LinkTarget, Manifest, ProviderName, Trigger};
+use weft_http::HttpClient;
 use weft_lattice::control::{CommitError, ControlStore, Entry, Expected, Index, ReadError, Transaction};
 use weft_observability::trace::step::{traced, traced_as};
 use weft_observability::{HostMetrics, step};
@@ -56,13 +59,13 @@ use self::check::OtherActor;
 pub use self::outcome::DeployError;
 use self::outcome::app_index;
 pub(crate) use self::outcome::{DeployOptions, Deployed, Planned};
-use self::schema::Databases;
 use crate::config::{Deployment, SchemaFiles};
 use crate::desired::{Desired, read_all};
 use crate::ingress::invoker::Invoker;
 use crate::locks::Locks;
 use crate::mesh::Mesh;
 use crate::progress::{Condition, Progress};
+use crate::secret::Vault;
 use crate::{commit_trace, events};
 
 /// Maximum number of attempts to commit a change that conflicts with concurrent changes. Each attempt sees a later
@@ -88,9 +91,17 @@ pub struct Deployer {
     progress: watch::Receiver<Progress>,
     mesh: Option<Arc<Mesh>>,
     pub(crate) invoker: Invoker,
-    databases: Databases,
+    clients: Clients,
     /// One lock per app. Deploys take it in shared mode, and the start of a data migration takes it exclusively.
     locks: Arc<Locks<AppName, RwLock<()>>>,
+}
+
+/// What a deploy needs to reach the stores and the servers that a manifest names.
+#[derive(Clone)]
+pub(crate) struct Clients {
+    pub vault: Arc<Vault>,
+    pub provider_folder: PathBuf,
+    pub http: HttpClient,
 }
 
 impl Deployer {
@@ -102,7 +113,7 @@ impl Deployer {
         progress: watch::Receiver<Progress>,
         mesh: Option<Arc<Mesh>>,
         invoker: Invoker,
-        databases: Databases,
+        clients: Clients,
     ) -> Self {
         let pinning = progress.clone();
         components.set_pins(move || pins(&pinning.borrow().desired));
@@ -113,7 +124,7 @@ impl Deployer {
             progress,
             mesh,
             invoker,
-            databases,
+            clients,
             locks: Arc::default(),
         }
     }
@@ -247,6 +258,9 @@ impl Deployer {
         };
         let desired = self.desired().await?;
         self.check(manifest, &components, &desired, &options).await?;
+        if !options.immediate && !options.dry_run {
+            self.check_new_keys(manifest, &desired).await?;
+        }
         let stranded_jobs = self.stranded_jobs(manifest, &components).await;
         let digests = components
             .iter()
@@ -278,7 +292,7 @@ impl Deployer {
                 change = rollout::begin(current, (manifest, &digests), change, options.paused, (by, &at));
             } else if options.paused && !change.is_empty() {
                 return Err(DeployError::refused(
-                    "this change can't be paused, because rollouts cover only changed actors and links of an app that \
+                    "this change can't be paused, because rollouts cover only changed actors, links, servers and files of an app that \
                      is already deployed: deploy without --paused to apply the change at once",
                 ));
             } else {
@@ -292,6 +306,12 @@ impl Deployer {
                     &mut change,
                 );
             }
+            deploy::keep_canary_files(
+                current,
+                desired.canaries.get(&app).map(|canary| &canary.manifest),
+                &at,
+                &mut change,
+            );
             self.add_plans(manifest, &desired, &mut change)?;
             // A retained manifest has no host selectors, so a rollback keeps the labels.
             if options.digest.is_none() && change.rollout.is_none() {
@@ -327,6 +347,9 @@ impl Deployer {
         deployed.warnings.extend(stranded_jobs);
         deployed
             .warnings
+            .extend(routes::endless_redirects(manifest, &desired));
+        deployed
+            .warnings
             .extend(backups_beside_their_data(manifest, &homes, &desired));
         Ok(deployed)
     }
@@ -359,7 +382,7 @@ impl Deployer {
                 Some(before) if !is_deployed => {
                     mesh.homes().check_home_is_known(before).map(|()| before.clone())
                 }
-                _ => mesh.homes().choose_home(&provider.home, before, &others),
+                _ => mesh.homes().choose_home(&provider.home, before, &others, desired),
             };
             match chosen {
                 Ok(home) => {

@@ -62,10 +62,17 @@ impl Representation {
 impl Site {
     /// Indexes files by their relative paths. This reads all contents, so call it on a thread that may block.
     pub fn new<'f>(files: impl Iterator<Item = (&'f str, Bytes)>) -> Self {
-        let files = files.filter(|(path, _)| !is_hidden(path));
+        let files: Vec<_> = files.filter(|(path, _)| !is_hidden(path)).collect();
+        let hashed = names::hashed(files.iter().map(|(path, _)| *path));
         Self(
             files
-                .map(|(path, content)| (path.to_owned(), Arc::new(File::new(path, content))))
+                .into_iter()
+                .map(|(path, content)| {
+                    (
+                        path.to_owned(),
+                        Arc::new(File::new(path, content, hashed.contains(path))),
+                    )
+                })
                 .collect(),
         )
     }
@@ -77,7 +84,7 @@ impl Site {
 }
 
 impl File {
-    fn new(path: &str, content: Bytes) -> Self {
+    fn new(path: &str, content: Bytes, is_immutable: bool) -> Self {
         let media_type = names::media_type(path);
         // Text in another encoding has to declare that encoding itself.
         let is_utf8 = media_type.starts_with("text/") && str::from_utf8(&content).is_ok();
@@ -88,7 +95,7 @@ impl File {
                 .expect("a media type is valid in a header"),
             is_compressible: compress::is_compressible(media_type)
                 && (compress::LEN_MIN..=COMPRESSED_LEN_MAX).contains(&content.len()),
-            is_immutable: names::is_hashed(path),
+            is_immutable,
             compressed: Default::default(),
             plain: Representation::new(content),
         }
@@ -237,7 +244,7 @@ impl FileServer {
                     .filter(|(_, until)| until.is_none_or(|until| SystemTime::now() < until));
                 others
                     .find_map(|(site, _)| site.0.get(path))
-                    .filter(|_| names::may_be_hashed(path))
+                    .filter(|file| file.is_immutable || names::may_be_hashed(path))
             })
     }
 

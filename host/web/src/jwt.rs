@@ -22,6 +22,12 @@ const LEEWAY_S: u64 = 30;
 /// The longest token, in bytes.
 const TOKEN_LEN_MAX: usize = 16 << 10;
 
+/// Removes the claims that a client has sent. CGI and WSGI read an underscore in a header's name as a hyphen.
+pub fn remove_claims(headers: &mut HeaderMap) {
+    headers.remove(&CLAIMS);
+    headers.remove(const { HeaderName::from_static("weft_claims") });
+}
+
 /// Why a request is not accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rejection {

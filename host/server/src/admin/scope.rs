@@ -214,7 +214,7 @@ impl Scope {
         }
         let providers = manifest.triggers.iter().filter_map(|one| one.trigger.provider());
         for provider in providers {
-            self.allows(provider.namespace())?;
+            self.allows_link_to(provider.namespace())?;
         }
         Ok(())
     }
@@ -223,9 +223,19 @@ impl Scope {
     /// The target is in another namespace.
     pub(super) fn allows_target(&self, target: &LinkTarget) -> Result<(), Problem> {
         match target {
-            LinkTarget::Provider { name, .. } => self.allows(name.namespace()),
-            LinkTarget::Actor { name } => self.allows(name.namespace()),
+            LinkTarget::Provider { name, .. } => self.allows_link_to(name.namespace()),
+            LinkTarget::Actor { name } => self.allows_link_to(name.namespace()),
             LinkTarget::Http { .. } | LinkTarget::Removed => Ok(()),
+        }
+    }
+
+    fn allows_link_to(&self, namespace: &str) -> Result<(), Problem> {
+        match self.namespace.as_deref() {
+            Some(own) if own != namespace => Err(denied(format!(
+                "these credentials are restricted to the namespace `{own}`, but a link or a trigger concerns `{namespace}`: ask an admin \
+                 to make this change"
+            ))),
+            _ => Ok(()),
         }
     }
 

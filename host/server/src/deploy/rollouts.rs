@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use weft_api::{RolloutAction, describe_sender};
 use weft_compose::capability::is_server;
-use weft_compose::deploy::{Change, Claims, CurrentApp, rollout};
+use weft_compose::deploy::{Change, Claims, CurrentApp, keep_canary_files, rollout};
 use weft_compose::manifest::Provider;
 use weft_compose::migration::Step;
 use weft_compose::rollout::{Phase, RolloutRecord};
@@ -125,7 +126,10 @@ impl Deployer {
         for provider in manifest.providers.values().map(Provider::record) {
             let current = desired.providers.get(&provider.name);
             if is_server(&provider.backend)
-                && current.is_some_and(|current| !current.has_backend_of(&provider))
+                && current.map_or_else(
+                    || takes_over_link(&provider, manifest, desired),
+                    |current| !current.has_backend_of(&provider),
+                )
                 && self.is_unreachable(&provider, desired).await
             {
                 return Ok(true);
@@ -157,7 +161,7 @@ impl Deployer {
     /// Whether the server of `record` fails to answer this host. A provider that cannot be opened, for example because a secret is
     /// missing, becomes a condition instead.
     async fn is_unreachable(&self, record: &ProviderRecord, desired: &Desired) -> bool {
-        let folder = self.databases.provider_folder.join("_deploys");
+        let folder = self.clients.provider_folder.join("_deploys");
         let Ok(provider) = self.open_in(record, desired, &folder).await else {
             return false;
         };
@@ -256,7 +260,15 @@ impl Deployer {
             Transition::Undo(phase) => {
                 let in_use = |provider: &_| desired.foreign_user(provider).is_some();
                 self.write(app, by, |current, _| {
-                    check(current).map(|()| rollout::undo(current, *phase, why, in_use))
+                    check(current)?;
+                    let mut change = rollout::undo(current, *phase, why, in_use);
+                    keep_canary_files(
+                        current,
+                        desired.canaries.get(app).map(|canary| &canary.manifest),
+                        &Timestamp::now().to_string(),
+                        &mut change,
+                    );
+                    Ok(change)
                 })
                 .await
             }
@@ -284,6 +296,19 @@ impl Deployer {
             }
         }
     }
+}
+
+/// Whether `manifest` points a link that is already deployed to `provider`.
+fn takes_over_link(provider: &ProviderRecord, manifest: &Manifest, desired: &Desired) -> bool {
+    manifest.actors.values().any(|actor| {
+        actor.links.iter().any(|(key, link)| {
+            matches!(&link.target.value, LinkTarget::Provider { name, .. } if *name == provider.name)
+                && desired
+                    .links_of(&actor.name.value)
+                    .iter()
+                    .any(|deployed| deployed.interface == *key)
+        })
+    })
 }
 
 /// Returns a feature of the app that hosts below [`KNOWS_WASI_0_3`] would ignore or fail on.

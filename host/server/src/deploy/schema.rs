@@ -5,7 +5,7 @@
 //! [`weft_capabilities::sql::schema`] ensures that each file runs only once.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,6 @@ use weft_runtime::provider::{Backend, Provider, data_path};
 use super::{DeployError, DeployOptions, Deployer};
 use crate::desired::Desired;
 use crate::events::with_event;
-use crate::secret::Vault;
 use crate::secret::opened::{Expanded, OpenSecrets, redacted};
 
 /// Time limit for one database's migrations in a deploy. It is shorter than the request timeouts of hosts and the CLI.
@@ -33,13 +32,6 @@ const SQLITE: &str = "sqlite";
 /// Why schema migrations do not run in a database that is being copied: the copy would miss their changes.
 const IS_BEING_COPIED: &str =
     "the provider's data is being copied: wait for the copy to finish (see `weft get providers`)";
-
-/// The resources that are needed to open a database.
-#[derive(Clone)]
-pub(crate) struct Databases {
-    pub vault: Arc<Vault>,
-    pub provider_folder: PathBuf,
-}
 
 /// The summary lines and warnings that schema migrations add to the result of a deploy.
 #[derive(Default)]
@@ -210,7 +202,7 @@ impl Deployer {
         desired: &Desired,
         request: &MigrateSchema,
     ) -> Result<MigratedSchema, String> {
-        let path = data_path(record, &self.databases.provider_folder);
+        let path = data_path(record, &self.clients.provider_folder);
         if request.dry_run && path.is_some_and(|path| !path.exists()) {
             return Ok(MigratedSchema {
                 ran: request.files.iter().map(|file| file.name.clone()).collect(),
@@ -219,7 +211,7 @@ impl Deployer {
             });
         }
         let provider = self
-            .open_in(record, desired, &self.databases.provider_folder)
+            .open_in(record, desired, &self.clients.provider_folder)
             .await?;
         let mut migrated = migrate(&provider.backend, request).await;
         provider.close().await;
@@ -234,7 +226,7 @@ impl Deployer {
         desired: &Desired,
         folder: &Path,
     ) -> Result<Provider, String> {
-        let (vault, provider_folder) = (self.databases.vault.clone(), folder.to_owned());
+        let (vault, provider_folder) = (self.clients.vault.clone(), folder.to_owned());
         let alone = Desired {
             providers: [(record.name.clone(), Arc::new(record.clone()))].into(),
             secrets: desired.secrets.clone(),

@@ -12,8 +12,8 @@ use super::guests::Guests;
 use super::{HostError, Setup};
 use crate::backup::Backups;
 use crate::command::ProviderProcesses;
+use crate::deploy::Clients;
 use crate::deploy::Deployer;
-use crate::deploy::schema::Databases;
 use crate::ingress::triggers;
 use crate::leader::Leader;
 use crate::mesh::OwnRecords;
@@ -117,7 +117,8 @@ impl ControlPlane {
             progress.clone(),
             mesh.clone(),
             guests.invoker.clone(),
-            Databases {
+            Clients {
+                http: http_client(setup),
                 vault: vault.clone(),
                 provider_folder: data.providers(),
             },
@@ -172,6 +173,19 @@ fn provider_processes(
     )))
 }
 
+/// A client for requests on behalf of apps.
+fn http_client(setup: &Setup<'_>) -> HttpClient {
+    let proxies = if setup.config.proxy_guests {
+        Proxies::from_env()
+    } else {
+        Proxies::default()
+    };
+    HttpClient::with(weft_http::Settings {
+        proxies,
+        ..Default::default()
+    })
+}
+
 fn reconciler(
     setup: &Setup<'_>,
     guests: &Guests,
@@ -180,16 +194,9 @@ fn reconciler(
     commands: Option<Arc<ProviderProcesses>>,
 ) -> (Reconciler, watch::Receiver<Progress>) {
     let invoker = &guests.invoker;
-    let proxies = if setup.config.proxy_guests {
-        Proxies::from_env()
-    } else {
-        Proxies::default()
-    };
+
     Reconciler::new(Parts {
-        http: HttpClient::with(weft_http::Settings {
-            proxies,
-            ..Default::default()
-        }),
+        http: http_client(setup),
         control: records.control(),
         components: guests.components.clone(),
         metrics: setup.metrics().clone(),

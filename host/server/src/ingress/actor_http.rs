@@ -96,7 +96,7 @@ impl ActorRequests {
         }
         if !is_same_app {
             // Only the host and the callee's own app may vouch for claims.
-            request.headers_mut().remove(weft_web::jwt::CLAIMS);
+            weft_web::jwt::remove_claims(request.headers_mut());
         }
         let secure = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);
         if let Some(Ok(host)) = request

@@ -24,7 +24,7 @@ use weft_runtime::group::RemoteActor;
 use weft_runtime::invocation::Invocation;
 use weft_runtime::routes::{Route, Routes};
 use weft_runtime::snapshot::Snapshot;
-use weft_web::jwt::CLAIMS;
+use weft_web::jwt::remove_claims;
 
 use super::answer::{Refusal, failed, refuse};
 use super::body::{IntoRequestBody, RequestBody, ResponseBody, without_forbidden_content};
@@ -193,7 +193,7 @@ impl Handler {
             ));
         }
         // An actor may have routes with and without `jwt`, so no route passes this header on.
-        request.headers_mut().remove(&CLAIMS);
+        remove_claims(request.headers_mut());
         if let Some(route) = preflight_route(state, request) {
             return Ok(Routed::to(route));
         }

@@ -1,6 +1,6 @@
 //! Chooses the revision for a request during a rollout, and keeps each client on the same revision.
 
-use http::header::{COOKIE, SET_COOKIE};
+use http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use ipnet::IpNet;
 use weft_compose::rollout::Affinity;
@@ -86,7 +86,19 @@ impl<'s> Choice<'s> {
                 response.body_mut().on_error(move || stats.body_failed());
             }
         }
-        if let Some((name, value)) = self.header {
+        // An immutable asset is equal in both revisions, and a shared cache would give its cookie to all clients.
+        let is_immutable = || {
+            response
+                .headers()
+                .get_all(CACHE_CONTROL)
+                .iter()
+                .flat_map(|line| line.as_bytes().split(|byte| *byte == b','))
+                .any(|item| item.trim_ascii().eq_ignore_ascii_case(b"immutable"))
+        };
+        if let Some((name, value)) = self
+            .header
+            .filter(|(name, _)| name != SET_COOKIE || !is_immutable())
+        {
             // This fails only if the guest has filled the header map.
             let _ = response.headers_mut().try_append(name, value);
         }

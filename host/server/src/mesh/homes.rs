@@ -40,6 +40,16 @@ pub(crate) fn home_record(provider: &ProviderName, host: &HostName) -> HomeRecor
     }
 }
 
+/// Refuses new data on a drained host, because its operator has been told that the host can be stopped.
+pub(crate) fn check_not_drained(host: &HostName, desired: &Desired) -> Result<(), String> {
+    if desired.cordons.get(host).is_some_and(|cordon| cordon.drain) {
+        return Err(format!(
+            "host `{host}` is drained and may stop at any time: choose another host, or run `weft uncordon {host}` if it stays"
+        ));
+    }
+    Ok(())
+}
+
 /// Chooses and finds the hosts that have the data of providers.
 #[derive(Clone, Copy)]
 pub struct Homes<'a> {
@@ -82,7 +92,7 @@ impl Homes<'_> {
 
     /// Chooses the home of a new provider: the named host, or else the previous home `before`, or else a running host.
     /// Without labels, the first controller is preferred. Among hosts that match the labels, the host with the fewest
-    /// providers in `others` is chosen.
+    /// providers in `others` is chosen. A cordoned host is the last choice.
     ///
     /// # Errors
     /// Returns a message if no host is suitable.
@@ -91,30 +101,38 @@ impl Homes<'_> {
         wanted: &HostSelector,
         before: Option<&HostName>,
         others: &BTreeMap<HostName, usize>,
+        desired: &Desired,
     ) -> Result<HostName, String> {
         let members = self.mesh.members();
         let is_available = |member: &&Member| member.is_available();
+        let default = self
+            .home_of(None)
+            .filter(|first| self.is_available(first))
+            .unwrap_or_else(|| self.mesh.name.clone());
         let chosen = match (&wanted.host, before) {
             (Some(host), _) if self.is_available(host) => host.clone(),
             (Some(host), _) => return Err(self.unknown_host_message(host)),
             (None, Some(before)) => before.clone(),
-            (None, None) if wanted.labels.is_empty() => {
-                let first = self.home_of(None).filter(|first| self.is_available(first));
-                first.unwrap_or_else(|| self.mesh.name.clone())
-            }
+            (None, None) if wanted.labels.is_empty() && !desired.cordons.contains_key(&default) => default,
             (None, None) => {
                 let suitable = members.iter().filter(is_available).filter_map(|member| {
                     let name = member.host.name.parse::<HostName>().ok()?;
-                    has_labels(&member.details.labels, &wanted.labels)
-                        .then(|| (others.get(&name).copied().unwrap_or_default(), name))
+                    has_labels(&member.details.labels, &wanted.labels).then(|| {
+                        (
+                            desired.cordons.get(&name).map(|cordon| cordon.drain),
+                            others.get(&name).copied().unwrap_or_default(),
+                            name,
+                        )
+                    })
                 });
-                let (_, name) = suitable.min().ok_or(
+                let (_, _, name) = suitable.min().ok_or(
                     "no host has all of these labels: `weft get hosts --output json` shows the labels of each host",
                 )?;
                 name
             }
         };
         self.check_home_is_known(&chosen)?;
+        check_not_drained(&chosen, desired)?;
         Ok(chosen)
     }
 

@@ -18,6 +18,7 @@ use super::prepare::Wanted;
 use crate::deploy::{DeployError, DeployOptions};
 use crate::desired::Desired;
 use crate::events::with_event;
+use crate::mesh::homes::check_not_drained;
 use crate::mesh::homes::home_record;
 
 /// How long to wait until this host has read what was written.
@@ -380,7 +381,7 @@ impl Migrator {
         let before = desired.homes.get(name).map(|home| &home.host);
         let chosen = mesh
             .homes()
-            .choose_home(&wanted.home, before, &mesh.homes().counts(&desired));
+            .choose_home(&wanted.home, before, &mesh.homes().counts(&desired), &desired);
         let chosen = chosen.map_err(|reason| BeginError::NoHome(name.clone(), reason))?;
         Ok(Some(chosen))
     }
@@ -407,6 +408,10 @@ impl Migrator {
         }
         let known = mesh.homes().check_home_is_known(host);
         known.map_err(|reason| BeginError::NoHome(name.clone(), reason))?;
+        if self.here(&record).host.as_ref() != Some(host) {
+            check_not_drained(host, &*self.deployer.desired().await?)
+                .map_err(|reason| BeginError::NoHome(name.clone(), reason))?;
+        }
         Ok((record, stored))
     }
 

@@ -275,6 +275,7 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
         if link.links.is_empty() && !counts.is_empty() {
             let reason = format!(
                 "stored jobs do not run, because no link with this queue leads to their actor any more: deploy the link again, \
+                 restore this app in the target's `allowFrom` if it was removed, \
                  or list the jobs with `weft get jobs {actor}` and delete them with `weft jobs cancel`"
             );
             found.push(condition(
@@ -285,7 +286,8 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
             ));
         } else if counts.dead > 0 {
             let reason = format!(
-                "some jobs are dead, because they failed too often: `weft get jobs {actor} --dead --payloads` shows why; after you have \
+                "some jobs are dead, because they failed too often: `weft get jobs {actor} --dead --payloads` shows why, \
+                 if you are an admin or may see payloads; after you have \
                  fixed the cause, run `weft jobs retry {actor} --dead`"
             );
             found.push(condition(

@@ -262,7 +262,7 @@ pub(super) fn conditions(state: &Snapshot) -> impl Iterator<Item = Condition> {
         let effect = if keys.has_keys() { "the last keys stay in use for 24 hours" } else { "requests with a token get 503" };
         Some(Condition {
             app: Some(record.app.clone()),
-            subject: format!("keys of {record}"),
+            subject: format!("keys of {record} in {}", record.app),
             reason: format!("failed to fetch the keys at {url}, so {effect}: {}; check the route's `jwt.jwks` and that server", failure.reason),
             since: failure.since.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs(),
             attempts: None,

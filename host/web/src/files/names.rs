@@ -1,5 +1,7 @@
 //! What the name of a file says about the file.
 
+use std::collections::{HashMap, HashSet};
+
 /// Whether a file is never served, because its name or the name of one of its folders begins with a dot.
 pub fn is_hidden(path: &str) -> bool {
     path.split('/')
@@ -41,58 +43,82 @@ fn short_hash(stem: &str) -> Option<&str> {
     (fits && (name.is_empty() || name.ends_with(['-', '.']))).then_some(hash)
 }
 
-/// Whether a bundler has almost certainly named the file after its content. Browsers keep such a file for a year, so names
-/// with words, dates or sizes must not count.
-pub(super) fn is_hashed(path: &str) -> bool {
-    let Some((stem, _)) = stem_and_extension(path).filter(|_| media_type(path) != "text/html") else {
-        return false;
-    };
-    let is_hex = |part: &str| {
+fn stem(path: &str) -> &str {
+    stem_and_extension(path).unwrap_or_default().0
+}
+
+fn is_code(path: &str) -> bool {
+    ["text/javascript", "text/css", "application/wasm"].contains(&media_type(path))
+}
+
+fn has_hex_hash(path: &str) -> bool {
+    stem(path).split(['.', '-', '_']).any(|part| {
         part.len() >= 8
             && part.bytes().all(|b| b.is_ascii_hexdigit())
             && part.contains(char::is_numeric)
             && part.contains(char::is_alphabetic)
-    };
-    let is_random = |hash: &str| {
-        let hash = hash.replace(['-', '_'], "");
-        let class = |b: u8| (b.is_ascii_digit(), b.is_ascii_uppercase());
-        let starts_word = |pair: &[u8]| pair[0].is_ascii_uppercase() && pair[1].is_ascii_lowercase();
-        let changes = hash
-            .as_bytes()
-            .windows(2)
-            .filter(|pair| class(pair[0]) != class(pair[1]) && !starts_word(pair));
-        hash.contains(char::is_uppercase) && changes.count() >= 2
-    };
-    is_asset(path) && (stem.split(['.', '-', '_']).any(is_hex) || short_hash(stem).is_some_and(is_random))
+    })
 }
 
-/// Whether the file may have a hash in its name. Some hashes look like words, and a missing script breaks an open page.
+/// Whether a short hash is unlike words, years and sizes.
+fn is_random(hash: &str) -> bool {
+    let hash = hash.replace(['-', '_'], "").into_bytes();
+    let class = |b: u8| (b.is_ascii_digit(), b.is_ascii_uppercase());
+    let starts_word = |pair: &[u8]| pair[0].is_ascii_uppercase() && pair[1].is_ascii_lowercase();
+    let changes = hash
+        .windows(2)
+        .filter(|pair| class(pair[0]) != class(pair[1]) && !starts_word(pair));
+    hash.iter().any(u8::is_ascii_uppercase)
+        && changes.count() >= 2
+        && !hash.windows(4).any(|part| part.iter().all(u8::is_ascii_digit))
+}
+
+/// Selects the files that a bundler has almost certainly named after their content. Browsers keep such files for a year.
+///
+/// A short hash can look like words, and a name such as `hero-iPhone15.png` can look like a hash. The other files in the folder
+/// decide such cases, because a bundler gives a hash to every file in its folder.
+pub(super) fn hashed<'p>(paths: impl Iterator<Item = &'p str>) -> HashSet<&'p str> {
+    let mut folders: HashMap<&str, Vec<&str>> = HashMap::new();
+    for path in paths.filter(|path| is_asset(path)) {
+        folders
+            .entry(path.rsplit_once('/').unwrap_or_default().0)
+            .or_default()
+            .push(path);
+    }
+    let is_bundle = |path: &str| is_code(path) && short_hash(stem(path)).is_some_and(is_random);
+    let has_capital =
+        |path: &str| short_hash(stem(path)).is_some_and(|hash| hash.contains(char::is_uppercase));
+    folders
+        .into_values()
+        .flat_map(|assets| {
+            let is_generated = assets.iter().all(|path| short_hash(stem(path)).is_some())
+                && assets.iter().any(|path| is_bundle(path));
+            assets.into_iter().filter(move |path| {
+                has_hex_hash(path) || is_bundle(path) || is_generated && has_capital(path)
+            })
+        })
+        .collect()
+}
+
+/// Whether the file is code that may have a hash in its name. Some hashes look like words, and a missing script breaks an open page.
 pub(super) fn may_be_hashed(path: &str) -> bool {
-    let (stem, _) = stem_and_extension(path).unwrap_or_default();
+    let stem = stem(path);
     let has_number = || {
         stem.split(['.', '-'])
             .skip(1)
             .any(|part| part.len() >= 6 && part.contains(char::is_numeric))
     };
     // A picture or a video may have been deleted because it must not be seen.
-    let is_code = ["text/javascript", "text/css", "application/wasm"].contains(&media_type(path));
-    is_hashed(path) || is_code && (short_hash(stem).is_some() || has_number())
+    is_code(path) && (short_hash(stem).is_some() || has_number())
 }
 
 /// Whether pages load files of this type. Documents and data often have ids in their names, which look like hashes.
 fn is_asset(path: &str) -> bool {
     let media_type = media_type(path);
-    [
-        "text/javascript",
-        "text/css",
-        "application/wasm",
-        "font/",
-        "image/",
-        "audio/",
-        "video/",
-    ]
-    .iter()
-    .any(|kind| media_type.starts_with(kind))
+    is_code(path)
+        || ["font/", "image/", "audio/", "video/"]
+            .iter()
+            .any(|kind| media_type.starts_with(kind))
 }
 
 #[cfg(test)]
@@ -100,7 +126,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_folder_decides_about_names_that_are_unclear() {
+        let generated = [
+            "assets/index-BxK3_a9Z.js",
+            "assets/lazy-DRBbvjIG.js",
+            "assets/logo-CHdo91hT.svg",
+        ];
+        let others = [
+            "assets/my-settings.js",
+            "assets/notes.txt",
+            "img/hero-iPhone15.png",
+        ];
+        assert_eq!(hashed(generated.into_iter().chain(others)), generated.into());
+        let mixed = [generated[0], "assets/logo.png", "assets/hero-iPhone15.png"];
+        assert_eq!(hashed(mixed.into_iter()), [generated[0]].into());
+    }
+
+    #[test]
     fn only_the_names_of_bundlers_are_hashed() {
+        let is_hashed = |path| hashed(std::iter::once(path)).contains(path);
         for path in [
             "assets/index-BxK3_a9Z.js",
             "main.3f2a1b9c.chunk.css",
@@ -116,6 +160,8 @@ mod tests {
             "photo-20260101.jpg",
             "icon-1024x768.png",
             "IMG_1234.JPG",
+            "logo-MyShopV2.svg",
+            "app.ES2015v2.js",
             "my-settings.js",
             "3f2a1b9c.html",
             "users/3f2a1b9c.json",

@@ -94,6 +94,16 @@ impl KeySet {
         }
     }
 
+    /// Fetches the keys at `url` once.
+    ///
+    /// # Errors
+    /// Returns the reason if no usable key was received.
+    pub async fn check(client: HttpClient, url: String) -> Result<(), String> {
+        let mut keys = Self::start(client, url);
+        let _ = keys.fetched.changed().await;
+        keys.failure().map_or(Ok(()), |failure| Err(failure.reason))
+    }
+
     /// Why the last fetch failed, if it did.
     pub fn failure(&self) -> Option<FetchFailure> {
         self.fetched.borrow().failure.clone()

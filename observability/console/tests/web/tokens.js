@@ -50,6 +50,10 @@ const [{ sign, jwk }] = keys;
 for (const { sign } of keys) assert.deepEqual(await (await send(sign())).json(), CLAIMS);
 assert(issuer.fetches <= 2, "the keys are cached");
 assert.equal(await (await send("none", "/open")).text(), "");
+assert.equal(
+  await (await fetch(`${http}/open/header?name=weft_claims`, { headers: { weft_claims: "forged" } })).text(),
+  "",
+);
 assert.equal((await fetch(http)).headers.get("www-authenticate"), "Bearer");
 for (const token of [
   ...[
@@ -90,5 +94,7 @@ assert.deepEqual([await status(sign()), await status(rotated.sign())], [503, 200
 await until("the failure is a condition", async () =>
   (await weft("get", "conditions")).includes("failed to fetch the keys"),
 );
+await assert.rejects(deploy(pusher([{ jwt: { ...jwt, jwks: `${jwt.jwks}/other` } }])), /answered with 500/);
+assert.equal(await status(rotated.sign()), 200);
 assert.equal(await expiring.closed, 1008);
 process.exit();

@@ -286,7 +286,14 @@ async fn a_release_whose_new_store_is_dead_or_fails_the_probe_is_not_promoted() 
         async |value: &'static str| assert_eq!(host.send("PUT", "/default/marker", value).await.status, 200);
     put("current").await;
     let dead = format!("redis://127.0.0.1:{}", free_port());
+    let renamed = AppFile::new(
+        &std::fs::read_to_string(values_at(&dead, "").path())
+            .unwrap()
+            .replace("provider: values", "provider: added")
+            .replace("{ values:", "{ added:"),
+    );
     for (app, reason) in [
+        (renamed, "server of the provider added does not answer"),
         (
             values_at(&dead, ""),
             "server of the provider values does not answer",

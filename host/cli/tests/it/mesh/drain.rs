@@ -146,3 +146,26 @@ async fn changes_over_nats_succeed_while_controllers_restart_and_all_hosts_then_
         lattice.settle().await;
     }
 }
+
+#[tokio::test]
+async fn new_data_avoids_cordoned_hosts_and_never_goes_to_a_drained_host() {
+    let lattice = Lattice::of(3).await;
+    let first = &lattice.hosts[0];
+    let store = |home: &str| {
+        AppFile::new(&format!(
+            "apiVersion: weft/v1\nname: store\nproviders: {{ p: {{ capability: key-value, backend: redb{home} }} }}"
+        ))
+    };
+    first.cli(&["cordon", "h1"]).await;
+    first.cli(&["drain", "h2"]).await;
+    assert_has(
+        &first.cli_fails(2, &["deploy", &store(", host: h2").arg()]).await,
+        "weft uncordon h2",
+    );
+    lattice.deploy(&store("")).await;
+    assert_eq!(lattice.json(&["get", "providers"])["providers"][0]["host"], "h3");
+    let move_data = ["provider", "move", "p", "--to", "h2"];
+    assert_has(&first.cli_fails(1, &move_data).await, "weft uncordon h2");
+    first.cli(&["uncordon", "h2"]).await;
+    first.cli(&move_data).await;
+}

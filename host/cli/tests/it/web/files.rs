@@ -213,3 +213,58 @@ async fn a_deploy_with_unfit_files_changes_nothing() {
     assert_has(&refusal().await, "there is no folder dist");
     assert_eq!(weft.get("/").await.text(), "version 1");
 }
+
+#[tokio::test]
+async fn the_assets_of_a_revision_survive_every_early_end_of_its_rollout() {
+    let app = site();
+    let (weft, file) = (Weft::app(&app, &[]), app.arg());
+    let paused = ["deploy", &file, "--paused"];
+    for (version, end) in [
+        (2, ["rollout", "abort", "site"]),
+        (4, ["deploy", &file, "--immediate"]),
+        (6, paused),
+    ] {
+        build(&app, version);
+        weft.cli(&paused).await;
+        build(&app, version + 1);
+        weft.cli(&end).await;
+        assert_eq!(
+            weft.get(&format!("/app-3f2a1b9{version}.js")).await.status,
+            200,
+            "{end:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn only_pages_carry_the_cookie_of_a_rollout() {
+    let weft = Weft::app(&site(), &[]);
+    let next = AppFile::new(&format!("{APP}rollout: {{ steps: [50%], each: 1h }}"));
+    build(&next, 2);
+    weft.cli(&["deploy", &next.arg(), "--detach"]).await;
+    eventually("the step begins", async || {
+        weft.get("/").await.header("set-cookie").contains("weft-rollout")
+    })
+    .await;
+    let asset = weft.get("/app-3f2a1b92.js").await;
+    assert_eq!((asset.status, asset.header("set-cookie")), (200, ""));
+}
+
+#[tokio::test]
+async fn a_redirect_that_receives_its_own_target_causes_a_warning() {
+    let weft = Weft::app(&site(), &[]);
+    for (routes, is_endless) in [
+        ("{ path: /a, redirect: /a/b }", true),
+        ("{ path: /a, redirect: '/a?b', exact: true }", true),
+        ("{ path: /a, redirect: /a/b, exact: true }", false),
+        ("{ path: /a, redirect: /ab }", false),
+        (
+            "{ path: /a, redirect: /a/b }, { path: /a/b, redirect: /c }",
+            false,
+        ),
+    ] {
+        let app = AppFile::new(&format!("apiVersion: weft/v1\nname: other\nroutes: [{routes}]"));
+        let output = weft.cli(&["deploy", &app.arg(), "--output", "json"]).await;
+        assert_eq!(output.contains("endlessly"), is_endless, "{routes}");
+    }
+}

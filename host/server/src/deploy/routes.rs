@@ -1,0 +1,70 @@
+//! Finds mistakes in the options of routes that the manifest alone does not show.
+
+use std::collections::BTreeSet;
+
+use futures::{StreamExt as _, stream};
+use weft_compose::{Manifest, RouteRecord};
+use weft_web::jwt::KeySet;
+
+use super::{DeployError, Deployer};
+use crate::desired::Desired;
+
+/// How many sets of keys a deploy fetches at once.
+const FETCHES_MAX: usize = 16;
+
+impl Deployer {
+    /// Refuses to give a running app a new `jwks` URL without usable keys, because all requests of that route would fail.
+    pub(super) async fn check_new_keys(
+        &self,
+        manifest: &Manifest,
+        desired: &Desired,
+    ) -> Result<(), DeployError> {
+        let url = |route: &RouteRecord| Some(route.options.jwt.as_ref()?.jwks.clone());
+        let mut urls: BTreeSet<_> = manifest.routes().filter_map(url).collect();
+        if urls.is_empty() || !desired.apps.contains_key(&manifest.app.value) {
+            return Ok(());
+        }
+        for known in desired
+            .all_routes()
+            .filter(|route| route.app == manifest.app.value)
+            .filter_map(url)
+        {
+            urls.remove(&known);
+        }
+        let mut fetches = stream::iter(urls)
+            .map(|url| async move { (KeySet::check(self.clients.http.clone(), url.clone()).await, url) })
+            .buffered(FETCHES_MAX);
+        while let Some((result, url)) = fetches.next().await {
+            result.map_err(|reason| DeployError::refused(format!(
+                "the keys at {url} can't be used: {reason}. Correct `jwt.jwks`, or deploy with --immediate if the route may \
+                     answer with 503 until the keys are available"
+            )))?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns a warning for each redirect that would receive the request for its own target.
+pub(super) fn endless_redirects(manifest: &Manifest, desired: &Desired) -> Vec<String> {
+    manifest.routes().filter_map(|route| {
+        let redirect = route.options.redirect.as_ref()?;
+        let target = redirect.to.split(['?', '#']).next().filter(|path| path.starts_with('/'))?;
+        let keeps_method = redirect.status >= 307 || route.methods.is_empty() || route.methods.iter().any(|method| method == "GET");
+        let foreign = desired.all_routes().filter(|other| other.app != route.app);
+        let mut narrower = manifest.routes().chain(foreign).filter(|other| other.path.len() > route.path.len());
+        (keeps_method && covers(route, target) && !narrower.any(|other| covers(other, target))).then(|| format!(
+            "the {route} redirects to {target}, which the same route handles, so clients are redirected endlessly: add a route \
+                     for {target}, or change the target"
+        ))
+    }).collect()
+}
+
+fn covers(route: &RouteRecord, path: &str) -> bool {
+    let mut segments = path.split('/').filter(|segment| !segment.is_empty());
+    let mut own = route.path.split('/').filter(|segment| !segment.is_empty());
+    own.all(|own| {
+        segments
+            .next()
+            .is_some_and(|segment| own == segment || own.starts_with(':'))
+    }) && !(route.exact && segments.next().is_some())
+}
