@@ -195,12 +195,7 @@ async fn websockets_and_invalid_requests_are_refused_with_the_reason() {
         (reply.status, reply.json()["code"].as_str().unwrap()),
         (501, "websocket")
     );
-    assert!(
-        reply.json()["detail"]
-            .as_str()
-            .unwrap()
-            .contains("Server-sent events")
-    );
+    assert!(reply.json()["detail"].as_str().unwrap().contains("`push: true`"));
 
     let no_host = exchange(weft.http, b"GET / HTTP/1.1\r\nconnection: close\r\n\r\n").await;
     assert!(no_host.starts_with("HTTP/1.1 400"), "{no_host}");

@@ -159,7 +159,7 @@ async fn new_data_avoids_cordoned_hosts_and_never_goes_to_a_drained_host() {
     first.cli(&["cordon", "h1"]).await;
     first.cli(&["drain", "h2"]).await;
     assert_has(
-        &first.cli_fails(2, &["deploy", &store(", host: h2").arg()]).await,
+        &first.cli_fails(3, &["deploy", &store(", host: h2").arg()]).await,
         "weft uncordon h2",
     );
     lattice.deploy(&store("")).await;

@@ -237,8 +237,12 @@ async fn a_new_store_is_on_a_host_with_the_wanted_labels() {
     lattice.deploy(&store("redb, hostLabels: { disk: ssd }")).await;
     assert_eq!(provider(&lattice.hosts[0])["host"], "h2");
     let none = store("redb, hostLabels: { disk: tape }");
-    lattice.cli(&["delete", "app", "store"]);
-    let refused = run(&lattice, &["deploy", none.path().to_str().unwrap()]).await;
+    // This needs another app, because a deleted store returns to its home.
+    let refused = run(
+        &lattice,
+        &["deploy", &none.arg(), "--set", "name=other", "--set", "routes=[]"],
+    )
+    .await;
     let told = String::from_utf8(refused.stderr).unwrap();
     assert!(
         !refused.status.success() && told.contains("no host has all of these labels"),

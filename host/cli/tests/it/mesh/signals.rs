@@ -81,7 +81,8 @@ async fn a_deploy_on_three_hosts_is_one_trace() {
         );
     }
     let shown = lattice.cli(&["trace", TRACE]);
-    assert_eq!(shown.matches("load actor blog/web").count(), 3, "{shown}");
+    // The last line names the slowest step again, without indentation.
+    assert_eq!(shown.matches("  load actor blog/web").count(), 3, "{shown}");
     // Steps may name the objects of any namespace, so a client of one namespace does not see them.
     for args in [&["trace", TRACE][..], &["get", "traces", "--control"]] {
         let output = weft(&[args, &["--namespace", "other", "--nats", &lattice.nats.url()]].concat());
