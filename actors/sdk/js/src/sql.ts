@@ -36,6 +36,13 @@ function plain(value: Tagged): Value {
   return value.tag === "integer" && Number.isSafeInteger(Number(value.val)) ? Number(value.val) : value.val;
 }
 
+/** Copies an array of the bindings into the app's realm. `Array.from` is much slower in an interpreter. */
+function copied<T, U>(items: T[], convert: (item: T) => U): U[] {
+  const copy: U[] = [];
+  for (let at = 0, length = items.length; at < length; at++) copy[at] = convert(items[at]);
+  return copy;
+}
+
 type Target = Pick<typeof database, "query" | "execute">;
 
 /** Runs statements, whose parameters are written `$1`, `$2` and so on. */
@@ -45,7 +52,7 @@ export abstract class Statements {
   /** Returns the names of the columns, and each row as an array. */
   table(statement: string, params: readonly Parameter[] = []): { columns: string[]; rows: Value[][] } {
     const { columns, rows } = this.run((target) => target.query(statement, params.map(tagged)));
-    return { columns: Array.from(columns), rows: Array.from(rows, (row) => Array.from(row, plain)) };
+    return { columns: Array.from(columns), rows: copied(rows, (row) => copied(row, plain)) };
   }
 
   /** Returns each row as an object. Give columns with the same name an alias, or use `table`. */

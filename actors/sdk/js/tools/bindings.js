@@ -61,6 +61,8 @@ export function corrected(bindings, lines) {
   const code = bindings
     // These calls allocate their arguments even if nothing is logged.
     .replace(/^\s*_debugLog\('\s?\[Instruction::[^]*?\);$/gm, "")
+    // A string may begin with U+FEFF, which the decoder would remove.
+    .replace("UTF8 = new TextDecoder()", 'UTF8 = new TextDecoder("utf-8", { ignoreBOM: true })')
     .replace("`${String(value)} (see error.payload)`", "$weft.describe(value)")
     .replace(/^async function export_[^]*?^\}$/gm, withErrors);
   const logged = exports.map(

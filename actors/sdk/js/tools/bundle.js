@@ -1,6 +1,7 @@
 // Bundles an actor with the SDK's runtime, and with the polyfills that its code needs.
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { build } from "esbuild";
+import { withFastRows } from "./drizzle.js";
 import { polyfillsFor, reportGaps } from "./gaps.js";
 import { nodeModules } from "./node-modules.js";
 import { BuildError, SDK } from "./project.js";
@@ -23,6 +24,9 @@ const weft = {
     esbuild.onResolve({ filter: /^[a-z][\w-]*:[\w-]+\// }, ({ path }) =>
       path.startsWith("node:") ? null : { external: true },
     );
+    esbuild.onLoad({ filter: /node_modules\/drizzle-orm\/utils\.js$/ }, ({ path }) => ({
+      contents: withFastRows(readFileSync(path, "utf8")),
+    }));
     // Hono's `env(c)` returns nothing on a platform that it does not know.
     esbuild.onLoad({ filter: /node_modules\/hono\/dist\/(cjs\/)?helper\/adapter\/index\.js$/ }, ({ path }) => ({
       contents: readFileSync(path, "utf8").replace("other: () => ({})", "other: () => c.env"),

@@ -101,6 +101,9 @@ const checks: Record<string, () => unknown> = {
       same(db.query("SELECT * FROM ts"), []);
     }
   },
+  stringsStayUnchanged() {
+    for (const text of ["\ufeffid,name", "", "Zoë 🧶"]) same(sql.query("SELECT $1 AS text", [text]), [{ text }]);
+  },
   async drizzleOnSqlite() {
     const users = lite.sqliteTable("lite_users", {
       id: lite.integer().primaryKey(),
