@@ -45,7 +45,14 @@ export function initialize(engine, script) {
     failure = error instanceof BuildError ? error.message : "the top-level code of the actor failed";
     if (!(error instanceof BuildError) && output.length === 0) failure += `: ${error}`;
   } finally {
-    process.stderr.write(script.withSourceLines(Buffer.concat(output).toString()));
+    // The engine reports an exception of the top level twice, and only the second report has the stack.
+    const text = Buffer.concat(output)
+      .toString()
+      .replace(
+        /^\S+ (\w*Error: )(.*)\nAdditionally, some promises.*\nPromise rejected but never handled: \2$/m,
+        "$1$2",
+      );
+    process.stderr.write(script.withSourceLines(text));
   }
   throw new BuildError(failure);
 }

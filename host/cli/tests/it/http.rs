@@ -197,6 +197,8 @@ async fn websockets_and_invalid_requests_are_refused_with_the_reason() {
     );
     assert!(reply.json()["detail"].as_str().unwrap().contains("`push: true`"));
 
+    weft.wait_for_log("rejected a WebSocket").await;
+
     let no_host = exchange(weft.http, b"GET / HTTP/1.1\r\nconnection: close\r\n\r\n").await;
     assert!(no_host.starts_with("HTTP/1.1 400"), "{no_host}");
     let garbage = exchange(

@@ -97,6 +97,7 @@ impl Guests {
             state: self.invoker.state.clone(),
             limits: config.ingress.clone(),
             previews: config.preview_from.clone(),
+            websocket_hint: std::sync::Once::new(),
             tasks: self.invoker.tasks.clone(),
             tracer: setup.telemetry.tracer(),
             metrics: setup.metrics().clone(),

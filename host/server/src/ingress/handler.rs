@@ -4,8 +4,8 @@
 //! the trace.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
@@ -54,6 +54,8 @@ pub struct Handler {
     pub metrics: HostMetrics,
     /// Requests whose response has no head yet.
     pub active: Arc<AtomicU64>,
+    /// Logs the first rejected WebSocket, because WebSocket clients do not show the reason in the response.
+    pub websocket_hint: Once,
     /// The connections that the host holds.
     pub(crate) push: Arc<Hub>,
 }
@@ -238,6 +240,9 @@ impl Handler {
     /// Counts a refusal, and returns its response.
     pub(super) fn reject(&self, refusal: Refusal) -> Response<ResponseBody> {
         self.metrics.request_rejected(refusal.code);
+        if refusal.code == NO_WEBSOCKET.code {
+            self.websocket_hint.call_once(|| tracing::warn!("rejected a WebSocket, because only a route with `push: true` accepts it; this is logged only once"));
+        }
         refusal.into_response()
     }
 

@@ -165,7 +165,7 @@ async fn new_data_avoids_cordoned_hosts_and_never_goes_to_a_drained_host() {
     lattice.deploy(&store("")).await;
     assert_eq!(lattice.json(&["get", "providers"])["providers"][0]["host"], "h3");
     let move_data = ["provider", "move", "p", "--to", "h2"];
-    assert_has(&first.cli_fails(1, &move_data).await, "weft uncordon h2");
+    assert_has(&first.cli_fails(3, &move_data).await, "weft uncordon h2");
     first.cli(&["uncordon", "h2"]).await;
     first.cli(&move_data).await;
 }

@@ -8,7 +8,7 @@ use weft_servers::eventually;
 
 use super::Lattice;
 use super::moving::{fill, is_there, more, run, store, succeeded, tables, written_while};
-use crate::support::{Weft, over_unix, weft};
+use crate::support::{AppFile, Weft, over_unix, weft};
 
 fn providers(host: &Weft) -> Value {
     let socket = host.data.path().join("admin.sock");
@@ -236,13 +236,11 @@ async fn a_new_store_is_on_a_host_with_the_wanted_labels() {
     lattice.wait_for_members(2).await;
     lattice.deploy(&store("redb, hostLabels: { disk: ssd }")).await;
     assert_eq!(provider(&lattice.hosts[0])["host"], "h2");
-    let none = store("redb, hostLabels: { disk: tape }");
     // This needs another app, because a deleted store returns to its home.
-    let refused = run(
-        &lattice,
-        &["deploy", &none.arg(), "--set", "name=other", "--set", "routes=[]"],
-    )
-    .await;
+    let none = AppFile::new(
+        "apiVersion: weft/v1\nname: other\nproviders: { p: { capability: key-value, backend: redb, hostLabels: { disk: tape } } }",
+    );
+    let refused = run(&lattice, &["deploy", &none.arg()]).await;
     let told = String::from_utf8(refused.stderr).unwrap();
     assert!(
         !refused.status.success() && told.contains("no host has all of these labels"),
