@@ -96,7 +96,7 @@ pub struct Deployer {
     locks: Arc<Locks<AppName, RwLock<()>>>,
 }
 
-/// What a deploy needs to reach the stores and the servers that a manifest names.
+/// Lets a deploy reach the stores and the servers that a manifest names.
 #[derive(Clone)]
 pub(crate) struct Clients {
     pub vault: Arc<Vault>,
