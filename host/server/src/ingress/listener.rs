@@ -165,7 +165,7 @@ impl Ingress {
                 let handover = Arc::default();
                 // Boxed, so that a held connection does not keep the memory of this future.
                 Box::pin(ingress.connection(stream, peer, tls, &handover)).await;
-                // Held connections have a limit of their own.
+                // Held connections have a separate limit.
                 drop(open);
                 if let Some(held) = handover.take() {
                     held.await;

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 
 use crate::headers::items;
 
-/// What a request gets of a representation.
+/// The part of a representation that a request gets.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Selection {
     Whole(Range<usize>),
