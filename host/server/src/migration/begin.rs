@@ -10,7 +10,7 @@ use weft_compose::encoding::{RecordError, VERSION, decode, encode};
 use weft_compose::migration::{BackendConfig, MigrationRecord, Step};
 use weft_compose::record::ProviderRecord;
 use weft_compose::{AppName, Capability, HostName, Manifest, ProviderName, key, manifest};
-use weft_lattice::control::{CommitError, Entry, Expected, ReadError, Transaction};
+use weft_lattice::control::{CommitError, Entry, Expected, Index, ReadError, Transaction};
 use weft_runtime::digest::Digest;
 
 use super::Migrator;
@@ -26,6 +26,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the start of a migration waits while another app's migration is starting.
 const BEGIN_WAIT: Duration = Duration::from_secs(30);
+
+/// The most attempts to write a change that conflicts with the leader, which records new files and advances migrations.
+const TRIES_MAX: usize = 5;
 
 /// A migration was not started, or not cancelled. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -117,22 +120,23 @@ pub(crate) struct MigrationOptions {
     pub leave_behind: bool,
 }
 
+/// A migration that has passed its checks.
+struct Start<'a> {
+    /// The provider as it was checked.
+    record: &'a ProviderRecord,
+    /// The entry of that record.
+    stored: &'a Entry,
+    to: BackendConfig,
+    options: MigrationOptions,
+    keeps_history: bool,
+}
+
 /// The migrations that one request begins.
 struct Beginning {
     write: Transaction,
     moves: Vec<BegunMove>,
     /// The time in all of their records, by which the driver knows that they belong together.
     at: String,
-}
-
-impl Beginning {
-    fn by(by: &str) -> Self {
-        Self {
-            write: Transaction::by(by),
-            moves: Vec::new(),
-            at: Timestamp::now().to_string(),
-        }
-    }
 }
 
 impl Migrator {
@@ -227,7 +231,7 @@ impl Migrator {
             self.check_not_shared(wanted, &changed[..at], desired, options.replace)
                 .await?;
         }
-        let mut beginning = Beginning::by(by);
+        let mut starts = Vec::new();
         for wanted in changed {
             let (name, mut options, mut keeps_history) = (&wanted.record.name, options, false);
             if !desired
@@ -249,13 +253,16 @@ impl Migrator {
                 self.migrations
                     .update(name, |report| report.pending = prepared.pending.into());
             }
-            let provider = (&wanted.record, &wanted.stored);
-            beginning = self
-                .begin_one(provider, wanted.to.clone(), options, keeps_history, beginning)
-                .await?;
+            starts.push(Start {
+                record: &wanted.record,
+                stored: &wanted.stored,
+                to: wanted.to.clone(),
+                options,
+                keeps_history,
+            });
         }
         Ok(Moves {
-            moves: self.commit(beginning).await?,
+            moves: until_no_conflict(|| self.start(&starts, by)).await?,
             notes,
             ..Moves::default()
         })
@@ -292,10 +299,14 @@ impl Migrator {
             host: Some(host.clone()),
             ..from
         };
-        let beginning = self
-            .begin_one((&record, &stored), to, options, false, Beginning::by(by))
-            .await?;
-        self.commit(beginning).await
+        let starts = [Start {
+            record: &record,
+            stored: &stored,
+            to,
+            options,
+            keeps_history: false,
+        }];
+        until_no_conflict(|| self.start(&starts, by)).await
     }
 
     /// Makes `host` the provider's home without copying data. The provider uses the files that are already on `host`,
@@ -304,6 +315,16 @@ impl Migrator {
     /// # Errors
     /// [`BeginError`]; nothing was changed.
     pub(crate) async fn move_without_copy(
+        &self,
+        name: &ProviderName,
+        host: &HostName,
+        force: bool,
+        by: &str,
+    ) -> Result<(), BeginError> {
+        until_no_conflict(|| self.try_move_without_copy(name, host, force, by)).await
+    }
+
+    async fn try_move_without_copy(
         &self,
         name: &ProviderName,
         host: &HostName,
@@ -421,19 +442,51 @@ impl Migrator {
             .is_some_and(|mesh| mesh.homes().is_available(host))
     }
 
+    /// Writes the records of migrations in one transaction.
+    async fn start(&self, starts: &[Start<'_>], by: &str) -> Result<Vec<BegunMove>, BeginError> {
+        let mut beginning = Beginning {
+            write: Transaction::by(by),
+            moves: Vec::new(),
+            at: Timestamp::now().to_string(),
+        };
+        for start in starts {
+            beginning = self.begin_one(start, beginning).await?;
+        }
+        self.commit(beginning).await
+    }
+
+    /// Returns the provider's record, and the commit that the record must still be at when the migration begins.
+    ///
+    /// The leader may have recorded the provider's new files during the checks, which leaves the checks valid. After any
+    /// other change, this returns the checked record, so the commit fails.
+    async fn checked_provider(&self, start: &Start<'_>) -> Result<(ProviderRecord, Index), BeginError> {
+        let provider_key = key::provider(&start.record.name);
+        if let Some(entry) = self.control.get(&provider_key).await? {
+            let record: ProviderRecord = decode(&provider_key, &entry.value)?;
+            let with_files = ProviderRecord {
+                host: self.here(start.record).host,
+                has_files: true,
+                ..start.record.clone()
+            };
+            if record == with_files {
+                return Ok((record, entry.modified));
+            }
+        }
+        Ok((start.record.clone(), start.stored.modified))
+    }
+
     /// Adds the start of a migration to `beginning`.
     async fn begin_one(
         &self,
-        (record, stored): (&ProviderRecord, &Entry),
-        to: BackendConfig,
-        options: MigrationOptions,
-        keeps_history: bool,
+        start: &Start<'_>,
         Beginning {
             mut write,
             mut moves,
             at,
         }: Beginning,
     ) -> Result<Beginning, BeginError> {
+        let (record, modified) = &self.checked_provider(start).await?;
+        let (to, options) = (start.to.clone(), start.options);
         let (name, from) = (&record.name, BackendConfig::of(record));
         check_has_data(record)?;
         let (entry, before) = self.stored(name).await?;
@@ -457,13 +510,13 @@ impl Migrator {
                 reason: None,
                 by: write.by.clone(),
                 at: at.clone(),
-                keeps_history,
+                keeps_history: start.keeps_history,
             },
         };
         let migration_key = key::migration(name);
         let expected = entry.map_or(Expected::Absent, |entry| Expected::Modified(entry.modified));
         write = write
-            .expect(key::provider(name), Expected::Modified(stored.modified))
+            .expect(key::provider(name), Expected::Modified(*modified))
             .expect(&migration_key, expected)
             .put(&migration_key, encode(&migration));
         moves.push(BegunMove {
@@ -493,6 +546,10 @@ impl Migrator {
     /// # Errors
     /// [`BeginError`]; the migration continues.
     pub(crate) async fn cancel(&self, name: &ProviderName, by: &str) -> Result<(), BeginError> {
+        until_no_conflict(|| self.try_cancel(name, by)).await
+    }
+
+    async fn try_cancel(&self, name: &ProviderName, by: &str) -> Result<(), BeginError> {
         let (entry, record) = self.stored(name).await?;
         let (Some(entry), Some(record)) = (entry, record.filter(|record| record.step < Step::Switched))
         else {
@@ -525,6 +582,20 @@ impl Migrator {
             None => None,
         };
         Ok((entry, record))
+    }
+}
+
+/// Repeats `attempt` after a conflict. Each attempt must read the records that it depends on.
+async fn until_no_conflict<T, F>(attempt: impl Fn() -> F) -> Result<T, BeginError>
+where
+    F: Future<Output = Result<T, BeginError>>,
+{
+    let mut tries = 1;
+    loop {
+        match attempt().await {
+            Err(BeginError::Commit(CommitError::Conflict { .. })) if tries < TRIES_MAX => tries += 1,
+            result => return result,
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 use weft_capabilities::{Sql, SqlValue};
 use weft_postgres::{PostgresOptions, PostgresSql};
-use weft_servers::{Nats, Postgres, Redis, eventually};
+use weft_servers::{Nats, Postgres, Proxy, Redis, eventually};
 
 use super::{Lattice, component, hosts_of};
 use crate::support::guests::{KV, SQL};
@@ -385,4 +385,28 @@ async fn tables_in_one_hosts_file_migrate_while_all_hosts_have_transactions() {
         let rows = database.query(&count, Vec::new(), None).await.unwrap();
         assert_eq!(rows.rows, [[SqlValue::Integer(done.get())]], "{table}");
     }
+}
+
+/// Regression test: the leader records the files of a new provider about a second after the deploy. A migration whose
+/// checks were running at that moment failed with a conflict.
+#[tokio::test]
+async fn migration_begins_although_the_leader_records_new_files_during_its_checks() {
+    let server = Postgres::start();
+    let proxy = Proxy::to(server.port()).await;
+    let lattice = Lattice::of(1).await;
+    let app = tables(&format!(
+        "postgres, config: {{ url: \"{}\" }}",
+        server.url_at(proxy.port())
+    ));
+    let applied = async || hosts_of(&lattice.hosts[0]).await[0]["applied_index"].as_u64();
+    // The checks of the migration wait for the new database.
+    proxy.cut();
+    lattice.deploy(&tables("sqlite")).await;
+    let record = async {
+        eventually("the files are recorded", async || applied().await > Some(1)).await;
+        proxy.heal();
+    };
+    let (migrated, ()) = tokio::join!(moved(&lattice, &app, &[]), record);
+    succeeded(&migrated);
+    assert_eq!(moving(&lattice.hosts[0])["backend"], "postgres");
 }
