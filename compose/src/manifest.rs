@@ -26,8 +26,7 @@ use crate::link::{DEFAULT_LINK, LinkKey, LinkTarget};
 use crate::mount::{Mount, key_of_files};
 use crate::name::{ActorName, AppName, DEFAULT_NAMESPACE, HostName, NameError, ProviderName};
 use crate::placement::Placement;
-use crate::record::CommandRecord;
-use crate::record::ProviderRecord;
+use crate::record::{ActorRecord, CommandRecord, ProviderRecord};
 use crate::rollout::Strategy;
 use crate::scope::AppPattern;
 use crate::secret::{self, SecretSource};
@@ -80,6 +79,8 @@ pub struct Actor {
     pub args: Vec<String>,
     /// The files that it can read.
     pub files: Vec<Spanned<Mount>>,
+    /// Whether each host initializes the component once, and starts all instances from the result.
+    pub preinitialize: bool,
     /// Its resource limits.
     pub limits: Limits,
     /// Functions that may be retried, in the form `INTERFACE.FUNCTION`, sorted and without duplicates.
@@ -301,6 +302,7 @@ impl Actor {
             env: BTreeMap::new(),
             args: Vec::new(),
             files: Vec::new(),
+            preinitialize: false,
             limits: Limits::default(),
             idempotent: Vec::new(),
             links: BTreeMap::new(),
@@ -308,6 +310,36 @@ impl Actor {
             allow_from: Vec::new(),
             placement: None,
             probe: None,
+        }
+    }
+
+    /// The record of the actor with these digests of its component and its files, without a revision.
+    #[must_use]
+    pub fn record(&self, component: String, files: Option<String>) -> ActorRecord {
+        ActorRecord {
+            v: crate::encoding::VERSION,
+            name: self.name.value.clone(),
+            revision: 0,
+            component,
+            config: self.config.clone(),
+            env: self.env.clone(),
+            args: self.args.clone(),
+            files,
+            preinitialize: self.preinitialize,
+            limits: self.limits.clone(),
+            idempotent: self
+                .idempotent
+                .iter()
+                .map(|function| function.value.clone())
+                .collect(),
+            secrets: self
+                .secrets
+                .iter()
+                .map(|(key, source)| (key.clone(), source.to_string()))
+                .collect(),
+            allow_from: self.allow_from.clone(),
+            placement: self.placement.clone(),
+            probe: self.probe.clone(),
         }
     }
 

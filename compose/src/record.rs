@@ -107,6 +107,9 @@ pub struct ActorRecord {
     /// The digest of the artifact with its files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<String>,
+    /// Whether each host initializes the component once, and starts all instances from the result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub preinitialize: bool,
     /// Its resource limits.
     pub limits: Limits,
     /// Functions that may be retried, in the form `INTERFACE.FUNCTION`.

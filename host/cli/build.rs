@@ -14,7 +14,7 @@ fn main() -> std::io::Result<()> {
     let variable = |name| std::env::var(name).map_err(std::io::Error::other);
     let sdk = Path::new(&variable("CARGO_MANIFEST_DIR")?).join("../../actors/sdk");
     let mut files = Vec::new();
-    for folder in ["js/", "python/"] {
+    for folder in ["c/", "go/", "js/", "python/"] {
         list(&sdk, folder, &mut files)?;
     }
     files.sort();

@@ -3,6 +3,7 @@
 //! Each module has an `ensure` function, which returns the tool and installs it first if it is missing.
 
 pub(crate) mod bench;
+pub(crate) mod compilers;
 pub(crate) mod console;
 mod debian;
 pub(crate) mod js;
@@ -24,6 +25,8 @@ pub(crate) enum What {
     Js,
     /// componentize-py, from PyPI
     Python,
+    /// Go, from Debian unless the machine has it, and Zig, from PyPI
+    Compilers,
     /// The baseline and load generator for the benchmarks: the wasmtime command and wrk
     Bench,
     /// Tools that check and test the console: packages from npm, and Chromium unless the machine has it
@@ -65,6 +68,7 @@ pub(crate) fn run<'a>(project: &Project, what: impl IntoIterator<Item = &'a What
             What::Wasm => wasm(&cache)?,
             What::Js => js(project, &cache)?,
             What::Python => python(project, &cache)?,
+            What::Compilers => eprintln!("ready: {}", compilers::ensure(project, &cache)?.display()),
             What::Bench => bench(&cache)?,
             What::Console => console(project, &cache)?,
             What::Nats => nats(&cache)?,

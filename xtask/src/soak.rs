@@ -13,6 +13,7 @@ mod host;
 mod memory;
 mod mixed;
 mod overload;
+mod scripts;
 mod templates;
 
 use std::fs;
@@ -63,6 +64,10 @@ enum Part {
     Simulation,
     /// A new project in each language, from an empty folder to two actors and a test; the example for Next.js
     Templates,
+    /// Actors in Go, C, C++, Zig and AssemblyScript, and the examples `polyglot` and `search`
+    Languages,
+    /// The same service as an actor and as a container; needs root, for runc
+    Containers,
     /// The SDKs for JavaScript and Python, and 45 packages; writes the table of packages in the docs
     Sdk,
     /// The example Conduit on both databases, and in two browsers
@@ -114,7 +119,15 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         Some(Part::Conduit) => return test::conduit(project),
         Some(Part::Access) => return test::access(project),
         Some(Part::Simulation) => return test::simulations(project, args.seeds),
-        Some(Part::Overload | Part::Mixed | Part::Memory | Part::Templates) | None => {}
+        Some(
+            Part::Overload
+            | Part::Mixed
+            | Part::Memory
+            | Part::Templates
+            | Part::Languages
+            | Part::Containers,
+        )
+        | None => {}
     }
     let subjects = prepare(project, args)?;
     let mut findings = Vec::new();
@@ -130,6 +143,15 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
                 vec![Finding::new("memory", format!("{error:#}"), "run as root", false)]
             }),
             Part::Templates => templates::run(project, &subjects)?,
+            Part::Languages => scripts::languages(project, &subjects)?,
+            Part::Containers => scripts::containers(project, &subjects).unwrap_or_else(|error| {
+                vec![Finding::new(
+                    "containers",
+                    format!("{error:#}"),
+                    "run as root",
+                    false,
+                )]
+            }),
             Part::Sdk => {
                 let passed = test::sdk(project)? == ExitCode::SUCCESS;
                 vec![Finding::new("SDKs and packages", "1 test", "it passes", passed)]

@@ -25,6 +25,7 @@ pub(crate) fn run(project: &Project, args: &[String]) -> anyhow::Result<ExitCode
         project,
         &[
             What::Guests,
+            What::Compilers,
             What::Nats,
             What::Provider,
             What::Websockets,
@@ -94,6 +95,14 @@ pub(crate) fn sdk(project: &Project) -> anyhow::Result<ExitCode> {
     run(project, &["--", "--ignored", "project::sdk::"].map(str::to_owned))
 }
 
+/// Runs the long tests of the SDKs for C++ and Zig.
+pub(crate) fn languages(project: &Project) -> anyhow::Result<ExitCode> {
+    run(
+        project,
+        &["--", "--ignored", "project::languages::"].map(str::to_owned),
+    )
+}
+
 /// Builds the example Conduit, and tests it on both databases and in a browser.
 pub(crate) fn conduit(project: &Project) -> anyhow::Result<ExitCode> {
     run(project, &["--", "--ignored", "web::conduit"].map(str::to_owned))
@@ -144,6 +153,11 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
     let mut checks = vec![
         check_of(project, &["fmt", "--all", "--check"], &[]),
         check_of(project, &["fmt", "--all", "--check"], &guests),
+        check_of(
+            project,
+            &["fmt", "--all", "--check"],
+            &["--manifest-path", "actors/examples/search/Cargo.toml"],
+        ),
         host_clippy(project),
         // The guests are checked for the native target instead of Wasm. Their Wasm standard library may come from
         // another compiler (setup/wasm.rs), which clippy cannot read, and their bindings also compile natively.
@@ -155,6 +169,7 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
         )?),
     ];
     checks.extend(python_checks(project)?);
+    checks.push(go_format(project)?);
     match sh::which("cargo-deny") {
         // Without advisories: they come from a server, and a new one would fail a commit that changed nothing.
         Some(_) => checks.push(check_of(
@@ -241,25 +256,44 @@ fn npm_check(folder: &Path) -> Command {
     npm
 }
 
-/// The linter, the formatter and the type checker for the Python SDK.
-fn python_checks(project: &Project) -> anyhow::Result<[Command; 3]> {
+/// Checks the format of all Go code. `go vet` needs generated bindings, so the test of the SDK for Go runs it.
+fn go_format(project: &Project) -> anyhow::Result<Command> {
+    let gofmt = setup::compilers::ensure(project, &Cache::open()?)?.join("gofmt");
+    let folders = "actors/sdk/go actors/examples/polyglot/in-go host/cli/tests/languages";
+    let mut check = Command::new("sh");
+    check.current_dir(project.root()).env("GOFMT", gofmt);
+    check.args([
+        "-ec",
+        &format!(r#"changes=$("$GOFMT" -d {folders} 2>&1 || true); echo "$changes"; [ -z "$changes" ]"#),
+    ]);
+    Ok(check)
+}
+
+/// The linter, the formatter and the type checker for the Python SDK, and for the other programs in Python.
+fn python_checks(project: &Project) -> anyhow::Result<[Command; 4]> {
+    const SCRIPTS: &str = "../../../xtask/src/soak/scripts";
     let python = setup::venv::ensure(&Cache::open()?, &setup::venv::SDK_CHECKS, project)?;
     let ruff = |verb: &str| {
         format!(
-            "ruff {verb} --quiet --no-cache --config pyproject.toml . ../tests ../../../host/cli/tests/clients"
+            "ruff {verb} --quiet --no-cache --config pyproject.toml . ../tests ../../../host/cli/tests/clients {SCRIPTS} \
+             ../../examples/search/tests ../../examples/polyglot/in-python"
         )
     };
-    Ok(
-        [ruff("check"), ruff("format --check"), "mypy .".to_owned()].map(|args| {
-            let mut check = Command::new(&python);
-            check
-                .arg("-m")
-                .args(args.split(' '))
-                .current_dir(project.actors().join("sdk/python"));
-            check.env("MYPY_CACHE_DIR", project.root().join("target/mypy"));
-            check
-        }),
-    )
+    Ok([
+        ruff("check"),
+        ruff("format --check"),
+        "mypy .".to_owned(),
+        format!("mypy {SCRIPTS}"),
+    ]
+    .map(|args| {
+        let mut check = Command::new(&python);
+        check
+            .arg("-m")
+            .args(args.split(' '))
+            .current_dir(project.actors().join("sdk/python"));
+        check.env("MYPY_CACHE_DIR", project.root().join("target/mypy"));
+        check
+    }))
 }
 
 fn guest_clippy(project: &Project) -> Command {

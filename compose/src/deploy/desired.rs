@@ -42,35 +42,11 @@ pub(super) fn actors(
                 continue;
             }
         };
-        let name = actor.name.value.clone();
-        let record = ActorRecord {
-            v: VERSION,
-            name: name.clone(),
-            revision: 0,
-            component,
-            config: actor.config.clone(),
-            env: actor.env.clone(),
-            args: actor.args.clone(),
-            files: digests
-                .get(&key_of_files(short))
-                .or(actor.stored_files())
-                .cloned(),
-            limits: actor.limits.clone(),
-            idempotent: actor
-                .idempotent
-                .iter()
-                .map(|function| function.value.clone())
-                .collect(),
-            secrets: actor
-                .secrets
-                .iter()
-                .map(|(key, source)| (key.clone(), source.to_string()))
-                .collect(),
-            allow_from: actor.allow_from.clone(),
-            placement: actor.placement.clone(),
-            probe: actor.probe.clone(),
-        };
-        records.insert(key::actor(&name), record);
+        let files = digests.get(&key_of_files(short)).or(actor.stored_files());
+        records.insert(
+            key::actor(&actor.name.value),
+            actor.record(component, files.cloned()),
+        );
     }
     records
 }
@@ -161,6 +137,7 @@ impl Record for ActorRecord {
             ("env", self.env != before.env),
             ("args", self.args != before.args),
             ("files", self.files != before.files),
+            ("preinitialize", self.preinitialize != before.preinitialize),
             ("limits", self.limits != before.limits),
             ("idempotent", self.idempotent != before.idempotent),
             ("secrets", self.secrets != before.secrets),

@@ -28,6 +28,7 @@ impl CurrentApp {
                     .iter()
                     .map(|digest| Mount::Stored(digest.clone()).into())
                     .collect(),
+                preinitialize: actor.preinitialize,
                 limits: actor.limits.clone(),
                 idempotent: actor.idempotent.iter().cloned().map(Into::into).collect(),
                 secrets: actor

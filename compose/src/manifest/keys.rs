@@ -134,6 +134,12 @@ pub(crate) static ACTOR: Object = Object {
             Shape::List(&PATH),
         ),
         optional(
+            "preinitialize",
+            "Run the component's start functions and its export `wizer-initialize` once on each host, and start every \
+             instance from the result. Random seeds are then the same in all instances. Default: false.",
+            Shape::Bool,
+        ),
+        optional(
             "limits",
             "Resource limits of the actor on each host, and of each invocation.",
             Shape::Limits,

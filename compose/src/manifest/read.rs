@@ -169,6 +169,7 @@ impl Reader {
         let env = self.actor_env(fields.get("env"));
         let args = self.args(fields.get("args"));
         let files = self.files(fields.get("files"));
+        let preinitialize = fields.get("preinitialize").and_then(|e| self.boolean(e));
         let limits = self.limits(fields.get("limits"));
         let mut idempotent = Vec::new();
         for node in self.items(fields.get("idempotent")) {
@@ -210,6 +211,7 @@ impl Reader {
             env,
             args,
             files,
+            preinitialize: preinitialize.unwrap_or_default(),
             limits,
             idempotent,
             links,

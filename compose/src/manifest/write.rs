@@ -79,6 +79,7 @@ fn of_actor(app: &AppName, actor: &Actor) -> Yaml {
         env,
         args,
         files,
+        preinitialize,
         limits,
         idempotent,
         links,
@@ -97,6 +98,7 @@ fn of_actor(app: &AppName, actor: &Actor) -> Yaml {
     keys.map("env", texts(env));
     keys.list("args", args.iter().cloned().map(Text));
     keys.list("files", files.iter().map(|mount| Text(mount.value.to_string())));
+    keys.flag("preinitialize", *preinitialize);
     keys.map("limits", of_limits(limits));
     keys.list(
         "idempotent",

@@ -116,6 +116,7 @@ fn stored_form_of_an_actor_is_unchanged() {
             revision: 2,
             component: "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855".into(),
             config: [("currency".into(), "EUR".into())].into(),
+            preinitialize: false,
             limits: Limits::default(),
             idempotent: vec!["shop:catalog/catalog.get".into()],
             secrets: BTreeMap::new(),

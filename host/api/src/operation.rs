@@ -259,7 +259,7 @@ pub fn operations() -> Vec<Operation> {
         },
         Operation {
             takes: Content::Bytes("application/wasm"),
-            request_description: "The component, at most 256 MiB.",
+            request_description: "The component, by default at most 256 MiB.",
             ..put("/v1/artifacts/{digest}", "Pushes a component, which manifests can then name by its digest")
         }
         .about(

@@ -38,6 +38,30 @@ pub(super) fn bytes(text: &str) -> Result<u64, String> {
     parse_size(text).map_err(|error| error.to_string())
 }
 
+/// Applies the variable that limits the size of components and files. It is not a flag, because hosts and nearly all
+/// commands need the same value.
+pub(super) fn read_artifact_limit() -> Result<(), crate::failure::Failure> {
+    use crate::failure::{Exit, Failure};
+    const VARIABLE: &str = "WEFT_MAX_ARTIFACT_SIZE";
+    /// The format of components allows core modules of up to 1 GiB, and hosts hold an artifact in memory.
+    const SIZES: std::ops::RangeInclusive<u64> = 1 << 20..=2 << 30;
+    let Some(text) = std::env::var_os(VARIABLE).filter(|text| !text.is_empty()) else {
+        return Ok(());
+    };
+    let text = text.to_string_lossy();
+    let len = bytes(text.trim())
+        .ok()
+        .filter(|len| SIZES.contains(len))
+        .ok_or_else(|| {
+            Failure::text(
+                Exit::Usage,
+                format!("{VARIABLE} is `{text}`, but it must be a size from 1MiB to 2GiB, such as 512MiB"),
+            )
+        })?;
+    weft_runtime::settings::set_artifact_len_max(len);
+    Ok(())
+}
+
 /// Formats a number of bytes for people: `75.1 KiB`.
 pub(super) fn show_bytes(bytes: u64) -> String {
     #[expect(clippy::cast_precision_loss, reason = "one decimal is shown")]

@@ -18,6 +18,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 4] = [
             "add",
             "wit",
             "build",
+            "compile",
             "dev",
             "test",
             "up",

@@ -235,6 +235,9 @@ fn main() -> ExitCode {
         }
         Err(error) => error.exit(),
     };
+    if let Err(failure) = args::read_artifact_limit() {
+        return report_failure(&failure, output);
+    }
     let result = match command {
         Command::Project(command) => match project::run(&command, output) {
             Ok(code) => return code,
@@ -363,7 +366,10 @@ fn supervise(command: &[String]) -> ExitCode {
 
 fn compile_child(profile: ProfileArg, is_incremental: bool, output: &Path) -> ExitCode {
     match run_child(profile.into(), is_incremental, output) {
-        Ok(Ok(())) => ExitCode::SUCCESS,
+        Ok(Ok(printed)) => {
+            print_stderr(&printed);
+            ExitCode::SUCCESS
+        }
         Ok(Err(refusal)) => {
             print_stderr(&refusal);
             ExitCode::from(CHILD_REFUSES)

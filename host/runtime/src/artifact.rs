@@ -5,7 +5,7 @@
 //! component share it. This module must not know actors.
 //!
 //! [`stored`] decides which artifacts stay on disk, [`exchange`] transfers components between hosts, and [`files`]
-//! unpacks the files of actors.
+//! unpacks the files of actors. [`preinitialized`] provides the components of actors with `preinitialize`.
 //!
 //! Each `<sha256>.wasm` has its [`Description`] in `<sha256>.json`. That file begins with an authentication code that
 //! only this host can create, because the types in the description decide which links are accepted.
@@ -13,6 +13,7 @@
 mod exchange;
 pub mod files;
 pub mod lazy;
+mod preinitialized;
 mod stored;
 
 use std::collections::HashMap;
@@ -28,7 +29,6 @@ use tokio::runtime::Handle;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use wasmtime::component::Linker;
 use weft_capabilities::error_chain;
 use weft_observability::metrics::Eviction;
 use weft_observability::trace::step::traced;
@@ -43,7 +43,6 @@ use crate::digest::{Digest, hex};
 use crate::engine::Engine;
 use crate::files::write_whole;
 use crate::loader::{LoadedComponent, Loader};
-use crate::store::InstanceState;
 use crate::system::SystemFacts;
 
 /// The most components that are loaded at once, if the kernel's limits allow it. Each component needs an open file and
@@ -249,21 +248,6 @@ impl Components {
         self.loader.engine()
     }
 
-    /// Replaces the engine that they run in, see [`Loader::replace`]. Running instances finish in the old one.
-    pub(crate) fn replace_engine(&self, engine: Arc<Engine>, linker: Linker<InstanceState>) {
-        self.loader.replace(engine, linker);
-    }
-
-    /// Unloads the components of a replaced engine. Call this repeatedly, because it misses components that are still
-    /// loading.
-    pub(crate) fn release_outdated(&self) -> Vec<Arc<LoadedComponent>> {
-        let engine = self.engine();
-        let all = self.all_loaded().into_iter();
-        all.filter(|component| component.is_of_other_engine(&engine))
-            .filter_map(|component| self.evict(&component, Eviction::Memory))
-            .collect()
-    }
-
     /// Unloads idle components until `stop`, then cancels the loads that run.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let tick = self.residency.tick();
@@ -368,7 +352,7 @@ impl Components {
         let made = match found {
             Some(found) => found,
             None => {
-                let description = loaded.describe(component.bytes.len());
+                let description = loaded.describe(&component.bytes);
                 if let Err(error) = self.write_description(component.digest, &description) {
                     tracing::warn!(component = %component.digest, error = error_chain(&error), "failed to cache a \
                         component's metadata: the host will load the component at its next start to regenerate the \
@@ -398,7 +382,10 @@ impl Components {
 
     /// Loads a component that has a description, from its machine code if that is cached.
     pub(crate) async fn load(self: Arc<Self>, component: Arc<LazyComponent>) -> Loaded {
-        let loaded = self.load_described(&component).await;
+        let loaded = match &component.preinitialized {
+            Some(inputs) => self.load_preinitialized(&component, inputs).await,
+            None => self.load_described(&component).await,
+        };
         self.metrics.component_load(loaded.is_ok());
         let loaded = Arc::new(loaded.map_err(|error| error_chain(&error))?);
         self.put(&component, loaded.clone());
@@ -411,7 +398,10 @@ impl Components {
     ) -> Result<LoadedComponent, ArtifactError> {
         let (this, wanted) = (self.clone(), component.clone());
         let read = tokio::task::spawn_blocking(move || {
-            match this.loader.load_cached(wanted.digest, &wanted.description)? {
+            match this
+                .loader
+                .load_cached(wanted.digest, wanted.digest, &wanted.description)?
+            {
                 Some(loaded) => Ok(Ok(loaded)),
                 None => Ok(Err(this.read(wanted.digest))),
             }

@@ -3,7 +3,7 @@
 //! - [`aot`] caches machine code, and [`shared`] shares it between the hosts of one user.
 //! - [`compile`] generates machine code in a child process, after [`rewrite`] has made the component restorable.
 //! - `template` reuses the machine code of a component that differs only in its data.
-//! - [`preinitialize`] is the exception that runs a component: it loads an app into an interpreter during a build.
+//! - [`preinitialize`] is the exception that runs a component: it saves the state after the component's initialization.
 //! - [`description`] stores the imports and exports of a component that is not loaded.
 //! - [`inspect`] produces the output of `weft inspect`.
 //!
@@ -31,9 +31,7 @@ use self::compile::CompileError;
 use self::inspect::Unlinked;
 use crate::digest::Digest;
 use crate::engine::EngineError;
-
-/// Larger components are rejected, because they would take minutes to compile (0.6 to 1.2 s per MB).
-pub const COMPONENT_LEN_MAX: u64 = 256 << 20;
+use crate::settings::artifact_len_max;
 
 /// Why a component cannot run on this host. Each message names the file and a remedy.
 #[derive(Debug, thiserror::Error)]
@@ -47,9 +45,9 @@ pub enum ComponentError {
         #[source]
         source: std::io::Error,
     },
-    /// The file is larger than [`COMPONENT_LEN_MAX`].
-    #[error("{} has {len} bytes or more, but a component is limited to {COMPONENT_LEN_MAX} bytes; \
-             strip its debug information, for example with `wasm-tools strip`", path.display())]
+    /// The file is larger than [`artifact_len_max`].
+    #[error("{} has {len} bytes or more, but a component is limited to {} bytes; strip its debug information, for \
+             example with `wasm-tools strip`, or raise WEFT_MAX_ARTIFACT_SIZE", path.display(), artifact_len_max())]
     TooLarge {
         /// The file.
         path: PathBuf,
@@ -107,6 +105,9 @@ pub enum ComponentError {
         #[source]
         source: AotError,
     },
+    /// The initialization that `preinitialize` asks for failed.
+    #[error("the actor could not be preinitialized: {0}")]
+    Preinitialize(String),
     /// wasmtime rejects the component, for example because it needs more tables than a slot has.
     #[error("the WebAssembly engine rejected the component {}", path.display())]
     Refused {
@@ -182,12 +183,12 @@ impl ComponentBytes {
         }
         let mut bytes = Vec::new();
         // A device or a pipe has no length, and may never end.
-        if metadata.len() <= COMPONENT_LEN_MAX {
-            let read = file.take(COMPONENT_LEN_MAX + 1).read_to_end(&mut bytes);
+        if metadata.len() <= artifact_len_max() {
+            let read = file.take(artifact_len_max() + 1).read_to_end(&mut bytes);
             read.map_err(failed)?;
         }
         let len = metadata.len().max(bytes.len() as u64);
-        if len > COMPONENT_LEN_MAX {
+        if len > artifact_len_max() {
             return Err(ComponentError::TooLarge {
                 path: path.to_owned(),
                 len,

@@ -14,6 +14,7 @@ use wasmtime::{
 };
 
 use crate::memory::restored;
+use crate::settings::Thresholds;
 use crate::system::SystemFacts;
 use crate::{platform, profiler};
 
@@ -47,7 +48,7 @@ const CORE_INSTANCES_PER_SLOT: u32 = 7;
 /// The most core instances in one component.
 pub(crate) const CORE_INSTANCES_MAX: u32 = 30;
 /// The version of [`crate::component::rewrite`], which is part of the name under which machine code is cached.
-pub(crate) const REWRITE_VERSION: u32 = 1;
+pub(crate) const REWRITE_VERSION: u32 = 2;
 /// Tables of one component: the main module's and its shim's.
 const TABLES_PER_SLOT: u32 = 2;
 /// Elements of one table: enough for a JavaScript engine, and 312 KiB of address space.
@@ -65,6 +66,9 @@ const KEEP_RESIDENT_TABLE: usize = 16 << 10;
 /// This memory is never released, in any slot that was ever used. A stack keeps the full amount, and a table keeps
 /// enough for its elements. A typical actor has two tables of one page each, so a slot keeps 24 KiB.
 const KEEP_RESIDENT_STACK: usize = 16 << 10;
+
+/// Larger than the initial memory of a Python or JavaScript component, which would otherwise be copied at each start.
+const IMAGE_LEN_MIN: u64 = 64 << 20;
 
 /// Call this at the start of each thread that runs guests, so that the thread's first invocation is not slower.
 pub fn on_thread_start() {
@@ -184,10 +188,7 @@ impl Engine {
             .report
             .slots
             .map(|slots| slots.min(profile.slots_max() / ASYNC_SLOTS_DIVISOR));
-        let mut facts = SystemFacts::read();
-        // Only the first engine is checked for swap being turned on, so the second must not scan unless the first does.
-        facts.pagemap_scan &= self.report.pagemap_scan;
-        let engine = Self::with_abi(Abi::Async, profile, slots, &facts)?;
+        let engine = Self::with_abi(Abi::Async, profile, slots, &SystemFacts::read())?;
         Ok(self.for_async.get_or_init(|| engine))
     }
 
@@ -212,9 +213,12 @@ impl Engine {
                 "the instance pool is smaller than configured"
             );
         }
-        report.pagemap_scan = facts.may_scan_pagemap();
+        report.pagemap_scan = facts.pagemap_scan;
         if !report.pagemap_scan {
-            report.advice.push(pagemap_advice(facts));
+            report.advice.push(
+                "this kernel can't list dirty pages (PAGEMAP_SCAN, Linux 6.7 or newer), so instances are reset by a slower method"
+                    .to_owned(),
+            );
         }
         let wasmtime = loop {
             let mut config = base_config(profile, abi);
@@ -313,7 +317,8 @@ impl Engine {
     }
 }
 
-/// The engine of the compile process: it generates the same machine code, and has no pool.
+/// The engine of the compile process: it generates the same machine code, and has no pool. An initial memory of up to
+/// `image_len` bytes is stored as an image that instances share, even if it contains mostly zeros.
 ///
 /// # Errors
 /// Only if wasmtime refuses the configuration itself.
@@ -321,8 +326,11 @@ pub(crate) fn compile_engine(
     profile: Profile,
     abi: Abi,
     functions: Option<Arc<dyn wasmtime::CacheStore>>,
+    image_len: u64,
 ) -> Result<wasmtime::Engine, EngineError> {
     let mut config = base_config(profile, abi);
+    // The memory of a preinitialized component can be sparse. Without an image, each instance would get a copy of it.
+    config.memory_guaranteed_dense_image_size(image_len.max(IMAGE_LEN_MIN));
     if let Some(functions) = functions {
         config.enable_incremental_compilation(functions)?;
     }
@@ -342,9 +350,6 @@ fn base_config(profile: Profile, abi: Abi) -> Config {
         // A pooled memory can't move. Set here too, so that both processes agree.
         .memory_may_move(false)
         .memory_init_cow(true)
-        // Larger than the initial memory of a Python or JavaScript component, which would otherwise be copied at each
-        // start.
-        .memory_guaranteed_dense_image_size(64 << 20)
         // Registering unwind tables is quadratic in the number of loaded components (wasmtime #10084).
         .native_unwind_info(false)
         .wasm_backtrace_details(WasmBacktraceDetails::Disable)
@@ -380,6 +385,8 @@ fn pool_config(profile: Profile, abi: Abi, slots: u32, pagemap_scan: bool) -> Po
     pool.total_component_instances(slots)
         .total_core_instances(slots.saturating_mul(CORE_INSTANCES_PER_SLOT))
         .total_memories(slots)
+        // A component with exceptions has a heap for them, which also takes one of the memories.
+        .total_gc_heaps(slots)
         .total_tables(slots.saturating_mul(TABLES_PER_SLOT))
         .total_stacks(stacks(abi, slots))
         .max_memory_size(usize::try_from(profile.memory_reservation()).unwrap_or(usize::MAX))
@@ -445,17 +452,6 @@ fn resource_advice(slots: u32, facts: &SystemFacts) -> Vec<String> {
     advice
 }
 
-fn pagemap_advice(facts: &SystemFacts) -> String {
-    if facts.pagemap_scan {
-        "memory of this process may be swapped out, so instances are reset by a slower method; turn swap off \
-         (`swapoff -a`, or memory.swap.max=0 for the service's cgroup)"
-            .to_owned()
-    } else {
-        "this kernel can't list dirty pages (PAGEMAP_SCAN, Linux 6.7 or newer), so instances are reset by a slower method"
-            .to_owned()
-    }
-}
-
 /// Starts the ticker on a dedicated thread, because the guests that it must interrupt would delay a tokio task.
 ///
 /// The thread ends when the engine is dropped.
@@ -489,7 +485,7 @@ pub(crate) fn fingerprint(engine: &wasmtime::Engine) -> String {
     }
     let mut hasher = Sha(sha2::Digest::new());
     engine.precompile_compatibility_hash().hash(&mut hasher);
-    REWRITE_VERSION.hash(&mut hasher);
+    (REWRITE_VERSION, Thresholds::get().reserve_len).hash(&mut hasher);
     let hash: [u8; 32] = sha2::Digest::finalize(hasher.0).into();
     crate::digest::hex(&hash[..8])
 }
@@ -554,12 +550,12 @@ mod tests {
 
     #[test]
     fn machine_code_differs_between_engine_profiles() {
-        let fast = compile_engine(Profile::Fast, Abi::Sync, None).unwrap();
-        let dense = compile_engine(Profile::Dense, Abi::Sync, None).unwrap();
+        let fast = compile_engine(Profile::Fast, Abi::Sync, None, 0).unwrap();
+        let dense = compile_engine(Profile::Dense, Abi::Sync, None, 0).unwrap();
         assert_ne!(fingerprint(&fast), fingerprint(&dense));
         assert_eq!(
             fingerprint(&fast),
-            fingerprint(&compile_engine(Profile::Fast, Abi::Sync, None).unwrap())
+            fingerprint(&compile_engine(Profile::Fast, Abi::Sync, None, 0).unwrap())
         );
     }
 }

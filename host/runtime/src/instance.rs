@@ -8,6 +8,7 @@
 //! [`InstanceState::end`]). The next invocation sees the data that the guest left in its memory, as `docs/serving.md`
 //! explains to authors. An instance that cannot be reused is restored instead, so that reuse never makes an actor slower.
 
+mod handles;
 pub mod idle;
 
 use std::future::poll_fn;
@@ -28,11 +29,10 @@ use crate::memory::guests::{self, Share};
 use crate::memory::restored::{RestoredSlot, drop_restored};
 use crate::restore::Restorer;
 pub use crate::restore::faults::{InvocationThread, watch_threads};
+use crate::settings::Thresholds;
 use crate::store::{InstanceState, new_store};
 use idle::{Holds, Policy, ReusableSlot, ReusableSlots};
 
-/// An instance that uses more memory than this is not reused, because idle instances would hold too much memory.
-const IDLE_MEMORY_MAX: u64 = 64 << 20;
 /// How often restored instances are evicted to make room for one new instance. One eviction may not be enough, because
 /// invocations that end in the meantime add more restored instances.
 const EVICTIONS_MAX: usize = 3;
@@ -102,16 +102,20 @@ impl LiveInstance {
         }
     }
 
-    /// Returns the instance, and creates it first if no idle instance was available.
+    /// Returns the instance, and creates it first if no idle instance was available. Call this once for each invocation.
     ///
     /// # Errors
     /// If the pool is exhausted, or the component fails to start.
     pub async fn instantiate(&mut self, component: &LoadedComponent) -> wasmtime::Result<Instance> {
-        match self.instance {
-            Some(instance) => Ok(instance),
+        let instance = match self.instance {
+            Some(instance) => instance,
             // Boxing keeps the invocation's future small.
-            None => Box::pin(self.create(component)).await,
+            None => Box::pin(self.create(component)).await?,
+        };
+        if let Some(kept) = component.kept_handles.as_ref().filter(|_| self.served == 0) {
+            Box::pin(handles::reopen(kept, &mut self.store, instance)).await?;
         }
+        Ok(instance)
     }
 
     async fn create(&mut self, component: &LoadedComponent) -> wasmtime::Result<Instance> {
@@ -222,7 +226,7 @@ impl LiveInstance {
             return Err(DiscardReason::Tasks);
         }
         let state = self.store.data_mut();
-        if state.memory.used() > IDLE_MEMORY_MAX || state.memory.refused {
+        if state.memory.used() > Thresholds::get().reused_len_max || state.memory.refused {
             return Err(DiscardReason::Grown);
         }
         if !state.end() {

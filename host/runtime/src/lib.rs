@@ -47,6 +47,7 @@ pub mod rollout;
 pub mod routes;
 mod server_pools;
 pub mod service;
+pub mod settings;
 pub mod snapshot;
 pub mod spy;
 pub mod step;

@@ -4,16 +4,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker};
 use wasmtime_wasi_http::p2::bindings::ProxyIndices;
 use weft_observability::HostMetrics;
 
 use crate::admission::PoolSlots;
-use crate::component::aot::AotCache;
+use crate::component::aot::{AotCache, AotError};
+use crate::component::compile::CompileError;
 use crate::component::description::Description;
 use crate::component::imports::{ActorImport, actor_imports, exported_functions, exported_interfaces};
+use crate::component::preinitialize::actor::Inputs;
+use crate::component::preinitialize::handles::KeptHandles;
 use crate::component::{ComponentBytes, ComponentError, inspect};
 use crate::digest::Digest;
 use crate::engine::{Abi, Engine, EngineError};
@@ -30,6 +32,8 @@ pub struct LoadedComponent {
     pub(crate) id: u64,
     /// How its instances are restored, if they can be.
     pub(crate) restorable: Option<Arc<Restorable>>,
+    /// The handles that its initialization left open, if there are any.
+    pub(crate) kept_handles: Option<KeptHandles>,
     /// The component with its imports resolved.
     pub pre: InstancePre<InstanceState>,
     /// The pre-resolved export `wasi:http/incoming-handler`, if the component has it.
@@ -47,14 +51,14 @@ pub struct LoadedComponent {
 }
 
 impl LoadedComponent {
-    /// Describes its imports and exports; `len` is the size of its wasm in bytes.
-    pub fn describe(&self, len: usize) -> Description {
+    /// Describes its imports and exports. `bytes` is the component's file.
+    pub fn describe(&self, bytes: &[u8]) -> Description {
         Description::of(
             self.pre.component(),
             &self.imports,
             self.serves_http(),
             self.abi,
-            len,
+            bytes,
         )
     }
 
@@ -94,7 +98,7 @@ impl LoadedComponent {
 
 /// Loads components into an engine: from the cache, or by compiling first.
 pub struct Loader {
-    target: ArcSwap<Target>,
+    target: Arc<Target>,
     cache: AotCache,
     metrics: HostMetrics,
     slots: Option<PoolSlots>,
@@ -126,7 +130,7 @@ impl Loader {
         metrics: HostMetrics,
     ) -> Self {
         Self {
-            target: ArcSwap::new(Target::new(engine, linker)),
+            target: Target::new(engine, linker),
             slots: None,
             cache,
             metrics,
@@ -143,7 +147,7 @@ impl Loader {
 
     /// Returns the engine and linker for components of `abi`. Creating the second engine takes a few milliseconds.
     fn target(&self, abi: Abi) -> Result<Arc<Target>, ComponentError> {
-        let first = self.target.load_full();
+        let first = self.target.clone();
         if abi == Abi::Sync {
             return Ok(first);
         }
@@ -166,13 +170,7 @@ impl Loader {
 
     /// The engine that components are loaded into.
     pub fn engine(&self) -> Arc<Engine> {
-        self.target.load().engine.clone()
-    }
-
-    /// Loads components into `engine` from now on, with imports that `linker` resolves. It needs the same settings as
-    /// the previous engine, since it runs the same machine code.
-    pub fn replace(&self, engine: Arc<Engine>, linker: Linker<InstanceState>) {
-        self.target.store(Target::new(engine, linker));
+        self.target.engine.clone()
     }
 
     /// Whether there is machine code of the component for this engine. It is checked when it is loaded.
@@ -187,6 +185,15 @@ impl Loader {
     /// # Errors
     /// Any [`ComponentError`]. Nothing that runs is affected.
     pub async fn load(&self, component: &ComponentBytes) -> Result<LoadedComponent, ComponentError> {
+        self.load_with(component, None).await
+    }
+
+    /// Like [`Self::load`], but first preinitializes the component if there are `inputs`.
+    pub(crate) async fn load_with(
+        &self,
+        component: &ComponentBytes,
+        inputs: Option<&Inputs>,
+    ) -> Result<LoadedComponent, ComponentError> {
         let started = std::time::Instant::now();
         let abi = Abi::of(&component.bytes);
         if abi == Abi::Async {
@@ -194,8 +201,11 @@ impl Loader {
             component.validate()?;
         }
         let target = self.target(abi)?;
-        let loaded = match self.cache.get(&target.engine, component).await {
+        let loaded = match self.cache.get(&target.engine, component, inputs).await {
             Ok(loaded) => loaded,
+            Err(AotError::Compile(CompileError::Refused(reason))) if inputs.is_some() => {
+                return Err(ComponentError::Preinitialize(reason));
+            }
             Err(source) => {
                 // Prefer the validator's error, which is more informative than the compiler's error.
                 component.validate()?;
@@ -211,18 +221,20 @@ impl Loader {
     }
 
     /// Loads a component whose machine code is in the cache, and resolves its imports. Takes a few hundred
-    /// microseconds, in which it reads the file. `None` if it must be [loaded](Self::load) from its bytes.
+    /// microseconds, in which it reads the file. `None` if it must be [loaded](Self::load) from its bytes. `key` is
+    /// the name of the machine code, which is the component's digest unless the component is preinitialized.
     ///
     /// # Errors
     /// If it does not match `description`, or can't be linked.
     pub(crate) fn load_cached(
         &self,
         digest: Digest,
+        key: Digest,
         description: &Description,
     ) -> Result<Option<LoadedComponent>, ComponentError> {
         let started = std::time::Instant::now();
         let target = self.target(description.abi)?;
-        let Some(loaded) = self.cache.cached(&target.engine, digest) else {
+        let Some(loaded) = self.cache.cached(&target.engine, key) else {
             return Ok(None);
         };
         let loaded = self.link(
@@ -284,6 +296,7 @@ impl Loader {
         Ok(LoadedComponent {
             id: LOADS.fetch_add(1, Ordering::Relaxed),
             restorable: Restorable::of(&component),
+            kept_handles: KeptHandles::of(&component),
             service,
             abi,
             digest,

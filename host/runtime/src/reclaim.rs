@@ -5,9 +5,8 @@
 //! [`MemoryReclaimer`] therefore wakes every thread once per round, so that the thread returns its free pages in
 //! [`on_thread_park`]. It also unloads components if unused slots hold too much memory.
 //!
-//! The same loop watches two kernel settings that can change at run time: the memory limits (see [`guests`]), and swap,
-//! which requires a different engine. [`sweep_idle`] drops idle instances and connections. This module must not know
-//! which actors run.
+//! The same loop watches the memory limits, which can change at run time (see [`guests`]). [`sweep_idle`] drops idle
+//! instances and connections. This module must not know which actors run.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -21,13 +20,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::artifact::Components;
-use crate::bindings;
-use crate::engine::{Engine, WARM_SLOTS_MAX};
+use crate::engine::WARM_SLOTS_MAX;
 use crate::instance::idle;
 use crate::loader::LoadedComponent;
 use crate::memory::guests;
 use crate::snapshot::Snapshot;
-use crate::system::{self, SystemFacts};
 
 /// How often instances that were idle for too long are dropped.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
@@ -71,7 +68,6 @@ impl MemoryReclaimer {
         every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut recent = Recent::default();
         let mut released = Vec::new();
-        let mut was_replaced = false;
         while stop.run_until_cancelled(every.tick()).await.is_some() {
             // Components are dropped one sample after their release, when most of their instances have ended. Dropping
             // the last reference unmaps each unused slot in 1 to 2 microseconds, which must not delay a serving thread.
@@ -81,10 +77,6 @@ impl MemoryReclaimer {
             }
             if self.guests.update_pressure() {
                 released = self.components.release();
-            }
-            was_replaced |= self.replace_engine_if_swapped().await;
-            if was_replaced {
-                released.extend(self.components.release_outdated());
             }
             let pool = self.components.engine().usage();
             if !recent.round_is_over(pool.live) {
@@ -103,43 +95,6 @@ impl MemoryReclaimer {
                 );
             }
             self.wake(&tasks);
-        }
-    }
-
-    /// Permanently switches to an engine that does not scan the pagemap if swap was turned on. Returns whether it did.
-    ///
-    /// With swap, wasmtime's reset would skip pages that are swapped out (see [`SystemFacts::may_scan_pagemap`]).
-    async fn replace_engine_if_swapped(&self) -> bool {
-        let engine = self.components.engine();
-        if !engine.report().pagemap_scan || system::may_swap() == Some(false) {
-            return false;
-        }
-        let (profile, slots) = (engine.report().profile, engine.slots());
-        let made = tokio::task::spawn_blocking(move || {
-            let engine = Engine::new(profile, Some(slots), &SystemFacts::read())?;
-            let linker = bindings::linker(&engine)?;
-            Ok::<_, wasmtime::Error>((engine, linker))
-        });
-        match made.await {
-            Ok(Ok((engine, linker))) => {
-                let slots = engine.slots();
-                self.components.replace_engine(engine, linker);
-                tracing::warn!(
-                    slots,
-                    "swap was turned on: instances are reset by a slower method until the host restarts; turn swap off (`swapoff -a`) and restart the host to make resets fast again"
-                );
-                true
-            }
-            Ok(Err(error)) => {
-                tracing::error!(
-                    error = format!("{error:#}"),
-                    "swap was turned on, and the host failed to create a swap-safe WebAssembly engine: turn swap off \
-                     (`swapoff -a`)"
-                );
-                false
-            }
-            // The host is stopping.
-            Err(_) => false,
         }
     }
 

@@ -14,8 +14,8 @@
 //! The first instance of a component calls the function before its first invocation, to record an [`Image`] of the
 //! initial memory. After each successful invocation, [`Restorer::restore`] takes these steps:
 //!
-//! 1. It rejects an instance whose memory has grown beyond the reserve, or whose event loop still contains a task, a
-//!    stream or a future.
+//! 1. It rejects an instance whose memory has grown beyond the reserve, that has thrown an exception, or whose event
+//!    loop still contains a task, a stream or a future.
 //! 2. It calls the added function. While the argument is lowered, the host overwrites the dirty pages from the image
 //!    (see [`image`]) and replaces every handle table with a new table.
 //! 3. The added function runs, and resets the globals and the memory size that the guest sees.
@@ -31,7 +31,9 @@
 //! recheck the two `unsafe impl`s below, and these assumptions:
 //!
 //! - The steps above cover all state of an instance that a guest can change. Look for new fields in wasmtime's
-//!   per-instance and per-store state, and for newly enabled instructions and canonical built-ins.
+//!   per-instance and per-store state. A component with a new instruction or built-in is not restored until that item
+//!   is added to the lists in `component/rewrite/allowed.rs`.
+//! - The heap of exceptions is empty until the first exception is thrown.
 //! - `instance_states` reaches every handle table, and a default table numbers its handles like the table of a new
 //!   instance.
 //! - The store keeps counting the handles of a table that was replaced, which [`count_handles`] relies on.
@@ -57,14 +59,15 @@ use wasmtime::component::{Component, ComponentExportIndex, ComponentType, Instan
 use weft_observability::metrics::DiscardReason;
 
 use crate::component::rewrite::{EXPORT_PREFIX, PAGE_LEN};
+use crate::settings::Thresholds;
 use crate::store::{HANDLES_MAX, InstanceState};
 use faults::InvocationThread;
 use image::{DirtyPages, Image};
 use parking_lot::Mutex;
 
-/// The most bytes that are written back to one instance over its lifetime. A page that one invocation has dirtied is
-/// rewritten after every later invocation, so instances are replaced from time to time.
-const WRITTEN_LEN_MAX: usize = 256 << 20;
+/// An instance is replaced when the host has written back this many times the most bytes that one invocation can change.
+/// Otherwise a page that one invocation has dirtied would be rewritten after every later invocation.
+const FULL_RESTORES_MAX: u64 = 32;
 /// The most handles that an invocation may leave open. Standard libraries keep two for each standard stream.
 const OPEN_HANDLES_MAX: usize = 16;
 /// How often the reset call is polled before it counts as failed. It never waits, but an event loop may yield.
@@ -169,7 +172,8 @@ impl Restorer {
         store: &mut Store<InstanceState>,
         ran_on: InvocationThread,
     ) -> Result<(), DiscardReason> {
-        if store.data().memory.has_grown() {
+        // The heap of exceptions cannot be reset, and it grows at the first exception.
+        if store.data().memory.has_grown() || store.gc_heap_capacity() > 0 {
             return Err(DiscardReason::Grown);
         }
         // Every task, stream and pending host call has an entry in this table. That is true only while asynchronous
@@ -219,7 +223,11 @@ impl Shared {
             &mut progress.dirty,
             ran_on,
         )?;
-        if progress.written_len > WRITTEN_LEN_MAX {
+        if progress.written_len as u64
+            > Thresholds::get()
+                .changed_len_max
+                .saturating_mul(FULL_RESTORES_MAX)
+        {
             return Err(DiscardReason::Age);
         }
         let least = progress.removed_handles + self.own_handles;
@@ -317,7 +325,7 @@ unsafe impl Lower for Argument {
             shared
                 .component
                 .image
-                .get_or_init(|| Image::of(cx.as_slice_mut()));
+                .get_or_init(|| Image::of(cx.as_slice_mut(), Thresholds::get().verifies));
         }
         shared
             .withheld

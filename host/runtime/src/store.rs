@@ -243,6 +243,8 @@ pub struct MemoryAccount {
     used: u64,
     /// Bytes that the [rewrite](crate::component::rewrite) added. They count once the memory grows beyond them.
     reserve: u64,
+    /// The size of the memory with the reserve, until that memory grows. Otherwise 0.
+    reserved_memory_len: u64,
     has_grown: bool,
     /// This store's share of the memory budget of all guests.
     share: Share,
@@ -301,27 +303,37 @@ impl MemoryAccount {
 }
 
 impl ResourceLimiter for MemoryAccount {
-    fn memory_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
-        let used = match (self.reserve, current) {
-            (0, _) => self
-                .used
-                .saturating_sub(current as u64)
-                .saturating_add(desired as u64),
-            // A component with a reserve has one memory.
-            (reserve, 0) => (desired as u64).saturating_sub(reserve),
-            _ => desired as u64,
+    fn memory_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        let is_possible = maximum.is_none_or(|maximum| desired <= maximum);
+        let (current, desired) = (current as u64, desired as u64);
+        // A component with a reserve has one linear memory, which is created before the heap of its exceptions grows.
+        let reserved_memory_len = match self.reserved_memory_len {
+            0 if self.used == 0 && self.reserve > 0 && !self.has_grown => desired,
+            len if len == current => 0,
+            len => len,
         };
+        let hidden = |memory_len: u64| self.reserve.min(memory_len);
+        let mapped =
+            (self.used + hidden(self.reserved_memory_len)).saturating_add(desired.saturating_sub(current));
+        let used = mapped - hidden(reserved_memory_len);
         // The host is not notified when the guest uses its reserve, so the budget of all guests is charged in advance.
-        let charged = used.max((desired as u64).saturating_sub(UNCHARGED_RESERVE));
+        let charged = used.max(mapped.saturating_sub(UNCHARGED_RESERVE));
         self.is_shed = used <= self.max && !self.share.grow_to(charged);
         if used > self.max || self.is_shed {
             self.refused = true;
             return Ok(false);
         }
-        self.used = used;
-        self.has_grown |= current > 0;
-        self.peak = self.peak.max(used);
-        Ok(true)
+        if is_possible {
+            (self.used, self.reserved_memory_len) = (used, reserved_memory_len);
+            self.has_grown |= current > 0;
+            self.peak = self.peak.max(used);
+        }
+        Ok(is_possible)
     }
 
     fn table_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
@@ -365,6 +377,24 @@ mod tests {
         assert!(account.refused);
         assert!(account.memory_growing(60, 100, None).unwrap());
         assert_eq!(account.peak(), 100);
+    }
+
+    #[test]
+    fn heap_of_exceptions_counts_beside_a_memory_with_a_reserve() {
+        let mut account = MemoryAccount::new(200, 30);
+        for (current, desired, used) in [(0, 0, 0), (0, 90, 60), (0, 10, 70), (90, 150, 160), (10, 20, 170)] {
+            assert!(account.memory_growing(current, desired, None).unwrap());
+            assert_eq!(account.used(), used);
+        }
+        assert!(!account.memory_growing(20, 60, None).unwrap());
+    }
+
+    #[test]
+    fn growth_beyond_the_declared_maximum_is_not_counted() {
+        let mut account = MemoryAccount::new(200, 0);
+        assert!(account.memory_growing(0, 60, Some(70)).unwrap());
+        assert!(!account.memory_growing(60, 80, Some(70)).unwrap());
+        assert_eq!((account.used(), account.refused), (60, false));
     }
 
     #[test]

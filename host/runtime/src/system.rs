@@ -44,14 +44,6 @@ impl SystemFacts {
             kernel: read_line("/proc/sys/kernel/osrelease"),
         }
     }
-
-    /// Whether the pool may reset an instance's memory by scanning for dirty pages.
-    ///
-    /// In wasmtime 48, the scan skips pages that are swapped out, so the next instance could read data of the previous
-    /// instance (wasmtime #14357, fixed in 50). The scan is therefore used only if nothing can be swapped out.
-    pub(crate) fn may_scan_pagemap(&self) -> bool {
-        self.pagemap_scan && self.may_swap == Some(false)
-    }
 }
 
 /// Raises the soft limit on open files to the hard limit, which is usually much higher. Each connection needs a file.
@@ -117,15 +109,5 @@ mod tests {
             swap_devices(&format!("{heading}/dev/vdb partition 1048572 0 -2\n")),
             1
         );
-    }
-
-    #[test]
-    fn scans_the_pagemap_only_where_nothing_can_be_swapped_out() {
-        let mut facts = SystemFacts::read();
-        facts.pagemap_scan = true;
-        for (may_swap, expected) in [(Some(false), true), (Some(true), false), (None, false)] {
-            facts.may_swap = may_swap;
-            assert_eq!(facts.may_scan_pagemap(), expected);
-        }
     }
 }

@@ -83,6 +83,8 @@ pub struct Config {
     pub instances: Option<u32>,
     /// Whether used instances are restored where that is possible, instead of creating new ones.
     pub restore: bool,
+    /// Decides which used instances are restored or reused.
+    pub thresholds: weft_runtime::settings::Thresholds,
     /// A component that was not called for this long is unloaded until its next call.
     pub unload_after: Duration,
     /// Maximum number of loaded components. It applies only if it is below the number that the kernel allows.

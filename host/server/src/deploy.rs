@@ -7,6 +7,7 @@
 //! This module only writes records; [`crate::reconcile`] applies them to the running host. Secrets are not part of an
 //! app's records, and the submodule `secrets` writes them.
 
+mod artifacts;
 pub mod check;
 mod faults;
 mod history;
@@ -39,9 +40,8 @@ use weft_compose::diff::{Line, Sign};
 use weft_compose::encoding::{decode, encode};
 use weft_compose::fault::Collector;
 use weft_compose::key::{self, Key};
-use weft_compose::manifest::{Actor as ActorManifest, ComponentRef, HostSelector};
+use weft_compose::manifest::HostSelector;
 use weft_compose::migration::{MigrationRecord, Step};
-use weft_compose::mount::key_of_files;
 use weft_compose::record::AppRecord;
 use weft_compose::rollout::Phase;
 use weft_compose::trigger::DeclaredTrigger;
@@ -51,7 +51,7 @@ use weft_lattice::control::{CommitError, ControlStore, Entry, Expected, Index, R
 use weft_observability::trace::step::{traced, traced_as};
 use weft_observability::{HostMetrics, step};
 use weft_runtime::artifact::lazy::LazyComponent;
-use weft_runtime::artifact::{ArtifactError, Components, Pins};
+use weft_runtime::artifact::{ArtifactError, Components};
 use weft_runtime::component::ComponentBytes;
 use weft_runtime::digest::Digest;
 
@@ -116,7 +116,7 @@ impl Deployer {
         clients: Clients,
     ) -> Self {
         let pinning = progress.clone();
-        components.set_pins(move || pins(&pinning.borrow().desired));
+        components.set_pins(move || artifacts::pins(&pinning.borrow().desired));
         Self {
             control,
             components,
@@ -228,7 +228,8 @@ impl Deployer {
             weft.dry_run = options.dry_run
         );
         let deployed = async {
-            let components = self.load(manifest, files, digests).await?;
+            let mut components = self.load(manifest, files, digests).await?;
+            self.preinitialize(manifest, &mut components).await?;
             self.deploy_loaded(manifest, components, by, options).await
         };
         // Further lines quote the manifest, which may contain a password.
@@ -345,6 +346,7 @@ impl Deployer {
         deployed.summary.splice(..0, migrated.summary);
         deployed.warnings.extend(migrated.warnings);
         deployed.warnings.extend(stranded_jobs);
+        deployed.warnings.extend(artifacts::hidden_variables(manifest));
         deployed
             .warnings
             .extend(routes::endless_redirects(manifest, &desired));
@@ -580,59 +582,6 @@ impl Deployer {
         }
     }
 
-    async fn load(
-        &self,
-        manifest: &Manifest,
-        mut files: BTreeMap<String, ComponentBytes>,
-        digests: &BTreeMap<String, Digest>,
-    ) -> Result<BTreeMap<String, Arc<LazyComponent>>, DeployError> {
-        let mut loaded = self.load_static_files(manifest, &mut files, digests).await?;
-        for (name, actor) in &manifest.actors {
-            let digest = match &actor.component.value {
-                ComponentRef::Digest(text) => text.parse().ok(),
-                ComponentRef::Path(_) | ComponentRef::Oci(_) => digests.get(name).copied(),
-            };
-            let component = self.artifact(files.remove(name), digest).await?;
-            loaded.insert(
-                name.clone(),
-                component.ok_or_else(|| no_component(manifest, actor))?,
-            );
-            let Some(first) = actor.files.first() else {
-                continue;
-            };
-            let key = key_of_files(name);
-            let digest = actor
-                .stored_files()
-                .and_then(|text| text.parse().ok())
-                .or(digests.get(&key).copied());
-            let packed = self.artifact(files.remove(&key), digest).await?.ok_or_else(|| {
-                let text = format!(
-                    "the files of `{name}` are not on this host: deploy with `weft deploy`, or set \
-                    `files` to the digest that `weft push FOLDER` prints"
-                );
-                DeployError::Faults(manifest.fault(first.span, FaultKind::Found(text)).into())
-            })?;
-            self.components.files(packed.digest).await?;
-            loaded.insert(key, packed);
-        }
-        Ok(loaded)
-    }
-
-    /// Stores `file` as an artifact, or else looks up `digest`. Returns `None` if the artifact is not available.
-    async fn artifact(
-        &self,
-        file: Option<ComponentBytes>,
-        digest: Option<Digest>,
-    ) -> Result<Option<Arc<LazyComponent>>, DeployError> {
-        Ok(match (file, digest) {
-            (Some(file), _) => Some(self.components.add(file).await?),
-            (None, Some(digest)) if self.components.has(digest) || self.components.fetches() => {
-                Some(self.components.get(digest).await?)
-            }
-            (None, _) => None,
-        })
-    }
-
     /// Checks the manifest against its components ([`check::manifest`]) and against what is deployed.
     async fn check(
         &self,
@@ -829,60 +778,6 @@ fn author_change(current: &CurrentApp, by: &str) -> Change {
         });
     }
     change
-}
-
-/// The users of each component: the actors that run it, and the previous revisions of apps, which a rollback needs.
-fn pins(desired: &Desired) -> Pins {
-    let mut pins = Pins::new();
-    for (app, record) in &desired.apps {
-        let Some(before) = &record.before else { continue };
-        for (actor, component) in &before.components {
-            if let Ok(digest) = component.parse() {
-                let name = format!("{app}/{actor} (revision {})", before.revision);
-                pins.entry(digest).or_default().push(name);
-            }
-        }
-    }
-    for record in desired.revisions.values().chain(desired.canary_parts.values()) {
-        let (app, revision) = (&record.app, &record.revision);
-        // Skip leftover revisions of deleted apps. Also skip the previous revision, whose components were pinned above.
-        let Some(deployed) = desired.apps.get(app) else {
-            continue;
-        };
-        let before = deployed.before.as_ref();
-        if before.is_some_and(|before| before.revision == *revision) {
-            continue;
-        }
-        for digest in record
-            .components
-            .iter()
-            .filter_map(|component| component.parse().ok())
-        {
-            pins.entry(digest)
-                .or_default()
-                .push(format!("{app} (revision {revision})"));
-        }
-    }
-    for (name, actor) in &desired.actors {
-        for digest in actor.artifacts().filter_map(|digest| digest.parse().ok()) {
-            pins.entry(digest).or_default().push(name.to_string());
-        }
-    }
-    for (app, digest) in desired.static_files().collect::<std::collections::BTreeSet<_>>() {
-        if let Ok(digest) = digest.parse() {
-            pins.entry(digest)
-                .or_default()
-                .push(format!("{app} (static files)"));
-        }
-    }
-    pins
-}
-
-fn no_component(manifest: &Manifest, actor: &ActorManifest) -> DeployError {
-    let kind = FaultKind::NoComponent {
-        actor: actor.name.value.name().to_owned(),
-    };
-    DeployError::Faults(manifest.fault(actor.component.span, kind).into())
 }
 
 fn transaction(change: &Change, by: &str) -> Transaction {

@@ -708,11 +708,15 @@ impl Reconciler {
 
     async fn new_actor(&self, record: &ActorRecord) -> Result<Actor, String> {
         let digest = record.component.parse().map_err(|error| error_chain(&error))?;
-        let component = self
-            .components
-            .get(digest)
-            .await
-            .map_err(|error| error_chain(&error))?;
+        let files = record.files.as_deref().map(str::parse).transpose();
+        let files = files.map_err(|error| error_chain(&error))?;
+        let mut component = self.components.get(digest).await;
+        if record.preinitialize
+            && let Ok(original) = component
+        {
+            component = self.components.preinitialized(original, record, files).await;
+        }
+        let component = component.map_err(|error| error_chain(&error))?;
         let metrics = self.metrics.actor(record.name.as_str());
         let info = ActorInfo::new(record.name.clone(), record.limits.clone(), metrics);
         let mut actor = Actor::new(
@@ -722,8 +726,7 @@ impl Reconciler {
             self.pool_slots.clone(),
             self.reusable_slots.clone(),
         );
-        if let Some(files) = &record.files {
-            let digest = files.parse().map_err(|error| error_chain(&error))?;
+        if let Some(digest) = files {
             actor.files = Some(
                 self.components
                     .files(digest)

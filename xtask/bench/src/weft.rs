@@ -87,7 +87,7 @@ impl Weft {
     pub(crate) async fn load(&self, guest: &str) -> Result<Arc<LazyComponent>> {
         let component = ComponentBytes::read(&self.guests.join(format!("{guest}.wasm")))?;
         let loaded = self.loader.load(&component).await?;
-        let description = loaded.describe(component.bytes.len());
+        let description = loaded.describe(&component.bytes);
         Ok(LazyComponent::pinned(loaded, description))
     }
 

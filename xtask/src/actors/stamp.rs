@@ -8,7 +8,15 @@ use std::path::Path;
 use anyhow::Context as _;
 
 /// Folders of generated files, which are not sources.
-const IGNORED: [&str; 3] = ["node_modules", "__pycache__", "target"];
+const IGNORED: [&str; 7] = [
+    "node_modules",
+    "__pycache__",
+    "target",
+    "build",
+    "model",
+    ".venv",
+    ".weft",
+];
 
 /// A hash that is not cryptographically secure and may differ between versions of Rust. In that case everything is
 /// built once more.

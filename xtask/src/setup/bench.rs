@@ -1,5 +1,5 @@
 //! Tools for the benchmarks: the `wasmtime` command as the baseline, wac to compose its components, wrk as the load
-//! generator, and valgrind.
+//! generator, valgrind and runc.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -62,6 +62,18 @@ pub(crate) fn valgrind(cache: &Cache) -> anyhow::Result<PathBuf> {
         debian::unpack_missing("valgrind", &["valgrind"], &cache.path("apt-valgrind"), folder)
     });
     folder.context("valgrind is missing. Install it (Debian: apt-get install valgrind)")
+}
+
+pub(crate) fn runc(cache: &Cache) -> anyhow::Result<PathBuf> {
+    if let Some(program) = sh::which("runc") {
+        return Ok(program);
+    }
+    let folder = cache.entry("runc", |folder| {
+        debian::unpack_missing("runc", &["runc"], &cache.path("apt-runc"), folder)
+    });
+    Ok(folder
+        .context("runc is missing. Install it (Debian: apt-get install runc)")?
+        .join("usr/sbin/runc"))
 }
 
 pub(crate) fn wrk(cache: &Cache) -> anyhow::Result<PathBuf> {

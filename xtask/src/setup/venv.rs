@@ -77,6 +77,20 @@ pub(crate) const ZIG: Environment = Environment {
     requirements: "host/packaging/macos/requirements.txt",
     modules: "ziglang",
 };
+/// Compiles actors in C, C++ and Zig.
+pub(crate) const ZIG_FOR_ACTORS: Environment = Environment {
+    name: "zig-actors",
+    what: "Zig",
+    requirements: "actors/sdk/c/requirements.txt",
+    modules: "ziglang",
+};
+/// Tests the example `search`.
+pub(crate) const SEARCH: Environment = Environment {
+    name: "search",
+    what: "onnxruntime, tokenizers and pytest",
+    requirements: "actors/examples/search/requirements.txt",
+    modules: "onnxruntime, pytest, tokenizers",
+};
 
 /// The name of the environment's folder in the cache, which changes with its requirements.
 pub(crate) fn version(environment: &Environment, project: &Project) -> anyhow::Result<String> {

@@ -19,9 +19,10 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use weft_http::HttpError;
+use weft_runtime::component::ComponentBytes;
 use weft_runtime::component::inspect::inspect;
-use weft_runtime::component::{COMPONENT_LEN_MAX, ComponentBytes};
 use weft_runtime::digest::Digest;
+use weft_runtime::settings::artifact_len_max;
 
 pub(crate) use self::credentials::Credentials;
 pub(crate) use self::reference::{Reference, ReferenceError};
@@ -96,7 +97,10 @@ enum Problem {
     Index(usize),
     #[error(transparent)]
     Tls(#[from] weft_tls::TlsError),
-    #[error("the component is {len} bytes long, but components are limited to {COMPONENT_LEN_MAX} bytes")]
+    #[error(
+        "the component is {len} bytes long, but components are limited to {} bytes; WEFT_MAX_ARTIFACT_SIZE raises the limit",
+        artifact_len_max()
+    )]
     TooLarge { len: u64 },
     #[error(
         "the target reference contains a digest, but the content determines the digest: remove `@sha256:...` and \
@@ -225,7 +229,7 @@ async fn try_pull(reference: &Reference, registries: &Registries) -> Result<Comp
             (_, count) => format!("it has {count} layers with components"),
         }));
     };
-    if layer.size > COMPONENT_LEN_MAX {
+    if layer.size > artifact_len_max() {
         return Err(Problem::TooLarge { len: layer.size });
     }
     // Validate the digest, because it becomes part of a URL.

@@ -11,8 +11,9 @@ use weft_compose::fault::{Span, Spanned};
 use weft_compose::mount::Mount;
 use weft_compose::trigger::route::options::Files;
 use weft_runtime::artifact::files::{FILES_MAX, PATH_LEN_MAX, SECTION, entries};
-use weft_runtime::component::{COMPONENT_LEN_MAX, ComponentBytes};
+use weft_runtime::component::ComponentBytes;
 use weft_runtime::digest::Digest;
+use weft_runtime::settings::artifact_len_max;
 use weft_web::files::is_hidden;
 
 use super::oci::Registries;
@@ -274,12 +275,13 @@ impl Packer {
 
     fn make_room(&mut self, len: u64) -> Result<(), String> {
         self.len += len;
-        if self.len <= COMPONENT_LEN_MAX && self.files.len() < FILES_MAX && self.listed.is_none() {
+        if self.len <= artifact_len_max() && self.files.len() < FILES_MAX && self.listed.is_none() {
             Ok(())
         } else {
             Err(format!(
-                "an actor or a route is limited to {FILES_MAX} files and {} MiB in total: use a blob store for more",
-                COMPONENT_LEN_MAX >> 20
+                "an actor or a route is limited to {FILES_MAX} files and {} MiB in total: use a blob store for more, or raise the size limit with \
+                 WEFT_MAX_ARTIFACT_SIZE",
+                artifact_len_max() >> 20
             ))
         }
     }

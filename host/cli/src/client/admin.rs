@@ -30,7 +30,7 @@ use weft_host::admin::problem::DETAIL;
 use weft_host::data::{admin_socket, socket_address};
 use weft_host::mesh::LatticeSettings;
 use weft_observability::trace::CommandSpan;
-use weft_runtime::component::COMPONENT_LEN_MAX;
+use weft_runtime::settings::artifact_len_max;
 
 use super::lattice::LatticeConnection;
 use super::lattice_args::LatticeArgs;
@@ -364,7 +364,7 @@ impl AdminClient {
             if !status.is_success() {
                 return Err(refused(status, &read_body(response).await?));
             }
-            let len_max = usize::try_from(COMPONENT_LEN_MAX).unwrap_or(usize::MAX);
+            let len_max = usize::try_from(artifact_len_max()).unwrap_or(usize::MAX);
             to_bytes(response.into_body(), len_max)
                 .await
                 .map_err(incomplete_response)

@@ -432,3 +432,40 @@ fn a_password_for_several_registries_is_refused_before_any_request() {
         assert_eq!(registry.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
     }
 }
+
+#[tokio::test]
+async fn size_limit_of_components_and_files_is_a_setting_of_hosts_and_commands() {
+    const LIMIT: &str = "WEFT_MAX_ARTIFACT_SIZE";
+    let app = AppFile::new(&format!(
+        "apiVersion: weft/v1\nname: app\nactors: {{ hello: {{ component: {}, files: [model.bin] }} }}",
+        path(HELLO)
+    ));
+    app.beside("model.bin", vec![1; 2 << 20]);
+    let host = |limit| {
+        Weft::start_with(
+            &[],
+            &[],
+            &[(LIMIT, limit)],
+            Arc::new(tempfile::tempdir().unwrap()),
+        )
+    };
+    let (small, large) = (host("1MiB"), host("3 MiB"));
+    for (host, limit, refusal) in [
+        (&small, "3MiB", Some(LIMIT)),
+        (&large, "1MiB", Some(LIMIT)),
+        (&large, "much", Some("it must be a size from 1MiB to 2GiB")),
+        (&large, "3MiB", None),
+    ] {
+        let mut deploy = command();
+        deploy
+            .args(["deploy", &app.arg(), "--data"])
+            .arg(host.data.path());
+        let output = deploy.env(LIMIT, limit).output().unwrap();
+        assert_eq!(output.status.success(), refusal.is_none(), "{}", said(&output));
+        assert!(
+            said(&output).contains(refusal.unwrap_or_default()),
+            "{}",
+            said(&output)
+        );
+    }
+}

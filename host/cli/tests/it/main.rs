@@ -21,6 +21,7 @@ mod import;
 mod mesh;
 mod operate;
 mod overload;
+mod preinitialize;
 mod project;
 mod proxies;
 mod readme;

@@ -1,8 +1,10 @@
 //! The commands for projects. Builds copy finished guests here; the README's test compiles a project in Rust, `sdk.rs`
-//! compiles a project in TypeScript, and `cargo xtask soak --only templates` compiles a project in each language.
+//! compiles a project in TypeScript, `languages.rs` compiles projects in Go and C, and `cargo xtask soak --only templates`
+//! compiles a project in each language.
 
 mod dev;
 mod files;
+mod languages;
 mod sdk;
 mod test;
 

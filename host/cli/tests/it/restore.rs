@@ -38,7 +38,7 @@ impl Attack {
     }
 }
 
-const ATTACKS: [Attack; 16] = [
+const ATTACKS: [Attack; 18] = [
     // Dirties every second page, both zero pages and data pages, which yields more ranges than one scan returns.
     attack(
         "memory",
@@ -98,6 +98,25 @@ const ATTACKS: [Attack; 16] = [
          (global.set $a (i64.const 100)) (global.set $b (f64.const 9))
          (global.set $c (i32x4.splat (local.get $mark))) (global.set $d (ref.func $hash))",
     ),
+    // The start function calls no import, so it runs once, and each restore must return to its result.
+    attack(
+        "start",
+        "(global $started (mut i64) (i64.const 0)) (start $start)
+         (func $start (global.set $started (i64.const 5)) (i64.store (i32.const 64) (i64.const 9)))",
+        "(local.set $seen (i64.div_u (i64.load (i32.const 64)) (global.get $started)))
+         (global.set $started (i64.const 1)) (i64.store (i32.const 64) (i64.const 700))",
+    ),
+    // Every fourth call keeps an exception in a global.
+    attack(
+        "exception",
+        "(tag $tag (param i32)) (global $kept (mut exnref) (ref.null exn))",
+        "(local.set $seen (i64.extend_i32_u (ref.is_null (global.get $kept))))
+         (if (i32.eqz (i32.rem_u (local.get $mark) (i32.const 4))) (then
+             (global.set $kept (block $caught (result exnref)
+                 (try_table (catch_all_ref $caught) (throw $tag (local.get $mark)))
+                 unreachable))))",
+    )
+    .discarded("grown"),
     attack("other-module", "", "(local.set $seen (call $count))"),
     // The first 32 handles are returned in their original order, so only checking all handles finds the change.
     attack(
@@ -324,7 +343,7 @@ async fn discarded(weft: &Weft, actor: &str, reason: &str) -> u64 {
 }
 
 async fn assert_isolated(attacks: &[&Attack], is_async: bool) {
-    let weft = serve(attacks, is_async, "", &[]);
+    let weft = serve(attacks, is_async, "", &["--verify-restore"]);
     for &&Attack {
         name,
         discarded: reason,
@@ -341,6 +360,7 @@ async fn assert_isolated(attacks: &[&Attack], is_async: bool) {
         if let Some(reason) = reason {
             assert!(discarded(&weft, name, reason).await > 0, "{name}");
         }
+        assert_eq!(discarded(&weft, name, "failed").await, 0, "{name}");
         let restored = restored(&weft, name).await;
         match reason {
             Some("component" | "tasks") => assert_eq!(restored, 0, "{name}"),
@@ -473,7 +493,7 @@ async fn idle_instance_is_not_called_with_the_exports_of_a_component_that_was_lo
 #[tokio::test]
 async fn guests_of_all_languages_are_restored() {
     for name in [HELLO, HELLO_ASYNC, HELLO_JS, HELLO_PYTHON] {
-        let weft = Weft::start(&[name], &[]);
+        let weft = Weft::start(&[name], &["--verify-restore"]);
         let first = weft.get("/").await;
         for _ in 0..10 {
             let reply = weft.get("/").await;
@@ -489,6 +509,22 @@ async fn no_instance_is_restored_if_the_host_is_told_so() {
     let weft = serve(&[named("memory")], false, "", &["--no-instance-restore"]);
     assert_eq!(call(&weft, "memory", "repeat", 4).await, Some(0));
     assert_eq!(restored(&weft, "memory").await, 0);
+}
+
+#[tokio::test]
+async fn thresholds_of_the_host_decide_which_instances_are_restored_or_reused() {
+    let attacks = ["memory", "grown-far"].map(named);
+    let flags = [
+        "--restore-changed=64KiB",
+        "--restore-growth=2MiB",
+        "--reuse-memory=256KiB",
+    ];
+    let weft = serve(&attacks, false, "", &flags);
+    for actor in ["memory", "grown-far", "memory-reused"] {
+        assert_eq!(call(&weft, actor, "repeat", VISITS).await, Some(0), "{actor}");
+    }
+    assert!(discarded(&weft, "memory", "dirty").await >= VISITS);
+    assert_eq!(discarded(&weft, "grown-far", "grown").await, 0);
 }
 
 #[test]

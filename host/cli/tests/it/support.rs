@@ -49,6 +49,7 @@ pub(crate) mod guests {
     pub(crate) const HELLO_JS: &str = "hello-js";
     pub(crate) const HELLO_PYTHON: &str = "hello-python";
     pub(crate) const HOSTILE: &str = "hostile";
+    pub(crate) const INITIALIZED: &str = "initialized";
     pub(crate) const KV2: &str = "kv2";
     pub(crate) const KV: &str = "kv";
     pub(crate) const LOGGER: &str = "logger";

@@ -17,9 +17,9 @@ use sha2::{Digest as _, Sha256};
 use weft_lattice::artifact::{ArtifactDigest, Part, Store, Stored};
 
 use super::Components;
-use crate::component::COMPONENT_LEN_MAX;
 use crate::digest::Digest;
 use crate::files::sync_folder;
+use crate::settings::artifact_len_max;
 
 /// Bytes of a file that are hashed at once.
 const HASH_STEP: usize = 1 << 20;
@@ -107,7 +107,7 @@ impl Store for Components {
     }
 
     fn len_max(&self) -> u64 {
-        COMPONENT_LEN_MAX
+        artifact_len_max()
     }
 }
 

@@ -14,9 +14,9 @@ use tokio::sync::watch;
 use weft_capabilities::Backoff;
 
 use crate::artifact::Components;
+use crate::artifact::preinitialized::Preinitialized;
 use crate::component::description::Description;
 use crate::digest::Digest;
-use crate::engine::Engine;
 use crate::error::{CallError, ErrorKind};
 use crate::loader::LoadedComponent;
 
@@ -31,6 +31,8 @@ pub struct LazyComponent {
     pub digest: Digest,
     /// Its imports and exports.
     pub description: Description,
+    /// How it is preinitialized, if it is.
+    pub(crate) preinitialized: Option<Preinitialized>,
     loader: Weak<Components>,
     loaded: ArcSwapOption<LoadedComponent>,
     /// The tick of its last call.
@@ -92,6 +94,7 @@ impl LazyComponent {
         Self {
             digest,
             description,
+            preinitialized: None,
             loader,
             loaded: ArcSwapOption::empty(),
             used: AtomicU32::new(clock.load(Ordering::Relaxed)),
@@ -205,13 +208,6 @@ impl LazyComponent {
     /// Whether it is loaded. This does not count as a use.
     pub fn is_loaded(&self) -> bool {
         self.loaded.load().is_some()
-    }
-
-    /// Whether it is loaded into another engine than `engine`.
-    pub(crate) fn is_of_other_engine(&self, engine: &Engine) -> bool {
-        let loaded = self.loaded.load();
-        let own = loaded.as_ref().map(|loaded| loaded.pre.engine());
-        own.is_some_and(|own| !engine.all().any(|engine| wasmtime::Engine::same(own, engine)))
     }
 
     /// Ticks since its last call.

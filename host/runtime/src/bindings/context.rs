@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Instant;
 
-use wasmtime_wasi::{FsPerms, WasiCtx, WasiCtxBuilder};
+use wasmtime_wasi::{FsPerms, HostMonotonicClock, WasiCtx, WasiCtxBuilder};
 
 use super::sockets::SocketPolicy;
 use super::stdio::Stdio;
+use crate::component::preinitialize::actor::WALL_TIME_MAX;
 use crate::invocation::Invocation;
 
 /// Random bytes that one call may request.
@@ -18,6 +20,19 @@ static INHERITS_STDIO: AtomicBool = AtomicBool::new(false);
 /// Connects guests to this process's standard streams instead of the log. Used by a process that runs one command.
 pub fn inherit_stdio() {
     INHERITS_STDIO.store(true, Relaxed);
+}
+
+/// The monotonic clock of a preinitialized guest, which must not be behind any time that the initialization has read.
+struct AfterInitialization(Instant);
+
+impl HostMonotonicClock for AfterInitialization {
+    fn resolution(&self) -> u64 {
+        1
+    }
+
+    fn now(&self) -> u64 {
+        u64::try_from((WALL_TIME_MAX + self.0.elapsed()).as_nanos()).unwrap_or(u64::MAX)
+    }
 }
 
 /// The WASI context of an instance.
@@ -41,6 +56,9 @@ impl Wasi {
             .allow_udp(sockets.is_some());
         if INHERITS_STDIO.load(Relaxed) {
             builder.inherit_stdio();
+        }
+        if target.actor.component.preinitialized.is_some() {
+            builder.monotonic_clock(AfterInitialization(Instant::now()));
         }
         for (name, value) in &target.links.env {
             builder.env(name, value.reveal_text().unwrap_or_default());

@@ -26,7 +26,7 @@ impl Abi {
 }
 
 /// The names of WASI's interfaces that the outermost component imports.
-fn wasi_imports(component: &[u8]) -> Vec<&str> {
+pub(super) fn wasi_imports(component: &[u8]) -> Vec<&str> {
     let (mut names, mut depth) = (Vec::new(), 0_usize);
     for payload in Parser::new(0).parse_all(component).map_while(Result::ok) {
         match payload {

@@ -23,6 +23,7 @@ use weft_observability::metrics::CacheResult;
 
 use super::ComponentBytes;
 use super::compile::{CompileError, Compiler};
+use super::preinitialize::actor::Inputs;
 use super::shared::SharedCode;
 use crate::digest::{Digest, hex};
 use crate::engine::Engine;
@@ -103,28 +104,31 @@ impl AotCache {
         Self { bytes_max, ..self }
     }
 
-    /// Loads the component from an intact cache entry, or else compiles it in a child process.
+    /// Loads the component from an intact cache entry, or else compiles it in a child process. With `inputs`, the
+    /// child preinitializes the component first.
     ///
     /// # Errors
     /// [`AotError`]; no half-written file is left in the cache.
-    pub async fn get(&self, engine: &Engine, component: &ComponentBytes) -> Result<Component, AotError> {
-        if let Some(loaded) = self.cached(engine, component.digest) {
+    pub async fn get(
+        &self,
+        engine: &Engine,
+        component: &ComponentBytes,
+        inputs: Option<&Inputs>,
+    ) -> Result<Component, AotError> {
+        let key = inputs.map_or(component.digest, |inputs| inputs.key(component.digest));
+        if let Some(loaded) = self.cached(engine, key) {
             return Ok(loaded);
         }
         let folder = self.folder.join(engine.fingerprint());
-        let path = self.path(engine, component.digest);
+        let path = self.path(engine, key);
         let failed = |act, path: &Path| {
             let path = path.to_owned();
             move |source| AotError::Io { act, path, source }
         };
         fs::create_dir_all(&folder).map_err(failed("create", &folder))?;
-        let beside = folder.join(format!(
-            "{}.{}.new",
-            component.digest.to_hex(),
-            std::process::id()
-        ));
+        let beside = folder.join(format!("{}.{}.new", key.to_hex(), std::process::id()));
         let entry = match &self.shared {
-            Some(shared) => shared.entry(engine.fingerprint(), component.digest).await,
+            Some(shared) => shared.entry(engine.fingerprint(), key).await,
             None => Err(io::ErrorKind::NotFound.into()),
         };
         // An error in the shared folder must not prevent a component from being served.
@@ -141,7 +145,7 @@ impl AotCache {
         }
         let compiled = self
             .compiler
-            .compile(engine.report().profile, component, &beside)
+            .compile(engine.report().profile, component, inputs, &beside)
             .await;
         if let Err(error) = compiled {
             let _ = fs::remove_file(&beside);

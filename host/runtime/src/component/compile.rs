@@ -2,10 +2,12 @@
 //!
 //! [`Compiler`] is the host's side and [`run_child`] is the child's side. A hostile component can make Cranelift use
 //! all memory or never finish. Cranelift therefore runs in a process with lower priority and with limits on memory,
-//! processor time and wall time, never on a serving thread. The child reads the component from stdin and writes the
-//! machine code to a file. Its stderr becomes the error message.
+//! processor time and wall time, never on a serving thread. The child reads a [`Job`] as one line of JSON from
+//! stdin, and then the component. It writes the machine code to a file. Its stderr becomes the error message.
+//!
+//! The child is also the only process of a host that runs the [initialization](super::preinitialize) of a component.
 
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -13,18 +15,24 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use wasmparser::Validator;
 use weft_observability::metrics::CompileOutcome;
 use weft_observability::trace::step::traced;
 use weft_observability::{HostMetrics, step};
 
 use super::ComponentBytes;
 use super::abi::rename_candidates;
-use super::rewrite::{reserved_export, rewrite};
+use super::functions::RecentFunctions;
+use super::inspect::FEATURES;
+use super::preinitialize::actor::{Inputs, preinitialize};
+use super::preinitialize::start::restorable;
+use super::rewrite::{NotRestorable, reserved_export};
 use super::shared::SharedCode;
 use super::template::machine_code;
 use crate::cgroup::{Cgroups, MemoryBound};
 use crate::engine::{Abi, Profile, compile_engine, fingerprint};
 use crate::platform;
+use crate::settings::Thresholds;
 
 /// The time after which a child is given up, although it has not used its processor time. The machine is then overloaded, or
 /// the child is stuck.
@@ -43,6 +51,8 @@ const MEMORY_MARGIN_MAX: u64 = 512 << 20;
 const NORMAL_PRIORITY: &str = "WEFT_COMPILE_AT_NORMAL_PRIORITY";
 /// Address space of the child in bytes. A 10 MB component takes some 600 MB.
 const ADDRESS_SPACE_MAX: u64 = 8 << 30;
+/// Additional address space while a guest is initialized, for the reservations of its memory and its heap of exceptions.
+const GUEST_ADDRESS_SPACE: u64 = 9 << 30;
 /// Bytes of the child's stderr that are read.
 const STDERR_LEN_MAX: u64 = 16 << 10;
 /// The most child processes that run at once. Each child uses all processors.
@@ -54,6 +64,15 @@ pub struct Compiler {
     is_incremental: bool,
     slots: tokio::sync::Semaphore,
     metrics: HostMetrics,
+}
+
+/// The settings of one compilation.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Job {
+    /// See [`Thresholds::reserve_len`].
+    reserve_len: Option<u64>,
+    /// The inputs of the component's initialization, if it is preinitialized.
+    inputs: Option<Inputs>,
 }
 
 /// Why a component was not compiled.
@@ -112,17 +131,22 @@ impl Compiler {
         &self,
         profile: Profile,
         component: &ComponentBytes,
+        inputs: Option<&Inputs>,
         output: &Path,
     ) -> Result<(), CompileError> {
-        let step =
-            step!("compile", weft.component = %component.digest, weft.component.size = component.bytes.len());
-        traced(step, self.compile_in_turn(profile, component, output)).await
+        let (digest, size) = (component.digest, component.bytes.len());
+        let step = match inputs {
+            Some(_) => step!("preinitialize", weft.component = %digest, weft.component.size = size),
+            None => step!("compile", weft.component = %digest, weft.component.size = size),
+        };
+        traced(step, self.compile_in_turn(profile, component, inputs, output)).await
     }
 
     async fn compile_in_turn(
         &self,
         profile: Profile,
         component: &ComponentBytes,
+        inputs: Option<&Inputs>,
         output: &Path,
     ) -> Result<(), CompileError> {
         let _slot = self.slots.acquire().await;
@@ -130,14 +154,21 @@ impl Compiler {
             component = %component.digest,
             path = %component.path.display(),
             kib = component.bytes.len() >> 10,
+            preinitialize = inputs.is_some().then_some(true),
             "compiling a component"
         );
+        let job = Job {
+            reserve_len: Thresholds::get().reserve_len,
+            inputs: inputs.cloned(),
+        };
+        let job =
+            serde_json::to_string(&job).map_err(|error| CompileError::Failed(error.to_string()))? + "\n";
         let started = Instant::now();
         let compiled = async {
             let mut is_urgent = false;
             loop {
                 match self
-                    .run(profile, &component.bytes, output, is_urgent)
+                    .run(profile, [job.as_bytes(), &component.bytes], output, is_urgent)
                     .await
                     .transpose()
                 {
@@ -156,7 +187,7 @@ impl Compiler {
         };
         let elapsed = started.elapsed();
         let outcome = match &result {
-            Ok(()) => CompileOutcome::Ok,
+            Ok(_) => CompileOutcome::Ok,
             Err(CompileError::Refused(_)) => CompileOutcome::Invalid,
             Err(_) if elapsed >= WALL_TIME_MAX => CompileOutcome::Timeout,
             Err(_) => CompileOutcome::Failed,
@@ -167,19 +198,20 @@ impl Compiler {
             path = %component.path.display(),
             elapsed_ms = elapsed.as_millis() as u64,
             ok = result.is_ok(),
+            output = result.as_deref().ok().filter(|output| inputs.is_some() && !output.is_empty()),
             "compiled a component"
         );
-        result
+        result.map(drop)
     }
 
-    /// Runs one child. Returns `None` if the child was ended because it got too little processor time at low priority.
+    /// Runs one child, and returns its stderr. Returns `None` if the child was ended because it got too little processor time at low priority.
     async fn run(
         &self,
         profile: Profile,
-        component: &[u8],
+        input: [&[u8]; 2],
         output: &Path,
         is_urgent: bool,
-    ) -> Result<Option<()>, CompileError> {
+    ) -> Result<Option<String>, CompileError> {
         let failed = |source| CompileError::Process {
             executable: self.executable.clone(),
             source,
@@ -200,7 +232,9 @@ impl Compiler {
         let send = async {
             if let Some(mut stdin) = stdin {
                 // A child that ended early closes the pipe. Its exit status says more than that error.
-                let _ = stdin.write_all(component).await;
+                for part in input {
+                    let _ = stdin.write_all(part).await;
+                }
             }
         };
         let listen = async {
@@ -229,7 +263,7 @@ impl Compiler {
         };
         let status = status.map_err(failed)?;
         match status.code() {
-            Some(0) => Ok(Some(())),
+            Some(0) => Ok(Some(words)),
             Some(code) if code == i32::from(CHILD_REFUSES) => Err(CompileError::Refused(words)),
             Some(CHILD_FAILS) => Err(CompileError::Failed(words)),
             _ if words.is_empty() => Err(CompileError::Ended {
@@ -279,7 +313,7 @@ const CHILD_FAILS: i32 = 1;
 
 /// The child's work: limits its own resources, reads the component from stdin, writes machine code to `output`.
 ///
-/// Returns the reason for the refusal, if the component is at fault.
+/// Returns the output of the component's initialization, or the reason for the refusal if the component is at fault.
 ///
 /// # Errors
 /// Any other failure, for example a full disk.
@@ -287,10 +321,17 @@ pub fn run_child(
     profile: Profile,
     is_incremental: bool,
     output: &Path,
-) -> anyhow::Result<Result<(), String>> {
+) -> anyhow::Result<Result<String, String>> {
     bound_this_process();
-    let mut component = Vec::new();
-    std::io::stdin().lock().read_to_end(&mut component)?;
+    let (mut stdin, mut job, mut component) = (std::io::stdin().lock(), String::new(), Vec::new());
+    stdin.read_line(&mut job)?;
+    stdin.read_to_end(&mut component)?;
+    let Job { reserve_len, inputs } = serde_json::from_str(&job)?;
+    Thresholds {
+        reserve_len,
+        ..Thresholds::DEFAULT
+    }
+    .set();
     let abi = Abi::of(&component);
     rename_candidates(&mut component);
     if let Some(name) = reserved_export(&component) {
@@ -301,11 +342,29 @@ pub fn run_child(
     let shared = SharedCode::of_user();
     let functions = shared.as_ref().filter(|_| is_incremental);
     let functions = functions.map(|shared| Arc::new(shared.functions()));
-    let engine = compile_engine(profile, abi, functions.clone().map(|cache| cache as _))?;
+    let cache = match &functions {
+        Some(functions) => Some(functions.clone() as _),
+        // An initialization needs nearly the same functions as its result.
+        None => inputs.as_ref().map(|_| Arc::new(RecentFunctions::default()) as _),
+    };
+    let image_len = inputs.as_ref().map_or(0, |inputs| inputs.memory_len_max);
+    let engine = compile_engine(profile, abi, cache, image_len)?;
+    let mut printed = String::new();
+    if let Some(inputs) = &inputs {
+        match preinitialize(&engine, &component, inputs) {
+            Ok(initialized) => (component, printed) = (initialized.component, initialized.output),
+            Err(reason) => return Ok(Err(reason)),
+        }
+    }
     let compiled = machine_code(&component, shared.as_ref(), &fingerprint(&engine), |component| {
+        let rewritten = restorable(&engine, component);
+        if rewritten == Err(NotRestorable::Invalid) {
+            // The engine accepts more proposals than Weft does.
+            Validator::new_with_features(FEATURES).validate_all(component)?;
+        }
         // Fall back to the original, because the additions may exceed a limit, and errors must describe the original.
-        let rewritten = rewrite(component).ok();
         rewritten
+            .ok()
             .and_then(|rewritten| engine.precompile_component(&rewritten).ok())
             .map_or_else(|| engine.precompile_component(component), Ok)
     });
@@ -320,23 +379,27 @@ pub fn run_child(
     file.write_all(&code)?;
     // The host maps this file and keeps it across restarts, so a crash must not leave holes in it.
     file.sync_all()?;
-    Ok(Ok(()))
+    Ok(Ok(printed))
 }
 
 fn bound_this_process() {
-    let bound = |resource, value| {
+    let bound = |resource, current, maximum| {
         let limit = Rlimit {
-            current: Some(value),
-            maximum: Some(value),
+            current: Some(current),
+            maximum: Some(maximum),
         };
         // This fails only if a lower limit is already in force. A warning would become part of a later error message.
         let _ = setrlimit(resource, limit);
     };
     if platform::LIMITS_ADDRESS_SPACE {
-        bound(Resource::As, ADDRESS_SPACE_MAX);
+        bound(
+            Resource::As,
+            ADDRESS_SPACE_MAX,
+            ADDRESS_SPACE_MAX + GUEST_ADDRESS_SPACE,
+        );
     }
-    bound(Resource::Cpu, CPU_SECONDS_MAX);
-    bound(Resource::Core, 0);
+    bound(Resource::Cpu, CPU_SECONDS_MAX, CPU_SECONDS_MAX);
+    bound(Resource::Core, 0, 0);
     // If a cgroup runs out of memory, the kernel must end this process and not the host.
     platform::yield_to_others_when_out_of_memory();
     // Serving has priority. Failing to lower this process's priority is no reason not to compile.
@@ -365,7 +428,7 @@ mod tests {
             digest: Digest::of(b"x"),
         };
         compiler
-            .compile(Profile::Fast, &component, &dir.path().join("out"))
+            .compile(Profile::Fast, &component, None, &dir.path().join("out"))
             .await
     }
 

@@ -5,9 +5,9 @@
 //! component ([`crate::artifact::lazy`]).
 
 use serde::{Deserialize, Serialize};
-use wasmparser::Validator;
 use wasmparser::component_types::{ComponentEntityType, ComponentItem};
 use wasmparser::types::TypesRef;
+use wasmparser::{Parser, Payload, Validator};
 use wasmtime::component::Component;
 use wit_parser::decoding::{DecodedWasm, decode};
 use wit_parser::{Resolve, WorldItem, WorldKey};
@@ -36,6 +36,9 @@ pub struct Description {
     /// Which engine runs it.
     #[serde(default)]
     pub abi: Abi,
+    /// Whether it uses WebAssembly exceptions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_exceptions: bool,
     /// All of its imports, and how they were provided when this was written.
     imports: Vec<Import>,
     /// Its imports from other actors, in the component's order.
@@ -109,9 +112,15 @@ fn has_function(types: TypesRef<'_>, instance: Option<&ComponentItem>, function:
     }
 }
 
+/// Whether a component defines a tag, without which it cannot throw an exception.
+fn has_exceptions(component: &[u8]) -> bool {
+    let mut payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
+    payloads.any(|payload| matches!(payload, Payload::TagSection(_)))
+}
+
 impl Description {
-    /// Describes a component of `len` bytes; `http` is whether it exports an HTTP handler of the right types.
-    pub fn of(component: &Component, imports: &[ActorImport], http: bool, abi: Abi, len: usize) -> Self {
+    /// Describes a component whose file is `bytes`; `http` is whether it exports an HTTP handler of the right types.
+    pub fn of(component: &Component, imports: &[ActorImport], http: bool, abi: Abi, bytes: &[u8]) -> Self {
         let ty = component.component_type();
         let all = ty.imports(component.engine()).map(|(name, _)| Import {
             name: original_name(name),
@@ -138,7 +147,8 @@ impl Description {
         });
         Self {
             v: VERSION,
-            len,
+            len: bytes.len(),
+            has_exceptions: has_exceptions(bytes),
             http,
             abi,
             imports: all.collect(),
@@ -180,6 +190,7 @@ impl Description {
         Some(Self {
             v: VERSION,
             len: component.bytes.len(),
+            has_exceptions: has_exceptions(&component.bytes),
             abi: Abi::of(&component.bytes),
             http: exports.iter().any(|export| serves_http(&export.interface)),
             imports: imports.collect(),

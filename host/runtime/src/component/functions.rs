@@ -6,6 +6,7 @@
 //! partly written file is a cache miss.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -63,6 +64,21 @@ impl FunctionCache {
 
     fn mac(&self, path: &Path, mut code: &[u8]) -> Option<[u8; 32]> {
         authenticate(&self.key, path, &mut code).ok()
+    }
+}
+
+/// The functions that one compile process has compiled. The limits of that process bound the size.
+#[derive(Debug, Default)]
+pub(super) struct RecentFunctions(Mutex<HashMap<Vec<u8>, Vec<u8>>>);
+
+impl wasmtime::CacheStore for RecentFunctions {
+    fn get(&self, hash: &[u8]) -> Option<Cow<'_, [u8]>> {
+        self.0.lock().get(hash).cloned().map(Cow::Owned)
+    }
+
+    fn insert(&self, hash: &[u8], code: Vec<u8>) -> bool {
+        self.0.lock().insert(hash.to_vec(), code);
+        true
     }
 }
 

@@ -22,14 +22,10 @@ use crate::engine::Abi;
 /// The interface that is imported once for each secret, under its key.
 pub(crate) const LABELLED_SECRET: &str = "wasmcloud:secrets/secret@2.1.0";
 
-/// The WebAssembly proposals that the engine supports. These are wasmtime's defaults in this build, which excludes
-/// garbage collection and threads.
+/// The WebAssembly proposals that components can use. The engine also has the types of the garbage collection proposal,
+/// because it needs their heap for exceptions, so the compile process checks each component against this list.
 pub(crate) const SYNC_FEATURES: WasmFeatures = WasmFeatures::WASM3
-    .difference(
-        WasmFeatures::GC_TYPES
-            .union(WasmFeatures::EXCEPTIONS)
-            .union(WasmFeatures::THREADS),
-    )
+    .difference(WasmFeatures::GC_TYPES.union(WasmFeatures::THREADS))
     .union(WasmFeatures::COMPONENT_MODEL);
 
 /// The WebAssembly proposals that the engine for WASI 0.3 supports.
@@ -341,6 +337,18 @@ pub(crate) fn is_variables(import: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// An upgrade of wasmparser can add proposals to `WASM3`. Check that a restore resets their state before you add them here.
+    #[test]
+    fn accepted_proposals_are_exactly_the_reviewed_proposals() {
+        let names: Vec<_> = FEATURES.iter_names().map(|(name, _)| name).collect();
+        assert_eq!(
+            names.join(" "),
+            "MUTABLE_GLOBAL SATURATING_FLOAT_TO_INT SIGN_EXTENSION REFERENCE_TYPES MULTI_VALUE BULK_MEMORY SIMD RELAXED_SIMD \
+             TAIL_CALL FLOATS MULTI_MEMORY EXCEPTIONS MEMORY64 EXTENDED_CONST COMPONENT_MODEL FUNCTION_REFERENCES GC CM_ASYNC \
+             CM_IMPLEMENTS"
+        );
+    }
 
     #[test]
     fn released_versions_of_wasi_are_provided_but_no_early_candidates() {

@@ -1,214 +1,246 @@
-//! Loads an app into an interpreter, and saves the resulting state as a new component.
+//! Runs the initialization of a component once, and saves the resulting state as a new component. Wizer makes the snapshot.
 //!
-//! The build of a Python actor uses this. componentize-py takes many seconds to produce an interpreter, so the build keeps that
-//! interpreter and loads only the app's files after each change. The interpreter exports
-//! `weft-load: func(input: list<u8>) -> result<string, string>`. The new component lacks that export.
+//! - [`start`] removes a start function that calls no import, so that the component can be restored.
+//! - [`actor`] implements the manifest's `preinitialize`, and [`handles`] keeps the handles that it leaves open.
+//! - [`interpreter`] loads an app into an interpreter during a build.
 //!
-//! The interpreter gets clocks, random numbers and an empty environment. Every other import traps, because a handle would be
-//! invalid in the new component.
+//! The first two run in the compile process. Nothing here can reach a link, a secret or the network.
 
-use std::sync::{Arc, mpsc};
-use std::time::{Duration, SystemTime};
+pub mod actor;
+pub(crate) mod handles;
+pub mod interpreter;
+mod segments;
+pub mod start;
 
-use futures::FutureExt as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::time::{ClockId, clock_gettime};
+use wasmparser::{Parser, Payload};
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, Instance, Lift, Linker, ResourceType, Val, WasmList};
-use wasmtime::error::Context as _;
-use wasmtime::{Engine, Store, Trap, bail, ensure, format_err};
-use wasmtime_wizer::{ComponentInstanceState, Wizer};
+use wasmtime::{Engine, Store, UpdateDeadline, ensure, format_err};
+use wasmtime_wizer::{ComponentContext, ComponentInstanceState, Wizer};
 
-use super::shared::SharedCode;
-use super::template::machine_code;
-use crate::engine::{Abi, Profile, compile_engine, fingerprint};
+/// How often the processor time of a running guest is checked.
+const TICK: Duration = Duration::from_millis(50);
 
-const LOAD: &str = "weft-load";
-/// Top-level code that runs for longer is probably in an endless loop.
-const TIME_MAX: Duration = Duration::from_secs(60);
-/// WASI's interfaces return at most this many random bytes at once.
-const RANDOM_LEN_MAX: u64 = 1 << 20;
-
-/// An interpreter that has loaded an app.
-pub struct Loaded {
-    /// The new component.
-    pub component: Vec<u8>,
-    /// The text that `weft-load` returned.
-    pub output: String,
-}
-
-/// Calls `weft-load` with `input`.
+/// Compiles a component with functions that read its state, and passes it to `initialize` with a new store. Returns the
+/// component in the state that `initialize` leaves.
 ///
-/// # Errors
-/// The text that the function returned as its error, or the reason why the function could not finish.
-pub fn preinitialize(interpreter: &[u8], input: &[u8]) -> wasmtime::Result<Loaded> {
-    let mut wizer = Wizer::new();
-    wizer.init_func(LOAD).keep_init_func(false);
-    let (context, instrumented) = wizer.instrument_component(interpreter)?;
-    let component = compile(&instrumented)?;
-    let engine = component.engine().clone();
-    let mut store = Store::new(&engine, ());
-    store.set_epoch_deadline(1);
-    store.set_hostcall_fuel(usize::MAX);
-    std::thread::scope(|scope| {
-        let (_running, ended) = mpsc::channel::<()>();
-        scope.spawn(move || {
-            if ended.recv_timeout(TIME_MAX) == Err(mpsc::RecvTimeoutError::Timeout) {
-                engine.increment_epoch();
-            }
+/// The guest is interrupted with `Trap::Interrupt` when it has used `cpu_time`.
+fn initialized<T: Send + 'static>(
+    engine: &Engine,
+    component: &[u8],
+    (data, cpu_time): (T, Duration),
+    initialize: impl AsyncFnOnce(&mut Store<T>, &Component) -> wasmtime::Result<Instance>,
+) -> wasmtime::Result<Vec<u8>> {
+    ensure!(
+        !has_hidden_state(component),
+        "a core module has a memory or a global but no exports, so its state cannot be saved"
+    );
+    let run = || {
+        let mut wizer = Wizer::new();
+        // The component keeps all its exports, so its description stays valid.
+        wizer.keep_init_func(true);
+        let (context, instrumented) = wizer.instrument_component(component)?;
+        let instrumented = Component::new(engine, instrumented)?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let (mut store, started) = (Store::new(engine, data), thread_cpu_time());
+        store.set_epoch_deadline(1);
+        store.epoch_deadline_callback(move |_| {
+            Ok(if thread_cpu_time().saturating_sub(started) > cpu_time {
+                UpdateDeadline::Interrupt
+            } else {
+                UpdateDeadline::Yield(1)
+            })
         });
-        let instance = linker(&component)?.instantiate(&mut store, &component)?;
-        let load = instance.get_typed_func::<(&[u8],), (Result<String, String>,)>(&mut store, LOAD)?;
-        let output = match load.call(&mut store, (input,)) {
-            Ok((result,)) => result.map_err(wasmtime::Error::msg)?,
-            Err(error) if error.downcast_ref() == Some(&Trap::Interrupt) => {
-                bail!(
-                    "the top-level code ran for more than {} s: move long work into a handler",
-                    TIME_MAX.as_secs()
-                )
+        let _room = AddressSpace::unbounded();
+        std::thread::scope(|scope| {
+            let (_running, ended) = mpsc::channel::<()>();
+            scope.spawn(move || {
+                while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+                    engine.increment_epoch();
+                }
+            });
+            runtime.block_on(async {
+                let instance = initialize(&mut store, &instrumented).await?;
+                snapshot(&wizer, &context, store, instance).await
+            })
+        })
+    };
+    // Wizer asserts its assumptions about components, and a guest must not be able to cause a panic.
+    catch_unwind(AssertUnwindSafe(run))
+        .unwrap_or_else(|_| Err(format_err!("the component's state cannot be saved")))
+}
+
+/// Wizer reads the state of a module through exports, which it adds only to an existing export section.
+fn has_hidden_state(component: &[u8]) -> bool {
+    let mut is_hidden = false;
+    Parser::new(0)
+        .parse_all(component)
+        .map_while(Result::ok)
+        .any(|payload| {
+            match payload {
+                Payload::MemorySection(_) | Payload::GlobalSection(_) => is_hidden = true,
+                Payload::ExportSection(_) => is_hidden = false,
+                _ => {}
             }
-            Err(error) => bail!("{}", error.root_cause()),
-        };
-        let mut state = State {
-            store,
-            instance,
-            failure: None,
-        };
-        let component = wizer.snapshot_component(&context, &mut state).now_or_never();
-        let component = component.context("the snapshot did not finish")??;
-        state.failure.map_or(Ok(Loaded { component, output }), Err)
-    })
+            is_hidden && matches!(payload, Payload::End(_))
+        })
 }
 
-/// Compiles with the settings of a host, so that `weft dev` finds the functions in its cache.
-fn compile(component: &[u8]) -> wasmtime::Result<Component> {
-    let shared = SharedCode::of_user();
-    let functions = shared.as_ref().map(|shared| Arc::new(shared.functions()));
-    let engine = compile_engine(
-        Profile::Fast,
-        Abi::of(component),
-        functions.clone().map(|cache| cache as _),
-    )?;
-    // Unlike the code that hosts run, this code is not rewritten.
-    let fingerprint = format!("{}-plain", fingerprint(&engine));
-    let code = machine_code(component, shared.as_ref(), &fingerprint, |bytes| {
-        engine.precompile_component(bytes)
-    })?;
-    functions.inspect(|functions| functions.trim());
-    // SAFETY: `deserialize` requires the output of wasmtime's compiler. The code was compiled just now, or its authentication code
-    // in the user's cache was verified. `machine_code` has changed only the initial memory, which wasmtime never interprets.
-    unsafe { Component::deserialize(&engine, code) }
+fn thread_cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime)
+        .try_into()
+        .unwrap_or_default()
 }
 
-fn linker(component: &Component) -> wasmtime::Result<Linker<()>> {
-    let engine: &Engine = component.engine();
-    let mut linker = Linker::new(engine);
+/// Raises the soft limit on address space to the hard limit until it is dropped, because a guest's memory reserves
+/// gigabytes that it never uses. The value is the previous limit.
+struct AddressSpace(Rlimit);
+
+impl AddressSpace {
+    fn unbounded() -> Self {
+        let before = getrlimit(Resource::As);
+        // If this fails, the instantiation reports that its memory could not be reserved.
+        let _ = setrlimit(
+            Resource::As,
+            Rlimit {
+                current: before.maximum,
+                ..before
+            },
+        );
+        Self(before)
+    }
+}
+
+impl Drop for AddressSpace {
+    fn drop(&mut self) {
+        // Lowering a soft limit cannot fail.
+        let _ = setrlimit(Resource::As, self.0);
+    }
+}
+
+/// Defines the imported interfaces for which `is_linked` returns `false`. Their functions call `answer` with a name such
+/// as `wasi:config/store.get`.
+fn stub_imports<T>(
+    linker: &mut Linker<T>,
+    component: &Component,
+    is_linked: impl Fn(&str) -> bool,
+    answer: fn(&mut T, &str, &[Val]) -> wasmtime::Result<Option<Val>>,
+) -> wasmtime::Result<()> {
+    let (engine, mut resources) = (component.engine(), Vec::new());
     for (interface, import) in component.component_type().imports(engine) {
         let ComponentItem::ComponentInstance(items) = import.ty else {
             continue;
         };
-        let mut instance = linker.instance(interface)?;
+        let mut instance = (!is_linked(interface))
+            .then(|| linker.instance(interface))
+            .transpose()?;
         for (name, item) in items.exports(engine) {
             let full_name = format!("{}.{name}", interface.split('@').next().unwrap_or(interface));
-            match item.ty {
-                ComponentItem::ComponentFunc(_) => {
-                    instance.func_new(name, move |_, _, params, results| {
-                        results.fill(answer(&full_name, params)?);
-                        Ok(())
-                    })?
+            match (item.ty, &mut instance) {
+                (ComponentItem::ComponentFunc(function), Some(instance)) if function.async_() => {
+                    instance.func_new_concurrent(name, move |_, _, _, _| {
+                        let error = format_err!("it calls {full_name}, which is not available yet");
+                        Box::pin(std::future::ready(Err(error)))
+                    })?;
                 }
-                ComponentItem::Resource(_) => {
-                    instance.resource(name, ResourceType::host::<()>(), |_, _| Ok(()))?
+                (ComponentItem::ComponentFunc(_), Some(instance)) => {
+                    instance.func_new(name, move |mut store, _, params, results| {
+                        if let Some(result) = answer(store.data_mut(), &full_name, params)? {
+                            results.fill(result);
+                        }
+                        Ok(())
+                    })?;
+                }
+                // Only the first interface with a resource defines it. Later interfaces refer to it.
+                (ComponentItem::Resource(ty), instance) if !resources.contains(&ty) => {
+                    resources.push(ty);
+                    if let Some(instance) = instance {
+                        instance.resource(name, ResourceType::host::<()>(), |_, _| Ok(()))?;
+                    }
                 }
                 _ => {}
             }
         }
     }
-    Ok(linker)
+    Ok(())
 }
 
-/// The result of an imported function.
-fn answer(function: &str, params: &[Val]) -> wasmtime::Result<Val> {
-    let time = |time: Duration| {
-        let fields = [
-            ("seconds", Val::U64(time.as_secs())),
-            ("nanoseconds", Val::U32(time.subsec_nanos())),
-        ];
-        Val::Record(fields.map(|(name, value)| (name.to_owned(), value)).into())
+/// Returns the component with the current memories and globals of `instance`.
+async fn snapshot<T: Send + 'static>(
+    wizer: &Wizer,
+    context: &ComponentContext<'_>,
+    mut store: Store<T>,
+    instance: Instance,
+) -> wasmtime::Result<Vec<u8>> {
+    store.set_hostcall_fuel(usize::MAX);
+    // The functions that read the state contain no loop.
+    store.set_epoch_deadline(u32::MAX.into());
+    let mut state = State {
+        store,
+        instance,
+        failure: None,
     };
-    Ok(match (function, params) {
-        ("wasi:cli/environment.get-environment" | "wasi:cli/environment.get-arguments", _) => {
-            Val::List(Vec::new())
-        }
-        ("wasi:cli/environment.initial-cwd", _) => Val::Option(None),
-        ("wasi:clocks/monotonic-clock.now", _) => Val::U64(0),
-        ("wasi:clocks/monotonic-clock.resolution", _) => Val::U64(1),
-        ("wasi:clocks/wall-clock.now", _) => time(SystemTime::UNIX_EPOCH.elapsed()?),
-        ("wasi:clocks/wall-clock.resolution", _) => time(Duration::from_nanos(1)),
-        ("wasi:random/random.get-random-u64", _) => Val::U64(rand::random()),
-        ("wasi:random/random.get-random-bytes", [Val::U64(len)]) => {
-            ensure!(
-                *len <= RANDOM_LEN_MAX,
-                "the top-level code asks for {len} random bytes"
-            );
-            Val::List((0..*len).map(|_| Val::U8(rand::random())).collect())
-        }
-        _ => bail!(
-            "the top-level code calls {function}, which is not available while the actor is built: move that code into a handler"
-        ),
-    })
+    let component = wizer.snapshot_component(context, &mut state).await?;
+    state.failure.map_or(Ok(()), Err)?;
+    Ok(segments::without_empty_segments(&component)?)
 }
 
 /// Lets Wizer read the memories and globals of an instance. Wizer's trait cannot return errors, so the first one is kept.
-struct State {
-    store: Store<()>,
+struct State<T: 'static> {
+    store: Store<T>,
     instance: Instance,
     failure: Option<wasmtime::Error>,
 }
 
-impl State {
-    fn call<R: Lift + 'static>(&mut self, interface: &str, function: &str) -> Option<R> {
+impl<T: Send> State<T> {
+    async fn call<R: Lift + 'static>(&mut self, interface: &str, function: &str) -> Option<R> {
         let (instance, store) = (self.instance, &mut self.store);
-        let index = instance.get_export_index(&mut *store, None, interface);
-        let index = instance.get_export_index(&mut *store, index.as_ref(), function);
-        let result = index
-            .ok_or_else(|| format_err!("the instrumented component lacks {function}"))
-            .and_then(|index| {
-                instance
-                    .get_typed_func::<(), (R,)>(&mut *store, index)?
-                    .call(store, ())
-            });
-        result
-            .map(|(value,)| value)
-            .map_err(|error| self.failure.get_or_insert(error))
-            .ok()
+        let called = async {
+            let index = instance.get_export_index(&mut *store, None, interface);
+            let index = instance.get_export_index(&mut *store, index.as_ref(), function);
+            let index = index.ok_or_else(|| format_err!("the instrumented component lacks {function}"))?;
+            let function = instance.get_typed_func::<(), (R,)>(&mut *store, index)?;
+            function.call_async(store, ()).await
+        };
+        let result = called.await.map(|(value,)| value);
+        result.map_err(|error| self.failure.get_or_insert(error)).ok()
     }
 }
 
-impl ComponentInstanceState for State {
+impl<T: Send> ComponentInstanceState for State<T> {
     async fn call_func_ret_list_u8(
         &mut self,
         instance: &str,
         func: &str,
         contents: impl FnOnce(&[u8]) + Send,
     ) {
-        match self.call::<WasmList<u8>>(instance, func) {
+        match self.call::<WasmList<u8>>(instance, func).await {
             Some(list) => contents(list.as_le_slice(&self.store)),
             None => contents(&[]),
         }
     }
 
     async fn call_func_ret_s32(&mut self, instance: &str, func: &str) -> i32 {
-        self.call(instance, func).unwrap_or_default()
+        self.call(instance, func).await.unwrap_or_default()
     }
 
     async fn call_func_ret_s64(&mut self, instance: &str, func: &str) -> i64 {
-        self.call(instance, func).unwrap_or_default()
+        self.call(instance, func).await.unwrap_or_default()
     }
 
     async fn call_func_ret_f32(&mut self, instance: &str, func: &str) -> u32 {
-        self.call(instance, func).map_or(0, f32::to_bits)
+        self.call(instance, func).await.map_or(0, f32::to_bits)
     }
 
     async fn call_func_ret_f64(&mut self, instance: &str, func: &str) -> u64 {
-        self.call(instance, func).map_or(0, f64::to_bits)
+        self.call(instance, func).await.map_or(0, f64::to_bits)
     }
 }

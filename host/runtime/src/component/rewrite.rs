@@ -19,6 +19,7 @@
 //! Increase [`REWRITE_VERSION`](crate::engine::REWRITE_VERSION) whenever the output changes, because compiled code is
 //! cached under that version.
 
+mod allowed;
 mod module;
 
 use wasm_encoder::{
@@ -27,17 +28,18 @@ use wasm_encoder::{
     InstanceSection, ModuleArg, PrimitiveValType, RawSection, ValType,
 };
 use wasmparser::types::TypesRef;
-use wasmparser::{BinaryReader, BinaryReaderError, CanonicalFunction, Instance, Parser, Payload, Validator};
+use wasmparser::{BinaryReader, BinaryReaderError, Instance, Parser, Payload, Validator};
 
 use super::inspect::FEATURES;
 use crate::engine::CORE_INSTANCES_MAX;
+use crate::settings::Thresholds;
 use module::{Changes, Module};
 
 /// The start of the added export's name. The rest of the name is the number of pages in the reserve.
 pub(crate) const EXPORT_PREFIX: &str = "weft-restore-pages";
 /// The size of a WebAssembly page, in bytes.
 pub(crate) const PAGE_LEN: u64 = 64 << 10;
-/// The reserve is a quarter of the initial memory, clamped to this range of pages. It is kept small because a guest can
+/// By default, the reserve is a quarter of the initial memory, clamped to this range of pages. It is kept small because a guest can
 /// access these pages without growing its memory, even beyond its memory limit.
 const RESERVE_PAGES: std::ops::RangeInclusive<u64> = 16..=64;
 /// The largest memory that every engine profile supports, in pages. The reserve never extends a memory beyond it.
@@ -53,11 +55,11 @@ pub enum NotRestorable {
     #[error("the component is composed of several components")]
     Composed,
     /// A core module has a start function, whose effects can differ between instances.
-    #[error("the component has a start function")]
+    #[error("the component has a start function that must run for each instance (see `preinitialize`)")]
     Start,
     /// An instruction or a built-in changes state that cannot be reset.
     #[error("the component uses `{0}`")]
-    Uses(&'static str),
+    Uses(String),
     /// The component has no memory, several memories, or a memory that is 64-bit, shared or has a custom page size.
     #[error("the component does not have exactly one 32-bit memory")]
     Memories,
@@ -95,6 +97,10 @@ pub fn rewrite(component: &[u8]) -> Result<Vec<u8>, NotRestorable> {
     let types = Validator::new_with_features(FEATURES).validate_all(component)?;
     let outline = Outline::read(component, types.as_ref())?;
     let (owner, reserve) = outline.memory()?;
+    // This check comes last, because the caller may remove the start function and try again.
+    if outline.modules.iter().any(|module| module.has_start) {
+        return Err(NotRestorable::Start);
+    }
     let grower = outline.only(|module| module.uses_size).filter(|_| reserve > 0);
     let reserve = grower.map_or(0, |_| reserve);
 
@@ -124,7 +130,7 @@ pub fn rewrite(component: &[u8]) -> Result<Vec<u8>, NotRestorable> {
 }
 
 /// The ids and contents of the sections of a component or module.
-fn sections(binary: &[u8]) -> Result<Vec<(u8, &[u8])>, BinaryReaderError> {
+pub(super) fn sections(binary: &[u8]) -> Result<Vec<(u8, &[u8])>, BinaryReaderError> {
     let (mut reader, mut sections) = (BinaryReader::new(binary, 0), Vec::new());
     reader.read_bytes(wasm_encoder::Module::HEADER.len())?;
     while !reader.eof() {
@@ -173,9 +179,8 @@ impl<'a> Outline<'a> {
                     }
                 }
                 Payload::ComponentCanonicalSection(functions) => {
-                    let mut functions = functions.into_iter().flatten();
-                    if functions.any(|function| function == CanonicalFunction::BackpressureInc) {
-                        return Err(NotRestorable::Uses("backpressure.inc"));
+                    for function in functions {
+                        allowed::check_built_in(&function?)?;
                     }
                 }
                 _ => {}
@@ -213,7 +218,10 @@ impl<'a> Outline<'a> {
         match self.modules[owner.module].memories[..] {
             [memory] if !memory.memory64 && !memory.shared && memory.page_size_log2.is_none() => {
                 let room = memory.maximum.unwrap_or(u64::MAX).min(MEMORY_PAGES_MAX);
-                let wanted = (memory.initial / 4).clamp(*RESERVE_PAGES.start(), *RESERVE_PAGES.end());
+                let wanted = match Thresholds::get().reserve_len {
+                    Some(len) => len.div_ceil(PAGE_LEN),
+                    None => (memory.initial / 4).clamp(*RESERVE_PAGES.start(), *RESERVE_PAGES.end()),
+                };
                 Ok((owner, wanted.min(room.saturating_sub(memory.initial))))
             }
             _ => Err(NotRestorable::Memories),
@@ -363,7 +371,10 @@ mod tests {
             let fields = format!(
                 r#"(memory 1) (table 1 funcref) (elem func) (data "x") (func ({name} {operands}) unreachable)"#
             );
-            assert_eq!(reserve(&of_module(&fields)), Err(NotRestorable::Uses(name)));
+            assert_eq!(
+                reserve(&of_module(&fields)),
+                Err(NotRestorable::Uses(name.to_owned()))
+            );
         }
         let plain = "(core module $m (memory 1)) (core instance (instantiate $m))";
         for (component, reason) in [
@@ -385,7 +396,7 @@ mod tests {
             ),
             (
                 component(&format!("{plain} (core func (canon backpressure.inc))")),
-                NotRestorable::Uses("backpressure.inc"),
+                NotRestorable::Uses("backpressure.inc".to_owned()),
             ),
         ] {
             assert_eq!(reserve(&component), Err(reason));

@@ -78,6 +78,11 @@ enum Section<'a> {
 
 impl<'a> Template<'a> {
     fn of(component: &'a [u8]) -> Option<Self> {
+        // A start function may run before the compilation, and it must see the real data.
+        let mut payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
+        if payloads.any(|payload| matches!(payload, Payload::StartSection { .. })) {
+            return None;
+        }
         let modules = modules_of(component)?.into_iter();
         let modules = modules.filter_map(|(section, bytes)| Some((section, Module::read(bytes)?)));
         let (section, module) = modules.max_by_key(|(_, module)| module.data_len())?;

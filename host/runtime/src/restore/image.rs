@@ -20,16 +20,16 @@ use weft_observability::metrics::DiscardReason;
 
 use super::faults::{Faults, InvocationThread};
 use crate::platform::{Region, revert_to_mapping, scan_private_pages};
+use crate::settings::Thresholds;
 
-/// The most dirty bytes that an instance can have and still be restored. This also bounds the memory of an idle
-/// instance, so the 128 idle instances of a thread hold at most 1 GiB.
-const DIRTY_LEN_MAX: usize = 8 << 20;
 /// The most address ranges that one system call returns.
 const RANGES_PER_SCAN: usize = 32;
 
 /// The contents of a new instance's memory.
 pub(super) struct Image {
     pages: Box<[OnceLock<Page>]>,
+    /// A copy of the whole memory, if restores are verified.
+    copy: Option<Box<[u8]>>,
 }
 
 /// The contents of a page, or `None` if the page contains only zeros.
@@ -41,8 +41,8 @@ fn page_of(bytes: &[u8]) -> Page {
 
 impl Image {
     /// Creates the image from the memory of an instance that has not run yet. Copies the pages that instantiation
-    /// wrote, because the mapping does not contain them.
-    pub(super) fn of(memory: &[u8]) -> Result<Self, DiscardReason> {
+    /// wrote, because the mapping does not contain them. If `verifies` is set, each restore is compared with `memory`.
+    pub(super) fn of(memory: &[u8], verifies: bool) -> Result<Self, DiscardReason> {
         let page_len = page_size();
         let pages: Box<[_]> = (0..memory.len() / page_len).map(|_| OnceLock::new()).collect();
         let mut dirty = DirtyPages::default();
@@ -50,7 +50,10 @@ impl Image {
         for number in dirty.numbers() {
             pages[number].get_or_init(|| page_of(&memory[number * page_len..][..page_len]));
         }
-        Ok(Self { pages })
+        Ok(Self {
+            pages,
+            copy: verifies.then(|| memory.into()),
+        })
     }
 
     /// Makes an instance's memory equal to the image after an invocation. Returns the number of bytes written.
@@ -83,6 +86,14 @@ impl Image {
                 }
             }
         }
+        if let Some(copy) = self.copy.as_deref().filter(|copy| *copy != memory) {
+            tracing::error!(
+                address = std::iter::zip(copy, &*memory).position(|(new, restored)| new != restored),
+                "the memory of a restored instance differs from the memory of a new instance, so the instance was \
+                 dropped: run hosts with --no-instance-restore, and report this as a vulnerability"
+            );
+            return Err(DiscardReason::Failed);
+        }
         Ok(dirty.len)
     }
 }
@@ -112,7 +123,7 @@ impl DirtyPages {
             for region in scan_private_pages(&mut rest, &mut found).map_err(|_| DiscardReason::Failed)? {
                 let (start, end) = (region.start as usize - base, region.end as usize - base);
                 self.len += end - start;
-                if self.len > DIRTY_LEN_MAX {
+                if self.len as u64 > Thresholds::get().changed_len_max {
                     return Err(DiscardReason::Dirty);
                 }
                 self.numbers.push(start / page_len..end / page_len);
@@ -156,7 +167,7 @@ mod tests {
                 std::slice::from_raw_parts_mut(start.cast(), len)
             };
             let mut this = Self {
-                image: Image::of(memory).unwrap(),
+                image: Image::of(memory, false).unwrap(),
                 memory,
                 dirty: DirtyPages::default(),
             };
@@ -189,6 +200,23 @@ mod tests {
                 restored.assert_restored(here());
             }
         }
+    }
+
+    #[test]
+    fn verification_finds_a_page_that_a_restore_missed() {
+        let Restored { memory, .. } = Restored::new();
+        let (image, mut dirty) = (Image::of(memory, true).unwrap(), DirtyPages::default());
+        memory[page_size()] = 1;
+        assert!(image.write_to(memory, &mut dirty, here()).is_ok());
+        // This simulates a bug in which the host believes that no page is dirty. An unrelated page fault causes a scan.
+        let is_found = (0..100).any(|_| {
+            memory[page_size()] = 1;
+            dirty.numbers.clear();
+            let ran_on = here();
+            dirty.faults = Faults::after(ran_on);
+            image.write_to(memory, &mut dirty, ran_on) == Err(DiscardReason::Failed)
+        });
+        assert!(is_found);
     }
 
     #[test]

@@ -15,14 +15,15 @@ use weft_api::{Changed, DeleteLink, Deploy, LinkTo, PutLink};
 use weft_compose::manifest::parse;
 use weft_compose::platform::{Need, need};
 use weft_compose::{ActorName, AppName, InterfacePattern, LinkTarget, ProviderName, check_provider};
-use weft_runtime::component::{COMPONENT_LEN_MAX, ComponentBytes};
+use weft_runtime::component::ComponentBytes;
 use weft_runtime::digest::Digest;
+use weft_runtime::settings::artifact_len_max;
 
 use super::access::Sender;
 use super::confinement::Artifacts;
 use super::problem::{Checked, JsonBody, Problem};
 use super::scope::Scope;
-use super::uploads::Piece;
+use super::uploads::{self, Piece};
 use super::{Admin, body};
 use crate::deploy::{DeployOptions, Deployed};
 use crate::desired::Desired;
@@ -144,7 +145,13 @@ async fn push(
         return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail));
     };
     let bytes = match body {
-        Some(body) => body::read(body, COMPONENT_LEN_MAX).await?,
+        Some(body) => body::read(body, artifact_len_max()).await.map_err(|problem| {
+            if problem.status == StatusCode::PAYLOAD_TOO_LARGE {
+                uploads::too_large()
+            } else {
+                problem
+            }
+        })?,
         None => come,
     };
     let found = Digest::of(&bytes);

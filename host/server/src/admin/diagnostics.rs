@@ -119,7 +119,7 @@ fn check(facts: &HostFacts, reference: &str) -> Vec<Found> {
         ));
     }
     if facts.may_swap == Some(true) {
-        let problem = "memory may be swapped out, which delays calls and elections, and rules out fast resets of instances";
+        let problem = "memory may be swapped out, which delays calls and elections";
         found.push((
             "swap",
             problem.to_owned(),

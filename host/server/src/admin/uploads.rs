@@ -12,13 +12,11 @@ use axum::http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use weft_runtime::component::COMPONENT_LEN_MAX;
 use weft_runtime::digest::Digest;
+use weft_runtime::settings::artifact_len_max;
 
 use super::problem::Problem;
 
-/// Bytes of all unfinished uploads together: one component of the maximum length.
-const BYTES_MAX: u64 = COMPONENT_LEN_MAX;
 /// How long the next piece may take. An upload that is not continued is dropped to make room for others.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// How often idle uploads are dropped.
@@ -67,6 +65,15 @@ impl Piece {
     }
 }
 
+/// The response to an artifact that exceeds the size limit.
+pub(super) fn too_large() -> Problem {
+    let detail = format!(
+        "a component or a set of files is limited to {} bytes by WEFT_MAX_ARTIFACT_SIZE of the host",
+        artifact_len_max()
+    );
+    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail)
+}
+
 impl Uploads {
     /// Adds a piece. Returns the whole component after the last one.
     ///
@@ -90,11 +97,12 @@ impl Uploads {
         if piece.at == 0 {
             all.remove(&digest);
             let reserved: u64 = all.values().map(|upload| upload.total).sum();
-            if piece.total > BYTES_MAX {
-                let detail = format!("a component is limited to {BYTES_MAX} bytes");
-                return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail));
+            // All unfinished uploads together have the size limit of one component.
+            let len_max = artifact_len_max();
+            if piece.total > len_max {
+                return Err(too_large());
             }
-            if reserved + piece.total > BYTES_MAX {
+            if reserved + piece.total > len_max {
                 let detail = "the host's upload buffer is in use by other component uploads: try again later";
                 return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail));
             }
@@ -183,9 +191,9 @@ mod tests {
         assert_eq!(take(1, b"c", 3), Err("conflict"));
         assert_eq!(take(2, b"c", 3), Ok(Some(b"abc".to_vec())));
         assert_eq!(take(2, b"c", 3), Err("conflict"));
-        assert_eq!(take(0, b"a", BYTES_MAX + 1), Err("too-large"));
+        assert_eq!(take(0, b"a", artifact_len_max() + 1), Err("too-large"));
 
-        assert_eq!(take(0, b"a", BYTES_MAX), Ok(None));
+        assert_eq!(take(0, b"a", artifact_len_max()), Ok(None));
         let other = || {
             let whole = Piece {
                 at: 0,

@@ -18,7 +18,9 @@ use weft_runtime::provider::health::HealthState;
 
 use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
 use crate::desired::Desired;
-use crate::mesh::{KNOWS_BACKUPS, KNOWS_PASSWORDS, KNOWS_RESILIENCE, KNOWS_WASI_0_3, KNOWS_WEB};
+use crate::mesh::{
+    KNOWS_BACKUPS, KNOWS_PASSWORDS, KNOWS_PREINITIALIZE, KNOWS_RESILIENCE, KNOWS_WASI_0_3, KNOWS_WEB,
+};
 
 /// How long a deploy waits for a provider's new server. A slower server is checked in a rollout, which waits longer.
 const SERVER_WAIT: Duration = Duration::from_secs(3);
@@ -90,6 +92,17 @@ impl Deployer {
                 )
                 .map_err(DeployError::refused)?;
             }
+            if manifest.actors.values().any(|actor| actor.preinitialize) {
+                mesh.check_level_from(KNOWS_PREINITIALIZE, "the actor setting `preinitialize`")
+                    .map_err(DeployError::refused)?;
+            }
+            if components
+                .values()
+                .any(|component| component.description.has_exceptions)
+            {
+                mesh.check_level_from(KNOWS_PREINITIALIZE, "WebAssembly exceptions")
+                    .map_err(DeployError::refused)?;
+            }
             for (package, level) in [
                 ("weft:passwords", KNOWS_PASSWORDS),
                 ("weft:keyvalue", KNOWS_RESILIENCE),
@@ -143,7 +156,9 @@ impl Deployer {
         {
             let deployed = desired.actors.get(&actor.name.value);
             let is_same = deployed.is_some_and(|record| {
-                record.limits == actor.limits && record.component == component.digest.to_string()
+                record.limits == actor.limits
+                    && record.preinitialize == actor.preinitialize
+                    && record.component == component.digest.to_string()
             });
             if !is_same
                 && tried.insert((component.digest, actor.limits.memory_bytes))

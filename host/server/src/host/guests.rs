@@ -45,6 +45,7 @@ pub(super) struct Guests {
 impl Guests {
     pub(super) fn start(setup: &Setup<'_>) -> Result<Self, HostError> {
         let Setup { config, shutdown, .. } = setup;
+        config.thresholds.set();
         let system = SystemFacts::read();
         let engine = Engine::new(config.profile, config.instances, &system)?;
         let slots = PoolSlots::of_pool(engine.slots());

@@ -25,8 +25,10 @@ pub(crate) const KNOWS_PASSWORDS: u32 = 8;
 pub(crate) const KNOWS_RESILIENCE: u32 = 9;
 /// The feature level that added the options of routes, including static files and push.
 pub(crate) const KNOWS_WEB: u32 = 10;
+/// The feature level that added `preinitialize` and WebAssembly exceptions.
+pub(crate) const KNOWS_PREINITIALIZE: u32 = 11;
 /// The level of this version.
-pub(crate) const LEVEL: u32 = KNOWS_WEB;
+pub(crate) const LEVEL: u32 = KNOWS_PREINITIALIZE;
 
 /// The details of one host, as JSON. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

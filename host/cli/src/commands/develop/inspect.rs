@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use weft_api::{Provider, Providers};
 use weft_compose::Capability;
 use weft_runtime::component::inspect::{Candidate, Import, Inspection, Provision, inspect, only_backend};
-use weft_runtime::component::rewrite::rewrite;
+use weft_runtime::component::preinitialize::start::why_not_restorable;
 
 use crate::app::generate;
 use crate::app::source::{self, RegistryArgs};
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &Inspect, output: Output) -> Result<(), Failure> {
     }
     let report = Report {
         inspection,
-        not_restorable: rewrite(&component.bytes).err().map(|reason| reason.to_string()),
+        not_restorable: why_not_restorable(&component.bytes).map(|reason| reason.to_string()),
     };
     match output {
         Output::Json => print_json(&report),

@@ -1,11 +1,13 @@
 //! The commands for a project: a folder with a manifest and the sources of its actors.
 //!
 //! `new`, `add` and `wit` write the project's files through a [`draft`]. `build` runs the manifest's build commands.
-//! It also keeps the project's copy of the [`sdk`] current. `dev` and `test` also start a [`host`], and use it through the admin API like any other client.
+//! It also keeps the project's copy of the [`sdk`] current. [`compile`] is the build command of several languages.
+//! `dev` and `test` also start a [`host`], and use it through the admin API like any other client.
 
 mod add;
 mod answers;
 mod build;
+mod compile;
 mod dev;
 mod draft;
 mod env_file;
@@ -46,6 +48,8 @@ pub(crate) enum Command {
     Wit(wit::Command),
     /// Build the actors whose sources changed, and validate the app.
     Build(build::Build),
+    /// Compile one actor in Go, C, C++ or Zig to a component.
+    Compile(compile::Compile),
     /// Build and serve the project, and rebuild it when a file changes.
     Dev(dev::Dev),
     /// Run the project's tests against a host with empty stores.
@@ -58,6 +62,7 @@ pub(crate) fn run(command: &Command, output: Output) -> Result<ExitCode, Failure
         Command::Add(add) => add::run(add, output)?,
         Command::Wit(wit) => wit::run(wit, output)?,
         Command::Build(build) => build::run(build, output)?,
+        Command::Compile(compile) => compile::run(compile)?,
         Command::Dev(dev) => dev::run(dev, output)?,
         Command::Test(test) => return test::run(test, output),
     }

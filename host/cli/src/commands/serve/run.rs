@@ -88,6 +88,7 @@ pub(crate) fn run(run: Run) -> Result<ExitCode, Failure> {
         data,
         instances: Some(INSTANCES),
         restore: true,
+        thresholds: weft_runtime::settings::Thresholds::DEFAULT,
         ..serving.into_config(vec![deployment], limits, None, None)
     };
     inherit_stdio();

@@ -13,6 +13,7 @@ use weft_host::ingress::tls::CertificateFiles;
 use weft_host::mesh::LatticeSettings;
 use weft_observability::LogFormat;
 use weft_runtime::artifact::{BYTES_MAX, Residency};
+use weft_runtime::settings::Thresholds;
 
 use crate::args::{ProfileArg, address, bytes, duration};
 use crate::output::Output;
@@ -93,6 +94,19 @@ pub(crate) struct Serving {
     /// Create a new instance for each call, instead of resetting a used instance to its initial state.
     #[arg(long, help_heading = "Tuning", hide_short_help = true)]
     no_instance_restore: bool,
+    /// Maximum memory that a call can change if its instance is to be restored.
+    #[arg(long, value_name = "SIZE", default_value = size_text(Thresholds::DEFAULT.changed_len_max), value_parser = bytes, help_heading = "Tuning", hide_short_help = true)]
+    restore_changed: u64,
+    /// Maximum size by which a call can grow its memory if its instance is to be restored. Defaults to a quarter of the
+    /// initial memory, but at least 1MiB and at most 4MiB. Components are compiled again after a change.
+    #[arg(long, value_name = "SIZE", value_parser = bytes, help_heading = "Tuning", hide_short_help = true)]
+    restore_growth: Option<u64>,
+    /// Compare the whole memory of each restored instance with the memory of a new instance. This is slow, and meant for tests.
+    #[arg(long, help_heading = "Tuning", hide_short_help = true)]
+    verify_restore: bool,
+    /// Maximum memory of an instance that is reused because of `limits.reuse`.
+    #[arg(long, value_name = "SIZE", default_value = size_text(Thresholds::DEFAULT.reused_len_max), value_parser = bytes, help_heading = "Tuning", hide_short_help = true)]
+    reuse_memory: u64,
     /// Idle time after which a component is unloaded from memory. Its next call loads it again.
     #[arg(
         long,
@@ -248,6 +262,12 @@ impl Serving {
             profile: self.profile.into(),
             instances: self.instances,
             restore: !self.no_instance_restore,
+            thresholds: Thresholds {
+                changed_len_max: self.restore_changed,
+                reserve_len: self.restore_growth,
+                reused_len_max: self.reuse_memory,
+                verifies: self.verify_restore,
+            },
             unload_after: self.unload_after,
             components_loaded: self.loaded_components,
             artifact_bytes: self.artifact_bytes,

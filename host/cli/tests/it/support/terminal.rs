@@ -1,4 +1,4 @@
-//! A shell of a user who has installed `weft` and the tools for components in Rust.
+//! A shell of a user who has installed `weft` and the tools for components in Rust, Go and C.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -43,7 +43,10 @@ impl Terminal {
         }
         let weft = Path::new(env!("CARGO_BIN_EXE_weft")).parent().unwrap();
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let path = [weft.to_owned()].into_iter().chain(std::env::split_paths(&path));
+        let compilers = Path::new(RUST_TOOLS).with_file_name("compilers");
+        let path = [weft.to_owned(), compilers]
+            .into_iter()
+            .chain(std::env::split_paths(&path));
         shell
             .env("PATH", std::env::join_paths(path).unwrap())
             .env("RUST_TOOLS", RUST_TOOLS)

@@ -1,7 +1,7 @@
 //! Reads and rewrites one core module of a valid component.
 //!
 //! [`Module::read`] collects the mutable globals and the positions of `memory.size` and `memory.grow`. It rejects a
-//! module that has a start function or can modify a table or a segment. [`Module::rewrite`] then changes the module
+//! module with an instruction that is not [allowed](super::allowed). [`Module::rewrite`] then changes the module
 //! according to its roles:
 //!
 //! - The module that defines the memory exports it as [`MEMORY`], and its initial size increases by the reserve.
@@ -22,6 +22,7 @@ use wasm_encoder::{
 };
 use wasmparser::{BinaryReader, FunctionBody, MemoryType, Operator, Parser, Payload, TypeRef};
 
+use super::allowed::check_instruction;
 use super::{NotRestorable, sections};
 
 /// The name of the added function that sets all globals to their initial values. The function takes the number of
@@ -60,6 +61,7 @@ pub(super) struct Module<'a> {
     pub(super) memories: Vec<MemoryType>,
     /// Whether the module uses `memory.size` or `memory.grow`.
     pub(super) uses_size: bool,
+    pub(super) has_start: bool,
     // The sizes of its index spaces.
     types: u32,
     functions: u32,
@@ -134,7 +136,7 @@ impl<'a> Module<'a> {
                         module.globals += 1;
                     }
                 }
-                Payload::StartSection { .. } => return Err(NotRestorable::Start),
+                Payload::StartSection { .. } => module.has_start = true,
                 Payload::CodeSectionEntry(body) => module.bodies.push(Body::read(&body)?),
                 _ => {}
             }
@@ -300,14 +302,10 @@ impl Body {
             let used = match operator {
                 Operator::MemorySize { .. } => SizeUse::Size,
                 Operator::MemoryGrow { .. } => SizeUse::Grow,
-                Operator::TableSet { .. } => return Err(NotRestorable::Uses("table.set")),
-                Operator::TableGrow { .. } => return Err(NotRestorable::Uses("table.grow")),
-                Operator::TableFill { .. } => return Err(NotRestorable::Uses("table.fill")),
-                Operator::TableCopy { .. } => return Err(NotRestorable::Uses("table.copy")),
-                Operator::TableInit { .. } => return Err(NotRestorable::Uses("table.init")),
-                Operator::ElemDrop { .. } => return Err(NotRestorable::Uses("elem.drop")),
-                Operator::DataDrop { .. } => return Err(NotRestorable::Uses("data.drop")),
-                _ => continue,
+                _ => {
+                    check_instruction(&operator)?;
+                    continue;
+                }
             };
             size_uses.push((start..operators.original_position(), used));
         }

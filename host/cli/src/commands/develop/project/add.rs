@@ -37,7 +37,8 @@ pub(crate) struct Add {
     project: ProjectArgs,
 }
 
-fn name(text: &str) -> Result<String, &'static str> {
+/// Accepts a name that is valid for an actor and in WIT.
+pub(super) fn label(text: &str) -> Result<String, &'static str> {
     let is_word = |word: &str| {
         word.starts_with(|c: char| c.is_ascii_lowercase())
             && word.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit())
@@ -47,10 +48,15 @@ fn name(text: &str) -> Result<String, &'static str> {
             "expected lower-case words that begin with a letter, with hyphens between them, such as short-codes",
         );
     }
+    Ok(text.to_owned())
+}
+
+fn name(text: &str) -> Result<String, &'static str> {
+    let name = label(text)?;
     if RESERVED.split(' ').any(|word| word == text) {
         return Err("this name is a keyword or is reserved: choose another name");
     }
-    Ok(text.to_owned())
+    Ok(name)
 }
 
 pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
@@ -80,7 +86,8 @@ pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
             &["actors", caller, "links"],
             &format!("app:actors/{actor}: {{ actor: {actor}, onFailure: error }}"),
         )?;
-        let call = Language::of_actor(&draft, caller).map(|language| values.fill(language.call()));
+        let call = Language::of_actor(&draft, caller)
+            .map(|language| values.fill(language.call()).replace("{{caller}}", caller));
         draft
             .hints
             .extend(call.map(|call| format!("to call the new actor, add this code to {caller}:\n{call}")));

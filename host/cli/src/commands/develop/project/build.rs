@@ -107,8 +107,9 @@ fn run_command(project: &Project, actor: &str, command: &str) -> Result<(), Fail
     print_stderr(&format!("building {actor}"));
     let (folder, started) = (project.path("."), Instant::now());
     let mut shell = Command::new("/bin/sh");
-    shell.args(["-ec", command]).current_dir(&folder);
-    // The build of a Python actor runs this program, which need not be on the `PATH`.
+    // Builds run this program, which need not be on the `PATH`.
+    let script = format!(r#"weft() {{ "${{WEFT_PROGRAM:?}}" "$@"; }}; {command}"#);
+    shell.args(["-ec", &script]).current_dir(&folder);
     shell.envs(std::env::current_exe().map(|program| ("WEFT_PROGRAM", program)));
     let status = Process::start(
         shell

@@ -1,7 +1,7 @@
 //! The languages that have templates: their files, how they are built, and the tools that they need.
 //!
 //! In the files of `templates/`, `{{NAME}}` is a placeholder, and the lines between `#if FLAG` and `#end` are included
-//! only if the flag is set.
+//! only if the flag is set. If `#if` lists several flags, one of them must be set.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +9,7 @@ use std::process::Command;
 use heck::{ToLowerCamelCase as _, ToSnakeCase as _, ToUpperCamelCase as _};
 
 use super::draft::Draft;
-use super::wit;
+use super::{compile, wit};
 use crate::failure::Failure;
 
 macro_rules! template {
@@ -29,6 +29,12 @@ pub(super) enum Language {
     Ts,
     #[value(alias = "py")]
     Python,
+    #[value(alias = "golang")]
+    Go,
+    C,
+    #[value(alias = "c++")]
+    Cpp,
+    Zig,
 }
 
 /// The values that are substituted into templates.
@@ -44,7 +50,7 @@ impl Values<'_> {
         let (mut text, mut is_included) = (String::new(), true);
         for line in template.lines() {
             match line.strip_prefix("#if ") {
-                Some(flag) => is_included = self.flags.contains(&flag),
+                Some(flags) => is_included = flags.split(' ').any(|flag| self.flags.contains(&flag)),
                 None if line == "#end" => is_included = true,
                 None if is_included => text.extend([line, "\n"]),
                 None => {}
@@ -66,6 +72,10 @@ impl Language {
             ("app.ts", Self::Ts),
             ("app.js", Self::Js),
             ("app.py", Self::Python),
+            ("main.go", Self::Go),
+            ("main.c", Self::C),
+            ("main.cpp", Self::Cpp),
+            ("main.zig", Self::Zig),
         ];
         files
             .into_iter()
@@ -91,7 +101,11 @@ impl Language {
             values.flags.push("http-export");
             wit::provide_http(draft);
         }
-        values.flags.push(if self == Self::Ts { "ts" } else { "js" });
+        values.flags.push(match self {
+            Self::Ts => "ts",
+            Self::Cpp => "cpp",
+            _ => "js",
+        });
         for (file, template) in self.shared_files() {
             draft.provide(file, values.fill(template));
         }
@@ -113,6 +127,10 @@ impl Language {
             Self::Rust => template!("rust/entry.yaml"),
             Self::Js | Self::Ts => template!("js/entry.yaml"),
             Self::Python => template!("python/entry.yaml"),
+            Self::Go => template!("go/entry.yaml"),
+            Self::C => template!("c/entry.yaml"),
+            Self::Cpp => template!("cpp/entry.yaml"),
+            Self::Zig => template!("zig/entry.yaml"),
         };
         draft
             .hints
@@ -126,11 +144,15 @@ impl Language {
             Self::Rust => &[("Cargo.toml", template!("rust/workspace.toml"))],
             Self::Js | Self::Ts => &[("package.json", template!("js/package.json"))],
             Self::Python => &[("requirements.txt", template!("python/requirements.txt"))],
+            Self::Go => &[("go.mod", template!("go/go.mod"))],
+            Self::C | Self::Cpp | Self::Zig => &[],
         }
     }
 
     fn actor_files(self, is_http: bool) -> Vec<(&'static str, &'static str)> {
         let package = ("Cargo.toml", template!("rust/actor.toml"));
+        // Editors find the headers through this file.
+        let flags = ("compile_flags.txt", template!("c/compile_flags.txt"));
         let script = if is_http {
             template!("js/http.js")
         } else {
@@ -146,6 +168,14 @@ impl Language {
             ],
             Self::Python if is_http => vec![("app.py", template!("python/http.py"))],
             Self::Python => vec![("app.py", template!("python/callee.py"))],
+            Self::Go if is_http => vec![("main.go", template!("go/http.go"))],
+            Self::Go => vec![("main.go", template!("go/callee.go"))],
+            Self::C if is_http => vec![flags, ("main.c", template!("c/http.c"))],
+            Self::C => vec![flags, ("main.c", template!("c/callee.c"))],
+            Self::Cpp if is_http => vec![flags, ("main.cpp", template!("cpp/http.cpp"))],
+            Self::Cpp => vec![flags, ("main.cpp", template!("cpp/callee.cpp"))],
+            Self::Zig if is_http => vec![("main.zig", template!("zig/http.zig"))],
+            Self::Zig => vec![("main.zig", template!("zig/callee.zig"))],
         }
     }
 
@@ -155,6 +185,8 @@ impl Language {
             Self::Rust => ("tests/api.rs", template!("rust/test.rs")),
             Self::Js | Self::Ts => ("tests/api.test.js", template!("js/test.js")),
             Self::Python => ("tests/test_api.py", template!("python/test.py")),
+            Self::Go => ("tests/api_test.go", template!("go/test.go")),
+            Self::C | Self::Cpp | Self::Zig => ("tests/api_test.sh", template!("c/test.sh")),
         }
     }
 
@@ -168,12 +200,18 @@ impl Language {
             Self::Python => {
                 "    from wit_world.imports import {{snake}}\n    text = {{snake}}.greet(\"you\")"
             }
+            Self::Go => template!("go/call.go"),
+            Self::C => template!("c/call.c"),
+            Self::Cpp => template!("cpp/call.cpp"),
+            Self::Zig => template!("zig/call.zig"),
         }
     }
 
     /// The first tool that a build in `folder` lacks, with the command that installs it.
     pub(super) fn missing_tool(self, folder: &Path) -> Option<&'static str> {
         let checks: &[(&str, &str)] = match self {
+            Self::Go => return compile::missing_go(),
+            Self::C | Self::Cpp | Self::Zig => return compile::missing_zig(),
             Self::Rust => &[
                 (
                     "cargo --version",

@@ -14,7 +14,7 @@ use crate::output::Output;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft new shop --lang rust\n  weft new shop --lang python --with key-value,sql\n  weft new . --lang ts\n\n\
+    after_help = "Examples:\n  weft new shop --lang rust\n  weft new shop --lang python --with key-value,sql\n  weft new shop --lang go\n  weft new . --lang ts\n\n\
         This command needs no network and overwrites no files. The first build downloads the packages that\n\
         the language needs."
 )]

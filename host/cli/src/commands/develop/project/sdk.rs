@@ -1,4 +1,4 @@
-//! The SDKs for JavaScript and Python, which this binary contains.
+//! The SDKs for JavaScript, Python, Go and C, which this binary contains.
 //!
 //! A project has a generated copy of each SDK that its `build` commands name. The copy is in a folder of its own, so updating it
 //! never overwrites a file that belongs to the user.
@@ -13,7 +13,8 @@ use crate::failure::Failure;
 
 /// The folder of the copies in a project.
 const FOLDER: &str = ".weft-sdk";
-const LANGUAGES: [&str; 2] = ["js", "python"];
+/// The SDKs that have their own build scripts, which need the WIT of the platform.
+const WITH_SCRIPTS: [&str; 2] = ["js", "python"];
 /// Lists the files that were written, so that a later version can remove those that it no longer has.
 const LIST: &str = ".files";
 
@@ -23,42 +24,51 @@ const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/sdk.rs"));
 /// Brings the copies that `command` names up to date. Returns a digest of their files, which is empty if there are none.
 pub(super) fn update(project: &Project, command: &str) -> Result<String, Failure> {
     let mut digests = String::new();
-    for language in LANGUAGES {
-        let folder = format!("{FOLDER}/{language}/");
-        if !command.contains(&folder) {
-            continue;
+    for language in WITH_SCRIPTS {
+        if command.contains(&format!("{FOLDER}/{language}/")) {
+            digests += &copy(project, language)?.to_hex();
         }
-        let own = FILES.iter().filter_map(|(path, text)| {
-            Some((
-                path.strip_prefix(language)?.strip_prefix('/')?,
-                (*text).to_owned(),
-            ))
-        });
-        let files: Vec<_> = own.chain(wit::files_for_sdk()).collect();
-        write(&project.path(FOLDER).join(".gitignore"), "*\n")?;
-        let folder = project.path(folder);
-        let before = fs::read_to_string(folder.join(LIST)).unwrap_or_default();
-        let is_gone = |old: &&str| {
-            files.iter().all(|(path, _)| path != old) && !old.contains("..") && !old.starts_with('/')
-        };
-        for old in before.lines().filter(is_gone) {
-            // The user may have removed it already.
-            let _ = fs::remove_file(folder.join(old));
-        }
-        let (mut list, mut all) = (String::new(), String::new());
-        for (path, text) in &files {
-            write(&folder.join(path), text)?;
-            list.extend([path, "\n"]);
-            all.extend([*path, text.as_str()]);
-        }
-        write(&folder.join(LIST), &list)?;
-        digests += &Digest::of(all.as_bytes()).to_hex();
+    }
+    if command.contains("weft compile ") {
+        // That command makes its own copies, and another version of it may generate other bindings.
+        let texts = FILES.iter().map(|(_, text)| *text).chain([env!("WEFT_COMMIT")]);
+        digests += &Digest::of(texts.collect::<String>().as_bytes()).to_hex();
     }
     Ok(digests)
 }
 
+/// Brings the copy of one SDK up to date, and returns a digest of its files.
+pub(super) fn copy(project: &Project, language: &str) -> Result<Digest, Failure> {
+    let own = FILES.iter().filter_map(|(path, text)| {
+        Some((
+            path.strip_prefix(language)?.strip_prefix('/')?,
+            (*text).to_owned(),
+        ))
+    });
+    let wit = wit::files_for_sdk().filter(|_| WITH_SCRIPTS.contains(&language));
+    let files: Vec<_> = own.chain(wit).collect();
+    write(&project.path(FOLDER).join(".gitignore"), "*\n")?;
+    let folder = project.path(FOLDER).join(language);
+    let before = fs::read_to_string(folder.join(LIST)).unwrap_or_default();
+    let is_gone = |old: &&str| {
+        files.iter().all(|(path, _)| path != old) && !old.contains("..") && !old.starts_with('/')
+    };
+    for old in before.lines().filter(is_gone) {
+        // The user may have removed it already.
+        let _ = fs::remove_file(folder.join(old));
+    }
+    let (mut list, mut all) = (String::new(), String::new());
+    for (path, text) in &files {
+        write(&folder.join(path), text)?;
+        list.extend([path, "\n"]);
+        all.extend([*path, text.as_str()]);
+    }
+    write(&folder.join(LIST), &list)?;
+    Ok(Digest::of(all.as_bytes()))
+}
+
 /// Writes a file unless it has this text, so that editors and tools see no needless change.
-fn write(path: &Path, text: &str) -> Result<(), Failure> {
+pub(super) fn write(path: &Path, text: &str) -> Result<(), Failure> {
     if fs::read(path).is_ok_and(|before| before == text.as_bytes()) {
         return Ok(());
     }

@@ -31,7 +31,8 @@ use crate::output::{Output, print_stderr};
         exit code of the test command."
 )]
 pub(crate) struct Test {
-    /// Command that runs the tests; by default `pytest`, `cargo test` or `npm test`, whichever fits the project.
+    /// Command that runs the tests; by default `pytest`, `cargo test`, `npm test`, `go test` or the scripts
+    /// tests/*_test.sh, whichever fits the project.
     #[arg(trailing_var_arg = true)]
     command: Vec<OsString>,
     #[command(flatten)]
@@ -105,10 +106,21 @@ fn faults(test: &Test) -> Result<Vec<PutFault>, Failure> {
 }
 
 fn command(project: &Project, given: &[OsString]) -> Result<Command, Failure> {
-    const RUNNERS: [(&str, &str, [&str; 2]); 3] = [
-        ("rs", "Cargo.toml", ["cargo", "test"]),
-        ("js", "package.json", ["npm", "test"]),
-        ("py", "requirements.txt", ["pytest", "--quiet"]),
+    /// The end of a test file's name, a file of the project that implies the runner, and the runner's command.
+    const RUNNERS: [(&str, Option<&str>, &[&str]); 5] = [
+        (".rs", Some("Cargo.toml"), &["cargo", "test"]),
+        (".js", Some("package.json"), &["npm", "test"]),
+        (".py", Some("requirements.txt"), &["pytest", "--quiet"]),
+        ("_test.go", None, &["go", "test", "-count=1", "./tests/..."]),
+        (
+            "_test.sh",
+            None,
+            &[
+                "sh",
+                "-ec",
+                r#"for test in tests/*_test.sh; do echo "$test"; sh -e "$test"; done"#,
+            ],
+        ),
     ];
     if let Some((program, args)) = given.split_first() {
         let mut command = Command::new(program);
@@ -123,20 +135,22 @@ fn command(project: &Project, given: &[OsString]) -> Result<Command, Failure> {
         .flatten()
         .map(|entry| entry.path())
         .collect();
-    let by_tests = RUNNERS.iter().find(|(extension, ..)| {
-        tests
+    let by_tests = RUNNERS
+        .iter()
+        .find(|(end, ..)| tests.iter().any(|file| file.to_string_lossy().ends_with(end)));
+    let by_project = || {
+        RUNNERS
             .iter()
-            .any(|file| file.extension().is_some_and(|own| own == *extension))
-    });
-    let runner = by_tests.or_else(|| RUNNERS.iter().find(|(_, file, _)| project.path(file).exists()));
-    let (.., [program, arg]) = runner.ok_or_else(|| {
+            .find(|(_, file, _)| file.is_some_and(|file| project.path(file).exists()))
+    };
+    let (.., words) = by_tests.or_else(by_project).ok_or_else(|| {
         Failure::text(
             Exit::Usage,
             "no tests were found: pass the test command, as in `weft test -- ./check.sh`",
         )
     })?;
-    let mut command = Command::new(program);
-    command.arg(arg).current_dir(project.path("."));
+    let mut command = Command::new(words[0]);
+    command.args(&words[1..]).current_dir(project.path("."));
     Ok(command)
 }
 

@@ -10,7 +10,8 @@ use weft_compose::Capability;
 use weft_compose::capability::BACKENDS;
 use weft_compose::platform::{self, Service};
 
-use self::packages::{EXPORTS, Export, Files, HTTP, OTHER_PACKAGES, PACKAGES, Package, WASI, WASI_IN_FILES};
+pub(super) use self::packages::WASI;
+use self::packages::{EXPORTS, Export, Files, HTTP, OTHER_PACKAGES, PACKAGES, Package, WASI_IN_FILES};
 use super::ProjectArgs;
 use super::add::check_actor;
 use super::draft::Draft;
@@ -177,6 +178,24 @@ pub(super) fn find(text: &str) -> Result<Choice, Failure> {
 pub(super) fn files_for_sdk() -> impl Iterator<Item = (&'static str, String)> {
     let own = PACKAGES.iter().map(|package| package.files[0]);
     own.map(|(file, text)| (file, text.replace(WASI_IN_FILES, WASI)))
+}
+
+/// The full names and the WIT of the packages that the SDKs for Go and C use. Each package follows the packages that it uses.
+pub(super) fn packages_of_compiled_sdks() -> impl Iterator<Item = (String, String)> {
+    let names = "wasi:io wasi:clocks wasi:random wasi:filesystem wasi:sockets wasi:cli wasi:http wasi:keyvalue weft:sql";
+    let packages = names
+        .split(' ')
+        .filter_map(|name| PACKAGES.iter().find(|package| package.name == name));
+    packages.map(
+        |Package {
+             name, version, files, ..
+         }| {
+            (
+                format!("{name}@{version}"),
+                files[0].1.replace(WASI_IN_FILES, WASI),
+            )
+        },
+    )
 }
 
 /// Adds the packages for a world that exports a handler of requests.

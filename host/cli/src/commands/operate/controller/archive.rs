@@ -14,8 +14,9 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use weft_api::{StoredRecord, StoredRecords};
 use weft_host::admin::archive::{RECORDS_LEN_MAX, entries_of};
-use weft_runtime::component::{COMPONENT_LEN_MAX, ComponentBytes};
+use weft_runtime::component::ComponentBytes;
 use weft_runtime::digest::Digest;
+use weft_runtime::settings::artifact_len_max;
 
 /// The version of the format. Adding a field does not require a new version, but adding another kind of file does.
 const FORMAT: u32 = 1;
@@ -292,7 +293,7 @@ fn read(tar: &mut tar::Archive<impl Read>) -> Result<Content, ArchiveError> {
         let name = name_of(&file);
         let digest = digest_of(&name).ok_or_else(|| damaged(format!("it has an unknown file, {name}")))?;
         let at = file.raw_file_position();
-        let bytes = content(&mut file, COMPONENT_LEN_MAX)?;
+        let bytes = content(&mut file, artifact_len_max())?;
         if Digest::of(&bytes) != digest {
             return Err(damaged(format!("{name} does not match the sha256 in its name")));
         }

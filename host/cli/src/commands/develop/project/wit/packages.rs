@@ -23,7 +23,7 @@ pub(in super::super) struct Package {
 }
 
 /// The WASI version that projects use. componentize-js exports its handler only for this version.
-pub(super) const WASI: &str = "0.2.10";
+pub(in super::super) const WASI: &str = "0.2.10";
 pub(super) const WASI_IN_FILES: &str = "0.2.12";
 
 pub(super) const HTTP: Files = files!("http", "cli", "clocks", "filesystem", "io", "random", "sockets");

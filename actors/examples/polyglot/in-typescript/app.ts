@@ -1,0 +1,3 @@
+export const inTypescript: typeof import('app:actors/in-typescript') = {
+  visit: (path) => `${path}, TypeScript`,
+};

@@ -1,0 +1,1 @@
+CREATE TABLE documents (id TEXT PRIMARY KEY, body TEXT NOT NULL, embedding BLOB NOT NULL);

@@ -1,0 +1,1 @@
+// The presence of this file allows functions without a body.

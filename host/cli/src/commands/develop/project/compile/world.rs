@@ -1,0 +1,152 @@
+//! Reads the WIT world of an actor, adds the imports of the SDKs, and generates bindings.
+//!
+//! The linkers drop the imports that an actor does not use, so the additions cost nothing.
+
+use std::collections::HashSet;
+
+use wit_bindgen_core::{Files, WorldGenerator};
+use wit_parser::{Resolve, WorldId, WorldKey};
+
+use super::super::Project;
+use super::super::wit::{self, WASI};
+use crate::failure::{Exit, Failure};
+
+/// The interface that the SDKs export for an actor that serves HTTP.
+const HANDLER: &str = "wasi:http/incoming-handler";
+
+/// The worlds from which the bindings of one actor are generated.
+pub(super) struct Worlds {
+    pub(super) resolve: Resolve,
+    /// The world that the actor's author wrote.
+    own: WorldId,
+    /// The imports that the SDKs use, and the handler of HTTP if the actor exports it.
+    pub(super) sdk: WorldId,
+    /// Both worlds together. The component has this type.
+    pub(super) with_sdk: WorldId,
+    pub(super) serves_http: bool,
+}
+
+impl Worlds {
+    pub(super) fn read(project: &Project, actor: &str) -> Result<Self, Failure> {
+        let mut resolve = Resolve::new();
+        let read = (|| {
+            let (package, _) = resolve.push_dir(project.path("wit"))?;
+            let own = resolve.select_world(&[package], Some(&format!("{actor}-actor")))?;
+            for (name, text) in wit::packages_of_compiled_sdks() {
+                if !resolve
+                    .package_names
+                    .keys()
+                    .any(|known| known.to_string() == name)
+                {
+                    resolve.push_str(name, &text)?;
+                }
+            }
+            let mut exports = resolve.worlds[own].exports.keys();
+            let serves_http = exports.any(|key| resolve.name_world_key(key) == format!("{HANDLER}@{WASI}"));
+            let sdk = format!(
+                "import wasi:http/outgoing-handler@{WASI}; import wasi:cli/environment@{WASI};
+                import wasi:keyvalue/store@0.2.0-draft; import wasi:keyvalue/atomics@0.2.0-draft;
+                import weft:sql/database@0.1.0; {}",
+                if serves_http {
+                    format!("export {HANDLER}@{WASI};")
+                } else {
+                    String::new()
+                }
+            );
+            // `%` escapes names that may be keywords.
+            let name = resolve.packages[package]
+                .name
+                .interface_id(&format!("{actor}-actor"));
+            let name = name.replace(':', ":%").replace('/', "/%");
+            let text = format!(
+                "package weft:build; world sdk {{ {sdk} }} world actor {{ include sdk; include %{name}; }}"
+            );
+            let package = resolve.push_str("the world of the SDK", &text)?;
+            let sdk = resolve.select_world(&[package], Some("sdk"))?;
+            let with_sdk = resolve.select_world(&[package], Some("actor"))?;
+            anyhow::Ok(([own, sdk, with_sdk], serves_http))
+        })();
+        let ([own, sdk, with_sdk], serves_http) = read.map_err(|error| {
+            Failure::text(
+                Exit::Input,
+                format!(
+                    "failed to read the WIT of {actor}: {}",
+                    resolve.render_error(&error)
+                ),
+            )
+        })?;
+        Ok(Self {
+            resolve,
+            own,
+            sdk,
+            with_sdk,
+            serves_http,
+        })
+    }
+
+    /// Generates the bindings of a world, under the name `actor`. Returns the paths and texts of the files.
+    pub(super) fn bindings(
+        &self,
+        generator: Box<dyn WorldGenerator>,
+        world: WorldId,
+    ) -> Result<Vec<(String, String)>, Failure> {
+        generate(generator, self.resolve.clone(), world)
+    }
+
+    /// Generates the bindings of the actor's own world, without the parts for which the SDK has an API.
+    pub(super) fn own_bindings(
+        &self,
+        generator: Box<dyn WorldGenerator>,
+    ) -> Result<Vec<(String, String)>, Failure> {
+        let (mut resolve, sdk) = (self.resolve.clone(), &self.resolve.worlds[self.sdk]);
+        let world = &mut resolve.worlds[self.own];
+        world.exports.retain(|key, _| !sdk.exports.contains_key(key));
+        let uses = |key: &WorldKey| match key {
+            WorldKey::Interface(id) => self
+                .resolve
+                .interface_direct_deps(*id)
+                .map(WorldKey::Interface)
+                .collect(),
+            WorldKey::Name(_) => sdk.imports.keys().cloned().collect::<Vec<_>>(),
+        };
+        // An import comes after the imports whose types it uses.
+        let mut needed: HashSet<_> = world.exports.keys().flat_map(uses).collect();
+        for key in world.imports.keys().rev() {
+            if !sdk.imports.contains_key(key) || needed.contains(key) {
+                needed.extend(uses(key).into_iter().chain([key.clone()]));
+            }
+        }
+        world.imports.retain(|key, _| needed.contains(key));
+        generate(generator, resolve, self.own)
+    }
+
+    /// Whether the actor's own world has anything for which the SDK has no API.
+    pub(super) fn has_own_interfaces(&self) -> bool {
+        let (own, sdk) = (&self.resolve.worlds[self.own], &self.resolve.worlds[self.sdk]);
+        own.imports.keys().any(|key| !sdk.imports.contains_key(key))
+            || own.exports.keys().any(|key| !sdk.exports.contains_key(key))
+    }
+}
+
+fn generate(
+    mut generator: Box<dyn WorldGenerator>,
+    mut resolve: Resolve,
+    world: WorldId,
+) -> Result<Vec<(String, String)>, Failure> {
+    "actor".clone_into(&mut resolve.worlds[world].name);
+    let mut files = Files::default();
+    // The generators panic on the parts of WIT that they do not support.
+    let generate = std::panic::AssertUnwindSafe(|| generator.generate(&mut resolve, world, &mut files));
+    let generated = std::panic::catch_unwind(generate).unwrap_or_else(|_| {
+        Err(anyhow::anyhow!(
+            "the generator does not support a type in the actor's WIT"
+        ))
+    });
+    generated
+        .map_err(|error| Failure::text(Exit::Input, format!("failed to generate bindings: {error:#}")))?;
+    // The generators also write the world as an object file, but this command embeds the world itself.
+    let texts = files.iter().filter(|(path, _)| !path.ends_with(".o"));
+    Ok(texts
+        .map(|(path, bytes)| (path.to_owned(), String::from_utf8_lossy(bytes).into_owned()))
+        .collect())
+}

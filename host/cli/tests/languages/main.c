@@ -1,0 +1,86 @@
+// This actor uses each part of the SDK for C. tests/it/project/languages.rs checks its responses.
+#include <inttypes.h>
+#include <setjmp.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "actor.h"
+#include "weft.h"
+
+static void check(bool succeeded) {
+    if (!succeeded) weft_fail(weft_error());
+}
+
+static bool count_key(const char *key, void *count) { return key && ++*(int *)count; }
+
+static void echo(const weft_request *request) {
+    weft_bytes body, q;
+    const char *test = weft_request_header("X-Test");
+    check(weft_request_body(&body));
+    weft_query_parameter("q", &q);
+    check(weft_set_status(201));
+    check(weft_set_header("x-seen", weft_format("%s %s %s", request->method, test ? test : "", q.data ? q.data : "").data));
+    check(weft_write(body.data, body.len));
+}
+
+static void kv(void) {
+    weft_bytes word, gone;
+    uint64_t count;
+    int keys = 0;
+    check(weft_kv_set("default", "gone", "", 0) && weft_kv_delete("default", "gone") && weft_kv_set("default", "word", "é", 2));
+    check(weft_kv_increment("default", "count", 2, &count) && weft_kv_keys("default", count_key, &keys));
+    check(weft_kv_get("default", "word", &word) && weft_kv_get("default", "gone", &gone));
+    weft_printf("%s %" PRIu64 " %d %s", word.data, count, keys, gone.data ? "false" : "true");
+}
+
+static void sql(void) {
+    const char *insert = "INSERT INTO visits (path) VALUES ($1)";
+    weft_value path = weft_text("it's"), five = weft_real(5);
+    weft_rows rows;
+    check(weft_sql_begin() && weft_sql_execute(insert, &path, 1, NULL) && weft_sql_rollback());
+    check(weft_sql_begin() && weft_sql_execute(insert, &path, 1, NULL) && weft_sql_commit());
+    check(weft_sql_query("SELECT max(path), count(*), $1 / 2, NULL FROM visits", &five, 1, &rows));
+    weft_value *row = rows.values;
+    weft_printf("%s %" PRId64 " %.1f %s", row[0].bytes.data, row[1].integer, row[2].real, row[3].kind == WEFT_NULL ? "true" : "false");
+    weft_rows_free(&rows);
+    if (!weft_sql_query("SELECT * FROM nowhere", NULL, 0, &rows)) weft_printf(" %s", weft_error());
+}
+
+static void fetch(void) {
+    weft_bytes url;
+    weft_response response;
+    weft_query_parameter("q", &url);
+    if (weft_fetch("POST", url.data, NULL, 0, "sent", 4, &response)) {
+        weft_printf("%d %s", response.status, response.body.data);
+        weft_response_free(&response);
+    } else {
+        weft_printf("%s", weft_error());
+    }
+}
+
+static void call(void) {
+    actor_string_t name, text;
+    actor_string_set(&name, "Zoë");
+    app_actors_short_codes_greet(&name, &text);
+    weft_write(text.ptr, text.len);
+}
+
+static void jump(void) {
+    static jmp_buf back;
+    if (setjmp(back)) {
+        weft_printf("longjmp");
+    } else {
+        longjmp(back, 1);
+    }
+}
+
+void weft_handle(const weft_request *request) {
+    if (!strcmp(request->path, "/echo")) echo(request);
+    if (!strcmp(request->path, "/kv")) kv();
+    if (!strcmp(request->path, "/sql")) sql();
+    if (!strcmp(request->path, "/fetch")) fetch();
+    if (!strcmp(request->path, "/call")) call();
+    if (!strcmp(request->path, "/random")) weft_printf("%" PRIu32 " %" PRIu32, arc4random(), arc4random());
+    if (!strcmp(request->path, "/crash")) weft_fail("the reason for the crash");
+    if (!strcmp(request->path, "/special")) jump();
+}

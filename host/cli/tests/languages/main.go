@@ -1,0 +1,84 @@
+// This actor uses each part of the SDK for Go. tests/it/project/languages.rs checks its responses.
+package main
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	callee "weft/actors/api/app_actors_short_codes"
+	"weft/kv"
+	_ "weft/sql"
+)
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+func main() {
+	db, token := must(sql.Open("weft", "")), os.Getenv("TOKEN")
+	fmt.Println("main ran")
+	http.HandleFunc("/echo", func(w http.ResponseWriter, r *http.Request) {
+		body := must(io.ReadAll(r.Body))
+		w.Header().Set("X-Seen", r.Method+" "+r.Header.Get("X-Test")+" "+r.URL.Query().Get("q"))
+		w.WriteHeader(http.StatusCreated)
+		must(w.Write(body))
+	})
+	http.HandleFunc("/kv", func(w http.ResponseWriter, _ *http.Request) {
+		check(kv.Default.Set("gone", nil))
+		check(kv.Default.Delete("gone"))
+		check(kv.Default.Set("word", []byte("é")))
+		var keys []string
+		count := must(kv.Default.Increment("count", 2))
+		for key, err := range kv.Default.Keys() {
+			keys = append(keys, must(key, err))
+		}
+		_, err := kv.Default.Get("gone")
+		fmt.Fprintf(w, "%s %d %d %t", must(kv.Default.Get("word")), count, len(slices.Compact(keys)), errors.Is(err, kv.ErrNotFound))
+	})
+	http.HandleFunc("/sql", func(w http.ResponseWriter, _ *http.Request) {
+		for _, end := range []func(*sql.Tx) error{(*sql.Tx).Rollback, (*sql.Tx).Commit} {
+			transaction := must(db.Begin())
+			must(transaction.Exec("INSERT INTO visits (path) VALUES ($1)", "it's"))
+			check(end(transaction))
+		}
+		var path string
+		var count int
+		var half float64
+		var nothing sql.NullString
+		check(db.QueryRow("SELECT max(path), count(*), $1 / 2, NULL FROM visits", 5.0).Scan(&path, &count, &half, &nothing))
+		_, err := db.Query("SELECT * FROM nowhere")
+		fmt.Fprintf(w, "%s %d %.1f %t %s", path, count, half, !nothing.Valid, err)
+	})
+	http.HandleFunc("/fetch", func(w http.ResponseWriter, r *http.Request) {
+		response, err := http.Post(r.URL.Query().Get("q"), "text/plain", strings.NewReader("sent"))
+		if err != nil {
+			fmt.Fprint(w, err)
+			return
+		}
+		defer response.Body.Close()
+		fmt.Fprintf(w, "%d %s", response.StatusCode, must(io.ReadAll(response.Body)))
+	})
+	http.HandleFunc("/call", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, callee.Greet("Zoë")) })
+	http.HandleFunc("/random", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, rand.Uint64()) })
+	http.HandleFunc("/crash", func(http.ResponseWriter, *http.Request) { panic("the reason for the crash") })
+	http.HandleFunc("/special", func(w http.ResponseWriter, _ *http.Request) {
+		done := make(chan string)
+		time.AfterFunc(time.Millisecond, func() { done <- "goroutine" })
+		fmt.Fprintf(w, "%s %q %s", <-done, token, os.Getenv("TOKEN"))
+	})
+}

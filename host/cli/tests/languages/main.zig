@@ -1,0 +1,63 @@
+//! This actor uses each part of the SDK for Zig. tests/it/project/languages.rs checks its responses.
+
+const std = @import("std");
+const actor = @import("actor");
+const weft = @import("weft");
+
+comptime {
+    weft.serve(handle);
+}
+
+extern fn arc4random() u32;
+
+fn handle(request: weft.Request) !void {
+    const Route = enum { echo, kv, sql, fetch, call, random, crash, special };
+    const q = request.parameter("q") orelse "";
+    switch (std.meta.stringToEnum(Route, request.path[1..]) orelse return weft.setStatus(404)) {
+        .echo => {
+            const body = try request.body();
+            try weft.setStatus(201);
+            const parts = .{ request.method, request.header("X-Test") orelse "", q };
+            try weft.setHeader("x-seen", try std.fmt.allocPrint(weft.allocator, "{s} {s} {s}", parts));
+            try weft.write(body);
+        },
+        .kv => {
+            const bucket = weft.Bucket.default;
+            try bucket.set("gone", "");
+            try bucket.delete("gone");
+            try bucket.set("word", "é");
+            const count = try bucket.increment("count", 2);
+            try weft.print("{s} {d} {d} {}", .{ (try bucket.get("word")).?, count, (try bucket.keys()).len, try bucket.get("gone") == null });
+        },
+        .sql => {
+            for ([_]bool{ false, true }) |commits| {
+                try weft.sql.begin();
+                _ = try weft.sql.execute("INSERT INTO visits (path) VALUES ($1)", &.{.{ .text = "it's" }});
+                try if (commits) weft.sql.commit() else weft.sql.rollback();
+            }
+            var rows = try weft.sql.query("SELECT max(path), count(*), $1 / 2, NULL FROM visits", &.{.{ .real = 5 }});
+            defer rows.deinit();
+            try weft.print("{s} {d} {d} {}", .{ rows.get(0, 0).text, rows.get(0, 1).integer, rows.get(0, 2).real, rows.get(0, 3) == .null });
+            _ = weft.sql.query("SELECT * FROM nowhere", &.{}) catch try weft.print(" {s}", .{weft.lastError()});
+        },
+        .fetch => {
+            var response = weft.fetch("POST", q, &.{}, "sent") catch return weft.write(weft.lastError());
+            defer response.deinit();
+            try weft.print("{d} {s}", .{ response.status, response.body });
+        },
+        .call => {
+            var name: actor.actor_string_t = undefined;
+            var text: actor.actor_string_t = undefined;
+            actor.actor_string_set(&name, "Zoë");
+            actor.app_actors_short_codes_greet(&name, &text);
+            try weft.write(weft.slice(&text));
+        },
+        .random => try weft.print("{d} {d}", .{ arc4random(), arc4random() }),
+        .crash => @panic("the reason for the crash"),
+        .special => {
+            try weft.write("flu");
+            try weft.flush();
+            try weft.write("shed");
+        },
+    }
+}
