@@ -149,6 +149,7 @@ void exports_wasi_http_incoming_handler_handle(HTTP(own_incoming_request_t) own,
     current.is_head = method.tag == WASI_HTTP_TYPES_METHOD_HEAD;
     weft_handle(&(weft_request){other ? other : methods[method.tag], path, query});
     finish();
+    fflush(stdout);
 
     weft_internal_headers_free(current.headers, current.header_count);
     free(path);

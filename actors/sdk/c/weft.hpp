@@ -12,6 +12,7 @@
 #include <variant>
 #include <vector>
 
+#include "actor.h"
 #include "weft.h"
 
 namespace weft {
@@ -40,6 +41,23 @@ inline std::optional<std::string> take(weft_bytes bytes) {
 }
 
 } // namespace detail
+
+// Copies a string of the generated bindings, and frees it. Use this for the arguments of your exports, and for the results of imports.
+inline std::string take(actor_string_t *string) {
+    std::string text{reinterpret_cast<const char *>(string->ptr), string->len};
+    actor_string_free(string);
+    return text;
+}
+
+// Copies a text into a string for the result of an export. The bindings free that string.
+inline actor_string_t give(std::string_view text) {
+    auto *copy = static_cast<char *>(text.empty() ? nullptr : std::malloc(text.size()));
+    if (!text.empty() && !copy) weft_fail("the actor is out of memory: raise its `limits.memory`");
+    return {reinterpret_cast<uint8_t *>(copy), text.copy(copy, text.size())};
+}
+
+// Refers to a text without copying it, for the argument of an import.
+inline actor_string_t lend(std::string_view text) { return {reinterpret_cast<uint8_t *>(const_cast<char *>(text.data())), text.size()}; }
 
 using Headers = std::vector<std::pair<std::string, std::string>>;
 

@@ -33,7 +33,7 @@ const c = struct {
     extern fn weft_fetch(method: String, url: String, headers: [*]const c.Header, count: usize, body: [*]const u8, len: usize, response: *RawResponse) bool;
     extern fn weft_response_free(response: *RawResponse) void;
     extern fn weft_kv_get(bucket: String, key: String, value: *Bytes) bool;
-    extern fn weft_kv_set(bucket: String, key: String, value: [*]const u8, len: usize) bool;
+    extern fn weft_kv_set(bucket: String, key: String, value: [*c]const u8, len: usize) bool;
     extern fn weft_kv_delete(bucket: String, key: String) bool;
     extern fn weft_kv_increment(bucket: String, key: String, delta: u64, count: *u64) bool;
     extern fn weft_kv_keys(bucket: String, visit: *const fn (String, *anyopaque) callconv(.c) bool, context: *anyopaque) bool;
@@ -53,6 +53,16 @@ pub fn lastError() []const u8 {
 /// The content of a string or a list of the generated bindings.
 pub fn slice(list: anytype) []@TypeOf(list.ptr[0]) {
     return if (list.len == 0) &.{} else list.ptr[0..list.len];
+}
+
+/// Makes a string or a list of the generated bindings from a slice, without copying it.
+pub fn list(comptime List: type, items: anytype) List {
+    return .{ .ptr = pointer(items), .len = items.len };
+}
+
+/// The pointer of an empty allocation is outside the memory, and the host would reject it.
+fn pointer(items: anytype) [*c]@TypeOf(items[0]) {
+    return if (items.len == 0) null else @constCast(&items[0]);
 }
 
 fn check(succeeded: bool) Error!void {
@@ -200,7 +210,7 @@ pub const Bucket = struct {
     pub fn set(self: Bucket, key: []const u8, value: []const u8) Error!void {
         var args: Arguments = .{};
         defer args.arena.deinit();
-        try check(c.weft_kv_set(self.name, try args.string(key), value.ptr, value.len));
+        try check(c.weft_kv_set(self.name, try args.string(key), pointer(value), value.len));
     }
 
     pub fn delete(self: Bucket, key: []const u8) Error!void {
@@ -270,7 +280,7 @@ pub const sql = struct {
             .boolean => |value| .{ .boolean = value },
             .integer => |value| .{ .integer = value },
             .real => |value| .{ .real = value },
-            .text, .blob => |bytes| .{ .bytes = .{ .data = @constCast(bytes.ptr), .len = bytes.len } },
+            .text, .blob => |bytes| .{ .bytes = .{ .data = pointer(bytes), .len = bytes.len } },
         } };
         return all.ptr;
     }

@@ -162,6 +162,18 @@ pub enum ArtifactError {
         #[source]
         source: io::Error,
     },
+    /// Another host has the artifact, but it exceeds the size limit of this host.
+    #[error(
+        "the artifact {digest} has {len} bytes, but this host accepts at most {}: restart this host with a higher \
+         WEFT_MAX_ARTIFACT_SIZE",
+        crate::settings::artifact_len_max()
+    )]
+    TooLarge {
+        /// The artifact.
+        digest: Digest,
+        /// Its size in bytes.
+        len: u64,
+    },
     /// The component is not on this host, and no other host has sent it.
     #[error(
         "the component {digest} is not on this host, and could not be fetched from another; `weft push` it again"
@@ -508,7 +520,7 @@ impl Components {
         let fetched = async {
             match tokio::time::timeout(FETCH_WAIT, fetch.fetch(digest)).await {
                 Ok(Ok(())) => self.read(digest),
-                Ok(Err(source)) => Err(ArtifactError::Fetch { digest, source }),
+                Ok(Err(source)) => Err(exchange::fetch_error(digest, source)),
                 Err(_) => Err(ArtifactError::Fetching(digest)),
             }
         };

@@ -203,7 +203,7 @@ impl Loader {
         let target = self.target(abi)?;
         let loaded = match self.cache.get(&target.engine, component, inputs).await {
             Ok(loaded) => loaded,
-            Err(AotError::Compile(CompileError::Refused(reason))) if inputs.is_some() => {
+            Err(AotError::Compile(CompileError::Initialization(reason))) => {
                 return Err(ComponentError::Preinitialize(reason));
             }
             Err(source) => {

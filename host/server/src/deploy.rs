@@ -346,7 +346,9 @@ impl Deployer {
         deployed.summary.splice(..0, migrated.summary);
         deployed.warnings.extend(migrated.warnings);
         deployed.warnings.extend(stranded_jobs);
-        deployed.warnings.extend(artifacts::hidden_variables(manifest));
+        deployed
+            .warnings
+            .extend(artifacts::initialization_warnings(manifest, &components));
         deployed
             .warnings
             .extend(routes::endless_redirects(manifest, &desired));

@@ -1,7 +1,7 @@
-#include <string>
+#include "weft.hpp"
 
-#include "actor_cpp.h"
-
-wit::string exports::app::actors::in_cpp::Visit(std::string_view path) {
-    return ::app::actors::in_zig::Visit(std::string{path} + ", C++");
+void exports_app_actors_in_cpp_visit(actor_string_t *path, actor_string_t *result) {
+    std::string text = weft::take(path) + ", C++";
+    actor_string_t longer = weft::lend(text);
+    app_actors_in_zig_visit(&longer, result);
 }

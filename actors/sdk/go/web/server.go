@@ -56,6 +56,10 @@ func toRequest(incoming *types.IncomingRequest) (*http.Request, error) {
 	request.Host, _ = incoming.Authority().Get()
 	request.Header = toHeader(incoming.Headers())
 	request.ContentLength = contentLength(request.Header)
+	// The host does not say whether a request has a body, but these methods define none.
+	if request.ContentLength < 0 && (request.Method == http.MethodGet || request.Method == http.MethodHead) {
+		request.ContentLength = 0
+	}
 	// The host appends the address of its own client to this header.
 	if forwarded := request.Header.Values("X-Forwarded-For"); len(forwarded) > 0 {
 		last := forwarded[len(forwarded)-1]

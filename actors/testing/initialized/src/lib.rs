@@ -1,6 +1,6 @@
 //! Reads its inputs in `wizer-initialize`, and returns them over HTTP.
 //!
-//! The configuration key `fault` makes the initialization fail: `panic`, `link`, `socket`, `open` or `memory`.
+//! The configuration key `fault` makes the initialization fail: `panic`, `exit`, `link`, `socket`, `open` or `memory`.
 
 wit_bindgen::generate!({
     world: "weft:initialized-test/initialized",
@@ -48,7 +48,8 @@ impl Guest for Initialized {
         println!("the model is loading");
         assert_eq!(input(), "");
         match setting("fault").as_str() {
-            "panic" => panic!("the model is damaged"),
+            "panic" => panic!("the model is \x1b[1mdamaged"),
+            "exit" => std::process::exit(0),
             "link" => drop(wasip2::http::outgoing_handler::handle(
                 OutgoingRequest::new(Fields::new()),
                 None,

@@ -142,6 +142,11 @@ async fn component_that_fails_to_load_is_unavailable_until_it_is_repaired() {
         "{}",
         weft.log()
     );
+    let conditions = weft.cli(&["get", "conditions"]).await;
+    assert!(
+        conditions.contains("failed to read the component"),
+        "{conditions}"
+    );
     let failed = metric(&weft, FAILED).await;
     let replies = join_all((0..20).map(|_| weft.get("/hello/plain"))).await;
     assert!(replies.iter().all(|reply| reply.status == 503));
@@ -156,6 +161,7 @@ async fn component_that_fails_to_load_is_unavailable_until_it_is_repaired() {
         }
     };
     tokio::time::timeout(WAIT_MAX, mended).await.unwrap();
+    assert!(!weft.cli(&["get", "conditions"]).await.contains("hello"));
 }
 
 #[tokio::test]

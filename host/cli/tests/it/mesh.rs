@@ -24,6 +24,7 @@ mod operations;
 mod payloads;
 mod placement;
 mod policies;
+mod preinitialize;
 mod processes;
 mod profile;
 mod prometheus;

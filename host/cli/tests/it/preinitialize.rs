@@ -4,7 +4,7 @@ use crate::support::guests::{HELLO, HELLO_ASYNC, INITIALIZED};
 use crate::support::{AppFile, Weft, assert_has, get, guest};
 
 /// An app whose actor has the file `model.txt` and these `keys`.
-fn app(keys: &str) -> AppFile {
+pub(crate) fn app(keys: &str) -> AppFile {
     let app = AppFile::new(&format!(
         "apiVersion: weft/v1
 name: app
@@ -21,6 +21,12 @@ async fn text(weft: &Weft, path: &str) -> String {
     let reply = weft.get(path).await;
     assert_eq!(reply.status, 200, "{path}: {}", weft.log());
     reply.text().to_owned()
+}
+
+/// The output and the warnings of a command.
+async fn printed(weft: &Weft, arguments: &[&str]) -> String {
+    let output = weft.try_cli(arguments).await;
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
 }
 
 #[tokio::test]
@@ -77,7 +83,7 @@ async fn initialization_runs_again_only_when_an_input_changes() {
         ("actors.model.env.LANG=de", "first slow LANG=de", true),
     ] {
         arguments.extend(["--set", change]);
-        weft.cli(&arguments).await;
+        assert!(!weft.cli(&arguments).await.contains("rollout"), "{change}");
         assert_eq!(text(&weft, "/").await, inputs);
         let before = std::mem::replace(&mut seed, text(&weft, "/seed").await);
         assert_eq!(before != seed, is_new, "{change}");
@@ -91,7 +97,10 @@ async fn initialization_runs_again_only_when_an_input_changes() {
     assert_eq!(text(&weft, "/seed").await, seed);
 
     arguments.extend(["--set", "actors.model.preinitialize=false"]);
-    weft.cli(&arguments).await;
+    assert_has(
+        &printed(&weft, &arguments).await,
+        "only if the actor sets `preinitialize: true`",
+    );
     assert_eq!(text(&weft, "/").await, "not initialized");
 }
 
@@ -100,10 +109,8 @@ async fn initialization_gets_no_secret() {
     let app = app(r#"env: { LANG: en, TOKEN: "${env:WEFT_SECRET_TOKEN}" }"#);
     let data = tempfile::tempdir().unwrap().into();
     let weft = Weft::start_with(&[], &[], &[("WEFT_SECRET_TOKEN", "hunter2")], data);
-    let output = weft.try_cli(&["deploy", &app.arg()]).await;
-    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_has(
-        &printed,
+        &printed(&weft, &["deploy", &app.arg()]).await,
         "does not get the variables that refer to secrets (TOKEN)",
     );
     assert_eq!(text(&weft, "/").await, "first  LANG=en");
@@ -114,7 +121,8 @@ async fn failed_initialization_rejects_the_deploy_and_says_why() {
     let app = app("config: { mode: fast, fault: none }, limits: { memory: 64MiB }");
     let weft = Weft::app(&app, &[]);
     for (fault, reason) in [
-        ("panic", "the model is damaged"),
+        ("panic", "the model is \u{fffd}[1mdamaged"),
+        ("exit", "an initialization must return"),
         ("link", "it calls wasi:http/types"),
         ("socket", "Err(PermissionDenied)"),
         ("open", "close everything that the initialization opens"),

@@ -1,4 +1,5 @@
 // This actor uses each part of the SDK for C. tests/it/project/languages.rs checks its responses.
+#include <assert.h>
 #include <inttypes.h>
 #include <setjmp.h>
 #include <stdlib.h>
@@ -81,6 +82,6 @@ void weft_handle(const weft_request *request) {
     if (!strcmp(request->path, "/fetch")) fetch();
     if (!strcmp(request->path, "/call")) call();
     if (!strcmp(request->path, "/random")) weft_printf("%" PRIu32 " %" PRIu32, arc4random(), arc4random());
-    if (!strcmp(request->path, "/crash")) weft_fail("the reason for the crash");
+    if (!strcmp(request->path, "/crash")) assert(!"the reason for the crash");
     if (!strcmp(request->path, "/special")) jump();
 }

@@ -2,7 +2,6 @@
 #include <random>
 #include <string>
 
-#include "actor_cpp.h"
 #include "weft.hpp"
 
 namespace {
@@ -43,6 +42,12 @@ std::string post(const std::string &url) try {
     return error.what();
 }
 
+std::string call() {
+    actor_string_t name = weft::lend("Zoë"), result;
+    app_actors_short_codes_greet(&name, &result);
+    return weft::take(&result);
+}
+
 std::string special() try {
     return std::vector<std::string>{}.at(1);
 } catch (const std::out_of_range &) {
@@ -57,7 +62,7 @@ weft::Response weft::handle(weft::Request &request) {
     if (path == "/kv") return {.body = kv()};
     if (path == "/sql") return {.body = use_sql()};
     if (path == "/fetch") return {.body = post(q)};
-    if (path == "/call") return {.body = app::actors::short_codes::Greet("Zoë").to_string()};
+    if (path == "/call") return {.body = call()};
     if (path == "/random") return {.body = std::to_string(std::random_device{}()) + std::to_string(std::random_device{}())};
     if (path == "/crash") throw std::runtime_error{"the reason for the crash"};
     if (path == "/special") return {.body = special()};

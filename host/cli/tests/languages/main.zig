@@ -23,7 +23,8 @@ fn handle(request: weft.Request) !void {
         },
         .kv => {
             const bucket = weft.Bucket.default;
-            try bucket.set("gone", "");
+            // The pointer of an empty allocation is outside the memory.
+            try bucket.set("gone", try weft.allocator.alloc(u8, 0));
             try bucket.delete("gone");
             try bucket.set("word", "é");
             const count = try bucket.increment("count", 2);
@@ -46,9 +47,10 @@ fn handle(request: weft.Request) !void {
             try weft.print("{d} {s}", .{ response.status, response.body });
         },
         .call => {
-            var name: actor.actor_string_t = undefined;
+            var name = weft.list(actor.actor_string_t, try weft.allocator.alloc(u8, 0));
             var text: actor.actor_string_t = undefined;
-            actor.actor_string_set(&name, "Zoë");
+            actor.app_actors_short_codes_greet(&name, &text);
+            name = weft.list(actor.actor_string_t, "Zoë");
             actor.app_actors_short_codes_greet(&name, &text);
             try weft.write(weft.slice(&text));
         },

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
 use sha2::{Digest as _, Sha256};
-use weft_lattice::artifact::{ArtifactDigest, Part, Store, Stored};
+use weft_lattice::artifact::{ArtifactDigest, FetchError, Part, SourceError, Store, Stored};
 
-use super::Components;
+use super::{ArtifactError, Components, FetchFailure};
 use crate::digest::Digest;
 use crate::files::sync_folder;
 use crate::settings::artifact_len_max;
@@ -41,6 +41,18 @@ fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> BoxFuture<'static, io::Result<T>> {
     async { tokio::task::spawn_blocking(work).await? }.boxed()
+}
+
+/// The error for a fetch that failed. Pushing an artifact again does not help if it is too large for this host.
+pub(super) fn fetch_error(digest: Digest, source: FetchFailure) -> ArtifactError {
+    if let Some(FetchError::Sources { sources, .. }) = source.downcast_ref() {
+        for (_, error) in sources.iter() {
+            if let SourceError::TooLarge { size, .. } = *error {
+                return ArtifactError::TooLarge { digest, len: size };
+            }
+        }
+    }
+    ArtifactError::Fetch { digest, source }
 }
 
 impl Store for Components {

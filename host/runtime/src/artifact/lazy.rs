@@ -6,7 +6,7 @@
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use arc_swap::{ArcSwapOption, Guard};
 use parking_lot::{Mutex, MutexGuard};
@@ -50,6 +50,8 @@ enum Loading {
     Failed {
         backoff: Backoff,
         until: Instant,
+        /// The time of the first failure in a row.
+        since: SystemTime,
         reason: Arc<str>,
     },
 }
@@ -165,9 +167,9 @@ impl LazyComponent {
         let Some(loader) = self.loader.upgrade() else {
             return Err("the host is stopping".into());
         };
-        let mut backoff = match &*loading {
-            Loading::Failed { backoff, .. } => backoff.clone(),
-            _ => Backoff::new(RETRY_MIN, RETRY_MAX),
+        let (mut backoff, since) = match &*loading {
+            Loading::Failed { backoff, since, .. } => (backoff.clone(), *since),
+            _ => (Backoff::new(RETRY_MIN, RETRY_MAX), SystemTime::now()),
         };
         let wait = backoff.next_pause();
         let (done, running) = watch::channel(None);
@@ -183,6 +185,7 @@ impl LazyComponent {
                     Loading::Failed {
                         backoff,
                         until: Instant::now() + wait,
+                        since,
                         reason: reason.clone(),
                     }
                 }
@@ -208,6 +211,14 @@ impl LazyComponent {
     /// Whether it is loaded. This does not count as a use.
     pub fn is_loaded(&self) -> bool {
         self.loaded.load().is_some()
+    }
+
+    /// Why the last load failed, and since when loads have failed.
+    pub fn failure(&self) -> Option<(Arc<str>, SystemTime)> {
+        match &*self.lock() {
+            Loading::Failed { reason, since, .. } if !self.is_loaded() => Some((reason.clone(), *since)),
+            _ => None,
+        }
     }
 
     /// Ticks since its last call.

@@ -90,6 +90,9 @@ pub enum CompileError {
     /// The compiler rejects the component.
     #[error("the compiler rejected the component: {0}")]
     Refused(String),
+    /// The initialization of a preinitialized component failed.
+    #[error("the initialization failed: {0}")]
+    Initialization(String),
     /// The child failed, and the component is not at fault.
     #[error("the compile process failed: {0}")]
     Failed(String),
@@ -185,10 +188,18 @@ impl Compiler {
                 WALL_TIME_MAX.as_secs() / 60
             ))),
         };
+        let result = result.map_err(|error| match error {
+            CompileError::Refused(reason) if inputs.is_some() => CompileError::Initialization(reason),
+            other => other,
+        });
+        let output = match &result {
+            Ok(text) | Err(CompileError::Initialization(text)) => Some(text.as_str()),
+            Err(_) => None,
+        };
         let elapsed = started.elapsed();
         let outcome = match &result {
             Ok(_) => CompileOutcome::Ok,
-            Err(CompileError::Refused(_)) => CompileOutcome::Invalid,
+            Err(CompileError::Refused(_) | CompileError::Initialization(_)) => CompileOutcome::Invalid,
             Err(_) if elapsed >= WALL_TIME_MAX => CompileOutcome::Timeout,
             Err(_) => CompileOutcome::Failed,
         };
@@ -198,7 +209,7 @@ impl Compiler {
             path = %component.path.display(),
             elapsed_ms = elapsed.as_millis() as u64,
             ok = result.is_ok(),
-            output = result.as_deref().ok().filter(|output| inputs.is_some() && !output.is_empty()),
+            output = output.filter(|output| inputs.is_some() && !output.is_empty()),
             "compiled a component"
         );
         result.map(drop)

@@ -15,6 +15,7 @@ use wit_parser::{Resolve, WorldItem, WorldKey};
 use super::abi::original_name;
 use super::imports::{ActorImport, exported_functions, exported_interfaces};
 use super::inspect::{FEATURES, Provision, provision, provision_of, serves_http};
+use super::preinitialize::actor::INITIALIZE;
 use super::signature::Signature;
 use super::{ComponentBytes, wit};
 use crate::engine::Abi;
@@ -39,6 +40,9 @@ pub struct Description {
     /// Whether it uses WebAssembly exceptions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_exceptions: bool,
+    /// Whether it exports the function that `preinitialize` calls.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_initializer: bool,
     /// All of its imports, and how they were provided when this was written.
     imports: Vec<Import>,
     /// Its imports from other actors, in the component's order.
@@ -149,6 +153,7 @@ impl Description {
             v: VERSION,
             len: bytes.len(),
             has_exceptions: has_exceptions(bytes),
+            has_initializer: component.get_export_index(None, INITIALIZE).is_some(),
             http,
             abi,
             imports: all.collect(),
@@ -191,6 +196,7 @@ impl Description {
             v: VERSION,
             len: component.bytes.len(),
             has_exceptions: has_exceptions(&component.bytes),
+            has_initializer: types.component_item_for_export(INITIALIZE).is_some(),
             abi: Abi::of(&component.bytes),
             http: exports.iter().any(|export| serves_http(&export.interface)),
             imports: imports.collect(),

@@ -103,20 +103,30 @@ impl Deployer {
     }
 }
 
-/// Warnings about variables that the initialization of their actor does not get.
-pub(super) fn hidden_variables(manifest: &Manifest) -> Vec<String> {
+/// Warnings about initializations that do not run, and about variables that an initialization does not get.
+pub(super) fn initialization_warnings(
+    manifest: &Manifest,
+    components: &BTreeMap<String, Arc<LazyComponent>>,
+) -> Vec<String> {
     let has_secret = |text: &str| {
         text.parse::<Template>()
             .is_ok_and(|text| text.sources().next().is_some())
     };
-    let actors = manifest.actors.iter().filter(|(_, actor)| actor.preinitialize);
-    let warnings = actors.filter_map(|(name, actor)| {
+    let warnings = manifest.actors.iter().filter_map(|(name, actor)| {
+        if !actor.preinitialize {
+            return components.get(name)?.description.has_initializer.then(|| {
+                format!(
+                    "{name} exports `wizer-initialize`, but hosts call it only if the actor sets `preinitialize: true`: add \
+                     that setting, unless the build has already run the function"
+                )
+            });
+        }
         let hidden = actor.env.iter().filter(|(_, text)| has_secret(text));
         let hidden: Vec<_> = hidden.map(|(variable, _)| variable.as_str()).collect();
         (!hidden.is_empty()).then(|| {
             format!(
-                "the initialization of {name} does not get the variables that refer to secrets ({}). If it reads any \
-                 variable, a C or Rust guest never sees those variables: pass them with `secrets` instead",
+                "the initialization of {name} does not get the variables that refer to secrets ({}). Handlers in Go see them, \
+                 but handlers in other languages may not: pass such values with `secrets` instead",
                 hidden.join(", ")
             )
         })

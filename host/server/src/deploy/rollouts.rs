@@ -160,7 +160,9 @@ impl Deployer {
                     && record.preinitialize == actor.preinitialize
                     && record.component == component.digest.to_string()
             });
+            // The start of a preinitialized actor has already succeeded, with its limits.
             if !is_same
+                && !actor.preinitialize
                 && tried.insert((component.digest, actor.limits.memory_bytes))
                 && self
                     .invoker

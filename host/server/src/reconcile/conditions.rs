@@ -1,6 +1,7 @@
 //! Finds the conditions that arise between the reconciler's rounds, such as an unreachable host or provider.
 
 use std::sync::{Arc, Weak};
+use std::time::UNIX_EPOCH;
 
 use arc_swap::ArcSwap;
 use jiff::Timestamp;
@@ -70,6 +71,7 @@ impl ConditionSource for LiveConditions {
         conditions.extend(self.unplaced(progress));
         conditions.extend(backup_conditions(progress));
         conditions.extend(super::web::conditions(&self.state.load()));
+        conditions.extend(failed_loads(&self.state.load()));
         conditions.extend(self.push.conditions());
         conditions.extend(super::handling::conditions(&self.state.load()));
         conditions.extend(progress.pending_hosts.iter().map(|(name, pending_hosts)| {
@@ -199,6 +201,22 @@ impl ConditionSource for LiveConditions {
         });
         conditions.chain(unmet).collect()
     }
+}
+
+/// Actors whose component could not be loaded for a call.
+fn failed_loads(state: &Snapshot) -> impl Iterator<Item = Condition> {
+    state.actors().iter().filter_map(|state| {
+        let ((reason, since), name) = (state.actor.component.failure()?, &state.actor.info.name);
+        Some(Condition {
+            app: Some(name.app_name()),
+            subject: format!("actor {name}"),
+            reason: format!(
+                "calls on this host fail, and the next call tries again to load the component: {reason}"
+            ),
+            since: since.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(),
+            attempts: None,
+        })
+    })
 }
 
 /// Scheduled backups that fail or are overdue. Every host reports them, because the cause may be a missing leader.

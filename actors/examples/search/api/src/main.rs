@@ -102,7 +102,7 @@ fn text(bytes: &[u8]) -> Result<&str, Refusal> {
         Some(text) => Ok(text),
         None => Err(Refusal(
             400,
-            "the text is not UTF-8: convert it, for example with iconv".to_owned(),
+            "the body is not plain text in UTF-8: convert it".to_owned(),
         )),
     }
 }

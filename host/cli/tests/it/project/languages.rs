@@ -84,6 +84,12 @@ fn check_compile_error(project: &Folder, dev: &mut Terminal, language: &str) {
     let source = project.run(&format!("cat {file}"));
     project.write(&file, &format!("{source}not valid code;\n"));
     dev.wait_for(&format!("{file}:{}:", source.lines().count() + 1));
+    if language != "go" {
+        dev.wait_for("waiting for a change");
+        project.write(&file, &source.replace("_greet(", "_great("));
+        dev.wait_for("requires these functions");
+        dev.wait_for("void exports_app_actors_short_codes_greet(actor_string_t *name, actor_string_t *ret);");
+    }
 }
 
 #[tokio::test]
@@ -103,7 +109,7 @@ async fn actor_in_c_uses_each_part_of_its_sdk() {
 #[ignore = "compiles libc++: `cargo xtask soak --only languages` runs it"]
 async fn actor_in_cpp_uses_each_part_of_its_sdk() {
     let lint = "zig c++ --target=wasm32-wasi -std=c++23 -fwasm-exceptions -mexception-handling -Wall -Wextra -Werror \
-                -c .weft-sdk/c/server.cpp -o lint.o";
+                -Itypes/api -c .weft-sdk/c/server.cpp -o lint.o";
     check_sdk("cpp", lint, "out_of_range").await;
 }
 

@@ -16,7 +16,7 @@ use wasmtime::error::Context as _;
 use wasmtime::{Engine, ResourceLimiter, Store, Trap, WasmBacktrace, bail, ensure, format_err};
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream, Pollable, StreamResult};
-use wasmtime_wasi::{FsPerms, WasiCtx, WasiCtxView, WasiView};
+use wasmtime_wasi::{FsPerms, I32Exit, WasiCtx, WasiCtxView, WasiView};
 use weft_compose::ActorRecord;
 use weft_compose::secret::Template;
 use weft_compose::units::size_text;
@@ -27,13 +27,15 @@ use crate::digest::Digest;
 use crate::engine::TABLE_ELEMENTS_MAX;
 
 /// The export that initializes a component. The name is the convention of Wizer.
-const INITIALIZE: &str = "wizer-initialize";
+pub(crate) const INITIALIZE: &str = "wizer-initialize";
 /// An initialization that computes for longer is probably in an endless loop.
 const CPU_TIME_MAX: Duration = Duration::from_secs(60);
 /// Bounds an initialization that waits, because it occupies one of the host's compile processes.
 pub(crate) const WALL_TIME_MAX: Duration = Duration::from_secs(300);
 /// The last bytes of the guest's output that are kept.
 const OUTPUT_LEN_MAX: usize = 4 << 10;
+/// The last lines of those bytes that are reported.
+const OUTPUT_LINES_MAX: usize = 40;
 /// The most files and streams that the guest can have open.
 const HANDLES_MAX: usize = 256;
 /// The innermost functions that an error names.
@@ -117,7 +119,7 @@ pub(crate) fn preinitialize(
             },
         )
     });
-    let text = String::from_utf8_lossy(&output.text.lock()).trim().to_owned();
+    let text = output.last_lines();
     match saved.and_then(|component| handles::with_export(component, &left)) {
         Ok(component) => Ok(Initialized {
             component,
@@ -131,6 +133,7 @@ pub(crate) fn preinitialize(
 fn explained(error: &wasmtime::Error) -> String {
     let mut text = match error.downcast_ref() {
         Some(Trap::Interrupt) => format!("it used more than {} s of processor time", CPU_TIME_MAX.as_secs()),
+        _ if error.is::<I32Exit>() => "it called `exit`, but an initialization must return".to_owned(),
         _ if error.is::<WasmBacktrace>() => error.root_cause().to_string(),
         _ => format!("{error:#}"),
     };
@@ -142,7 +145,12 @@ fn explained(error: &wasmtime::Error) -> String {
     for name in names.take(FRAMES_MAX) {
         text += &format!("\n  in {:#}", rustc_demangle::demangle(name));
     }
-    text
+    printable(&text)
+}
+
+/// Replaces control characters, so that a guest cannot move the cursor of the person who deploys it.
+fn printable(text: &str) -> String {
+    text.replace(|c: char| c.is_control() && !matches!(c, '\n' | '\t'), "\u{fffd}")
 }
 
 async fn run(store: &mut Store<Guest>, component: &Component) -> wasmtime::Result<Instance> {
@@ -228,8 +236,7 @@ impl Guest {
                 Ok(None)
             }
             _ => bail!(
-                "it calls {function}, but an initialization can use only `files`, `config`, `env`, clocks and random \
-                 numbers: move that call into a handler"
+                "it calls {function}, but an initialization cannot use links, secrets or the network: move that call into a handler"
             ),
         }
     }
@@ -260,7 +267,8 @@ impl ResourceLimiter for Guest {
             .saturating_add(desired.saturating_sub(current) as u64);
         ensure!(
             self.memory_len <= self.memory_len_max,
-            "it needs more memory than the actor's limit of {}: raise `limits.memory`",
+            "it needs at least {} MiB of memory, but the actor's limit is {}: raise `limits.memory`",
+            self.memory_len.div_ceil(1 << 20),
             size_text(self.memory_len_max)
         );
         Ok(true)
@@ -286,6 +294,13 @@ impl Output {
             stream: Some(stream),
             ..self.clone()
         }
+    }
+
+    fn last_lines(&self) -> String {
+        let bytes = self.text.lock();
+        let text = String::from_utf8_lossy(&bytes);
+        let lines: Vec<_> = text.trim().lines().collect();
+        printable(&lines[lines.len().saturating_sub(OUTPUT_LINES_MAX)..].join("\n"))
     }
 
     fn add(&self, bytes: &[u8]) {

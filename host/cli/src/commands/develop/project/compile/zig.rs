@@ -1,6 +1,7 @@
 //! Compiles an actor in C, C++ or Zig. The Zig toolchain serves all three, because it contains clang, wasi-libc and libc++.
 //!
-//! The SDK is written in C, and `weft.hpp` and `weft.zig` wrap it. The generated bindings are in `types/ACTOR`.
+//! The SDK is written in C, and `weft.hpp` and `weft.zig` wrap it. The generated bindings in `types/ACTOR` are
+//! in C too, because the generator for C++ corrupts lists of variants, and cannot pass a record with a string to an export.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,6 +9,7 @@ use std::process::Command;
 use super::super::sdk::{self, write};
 use super::{Job, Source};
 use crate::failure::{Exit, Failure};
+use crate::output::print_stderr;
 
 const REMEDY: &str = "Zig, which also compiles C and C++, is missing: install it with `pipx install ziglang==0.17.1`, or \
     from https://ziglang.org/download/";
@@ -67,19 +69,7 @@ pub(super) fn compile(job: &Job<'_>, language: Source) -> Result<(), Failure> {
         ..Default::default()
     }
     .build();
-    let mut bindings = worlds.bindings(
-        of_c,
-        if language == Source::Cpp {
-            worlds.sdk
-        } else {
-            worlds.with_sdk
-        },
-    )?;
-    if language == Source::Cpp {
-        let mut options = wit_bindgen_cpp::Opts::default();
-        options.api_style = wit_bindgen_cpp::APIStyle::Symmetric;
-        bindings.extend(worlds.own_bindings(options.build(None))?);
-    }
+    let bindings = worlds.bindings(of_c, worlds.with_sdk)?;
     for (path, text) in &bindings {
         write(&job.project.path(format!("{types}/{path}")), text)?;
     }
@@ -146,17 +136,11 @@ impl Build<'_> {
         let mut units: Vec<_> = self.sdk_sources().map(|source| (source, flags.clone())).collect();
         flags.extend(EXCEPTIONS.map(str::to_owned));
         units.extend(self.exception_runtime(is_cpp)?);
-        if is_cpp {
-            // The generated code has unused variables.
-            let quiet = [&flags[..], &["-w".to_owned()]].concat();
-            units.push((format!("{}/actor.cpp", self.types).into(), quiet));
-            units.extend(
-                job.worlds
-                    .serves_http
-                    .then(|| (format!("{SDK}/server.cpp").into(), flags.clone())),
-            );
+        if is_cpp && job.worlds.serves_http {
+            units.push((format!("{SDK}/server.cpp").into(), flags.clone()));
         }
-        flags.push("-Wall".to_owned());
+        // Zig turns assertions off in an optimized build.
+        flags.extend(["-Wall", "-UNDEBUG"].map(str::to_owned));
         flags.extend(job.flags.iter().map(|flag| flag.to_string_lossy().into_owned()));
         let is_for_linker = |flag: &String| ["-l", "-L", "-Wl,"].iter().any(|start| flag.starts_with(start));
         let (for_linker, flags): (Vec<_>, Vec<_>) = flags.into_iter().partition(is_for_linker);
@@ -168,6 +152,35 @@ impl Build<'_> {
             linker.arg(self.object(number, source, flags)?);
         }
         job.run(linker.args(for_linker))
+            .inspect_err(|_| self.print_exports())
+    }
+
+    /// The linker names a missing function, but not its parameters.
+    fn print_exports(&self) {
+        let header = std::fs::read_to_string(self.job.project.path(format!("{}/actor.h", self.types)))
+            .unwrap_or_default();
+        let is_export = |line: &&str| {
+            line.split('(')
+                .next()
+                .is_some_and(|start| start.contains(" exports_"))
+                && line.ends_with(");")
+        };
+        let own = header.lines().filter(is_export);
+        let own = own.filter(|line| {
+            !["_free(", "extern ", "wasi_http_incoming_handler"]
+                .iter()
+                .any(|part| line.contains(part))
+        });
+        let handler =
+            "void weft_handle(const weft_request *request);    // `weft::handle` in C++, `weft.serve` in Zig";
+        let all: Vec<_> = own
+            .chain(self.job.worlds.serves_http.then_some(handler))
+            .collect();
+        print_stderr(&format!(
+            "note: the WIT of {} requires these functions:\n    {}",
+            self.job.actor,
+            all.join("\n    ")
+        ));
     }
 
     /// The files that `longjmp` and `throw` need, with their flags. Zig builds its libraries without exceptions.
@@ -246,6 +259,7 @@ impl Build<'_> {
             "actor",
             &format!("-Mroot={}/main.zig", job.actor),
         ]);
-        job.run(compiler.args([format!("-Mweft={SDK}/weft.zig"), format!("-Mactor={bindings}")]))
+        compiler.args([format!("-Mweft={SDK}/weft.zig"), format!("-Mactor={bindings}")]);
+        job.run(&mut compiler).inspect_err(|_| self.print_exports())
     }
 }
