@@ -262,15 +262,18 @@ async fn suspended_host_sends_paused_writes_to_the_new_store_when_it_resumes() {
         let mut lines = log.lines();
         lines.any(|line| line.contains("data migration reached its next step") && line.contains(text))
     };
+    // A frozen server would also miss the pings of the late host, which would then have no connection when it resumes.
+    let block_writes = || assert_eq!(two.cli(&["client", "pause", "60000", "write"]).trim(), "OK");
+    let allow_writes = || assert_eq!(two.cli(&["client", "unpause"]).trim(), "OK");
     let change = async {
         eventually("it copies", async || said("copying")).await;
         // The first host has many keys to drain, the late one none.
-        two.freeze();
+        block_writes();
         fill(first, "noted", 40).await;
-        two.thaw();
+        allow_writes();
         eventually("writes are held", async || said("holding")).await;
         eventually("it drains", async || said("draining")).await;
-        two.freeze();
+        block_writes();
         let mut is_ahead = false;
         for _ in 0..40 {
             let hosts = hosts_of(first).await;
@@ -296,7 +299,7 @@ async fn suspended_host_sends_paused_writes_to_the_new_store_when_it_resumes() {
         let waits = timeout(Duration::from_millis(300), &mut write).await;
         assert!(waits.is_err(), "it was not held: {}", waits.unwrap().text());
         late.signal("-STOP");
-        two.thaw();
+        allow_writes();
         eventually("data migration finished", async || {
             first.log().contains("data migration finished")
         })
