@@ -51,8 +51,8 @@ pub fn lastError() []const u8 {
 }
 
 /// The content of a string or a list of the generated bindings.
-pub fn slice(list: anytype) []@TypeOf(list.ptr[0]) {
-    return if (list.len == 0) &.{} else list.ptr[0..list.len];
+pub fn slice(items: anytype) []@TypeOf(items.ptr[0]) {
+    return if (items.len == 0) &.{} else items.ptr[0..items.len];
 }
 
 /// Makes a string or a list of the generated bindings from a slice, without copying it.

@@ -101,7 +101,8 @@ async fn actor_in_go_uses_each_part_of_its_sdk() {
 
 #[tokio::test]
 async fn actor_in_c_uses_each_part_of_its_sdk() {
-    let lint = "for file in .weft-sdk/c/*.c; do zig cc --target=wasm32-wasi -Wall -Wextra -Werror -Itypes/api -c $file -o lint.o; done";
+    let lint = "for file in .weft-sdk/c/*.c; do zig cc --target=wasm32-wasi -Wall -Wextra -Werror -Itypes/api -c $file -o lint.o; done
+                zig ast-check .weft-sdk/c/weft.zig";
     check_sdk("c", lint, "longjmp").await;
 }
 
