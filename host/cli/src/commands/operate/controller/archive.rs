@@ -72,6 +72,12 @@ pub(super) enum ArchiveError {
         {weft} or later"
     )]
     Newer { found: u32, weft: String },
+    /// A component exceeds the size limit of this process. The hosts may have a higher limit.
+    #[error(
+        "{name} has {len} bytes, but components are limited to {len_max} bytes: set WEFT_MAX_ARTIFACT_SIZE for this \
+        command to the value that the hosts use"
+    )]
+    TooLarge { name: String, len: u64, len_max: u64 },
     /// The file is incomplete or was modified.
     #[error("the archive is damaged: {0}; use another copy, or export again")]
     Damaged(String),
@@ -293,7 +299,11 @@ fn read(tar: &mut tar::Archive<impl Read>) -> Result<Content, ArchiveError> {
         let name = name_of(&file);
         let digest = digest_of(&name).ok_or_else(|| damaged(format!("it has an unknown file, {name}")))?;
         let at = file.raw_file_position();
-        let bytes = content(&mut file, artifact_len_max())?;
+        let (len, len_max) = (file.size(), artifact_len_max());
+        if len > len_max {
+            return Err(ArchiveError::TooLarge { name, len, len_max });
+        }
+        let bytes = content(&mut file, len_max)?;
         if Digest::of(&bytes) != digest {
             return Err(damaged(format!("{name} does not match the sha256 in its name")));
         }
@@ -441,6 +451,28 @@ mod tests {
         assert!(
             Archive::open(&path).is_ok(),
             "the test does not cut off all that it could"
+        );
+    }
+
+    #[test]
+    fn a_component_above_the_size_limit_names_the_setting_instead_of_damage() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, _, len) = written(&folder);
+        let mut header = tar::Header::new_gnu();
+        header
+            .set_path(format!("components/{}.wasm", "0".repeat(64)))
+            .unwrap();
+        header.set_size(artifact_len_max() + 1);
+        header.set_cksum();
+        fs::write(
+            &path,
+            [&fs::read(&path).unwrap()[..len], header.as_bytes()].concat(),
+        )
+        .unwrap();
+        let refused = refusal(&path);
+        assert!(
+            refused.contains("set WEFT_MAX_ARTIFACT_SIZE") && !refused.contains("damaged"),
+            "{refused}"
         );
     }
 
