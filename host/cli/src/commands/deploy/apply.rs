@@ -89,17 +89,27 @@ enum Skipped {
 pub(crate) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
     let mut client = deploy.host.client()?;
     // A rollout is not part of this trace, because the leader traces each of its steps separately.
-    let Changed { rollout, index, .. } =
-        client.traced("weft deploy", output, |client| apply(client, deploy, output))?;
+    let (changed, app) = client.traced("weft deploy", output, |client| apply(client, deploy, output))?;
+    let Changed {
+        rollout,
+        index,
+        conditions,
+        ..
+    } = changed;
     match rollout {
         _ if deploy.dry_run || deploy.detach => Ok(()),
         Some(started) => super::rollout::follow(&client, &started, index, deploy.paused, output),
-        None => super::hosts::wait_until_applied(&client, index, output),
+        None => {
+            super::hosts::wait_until_applied(&client, index, output)?;
+            super::hosts::report_failed_loads(&client, app.as_str(), &conditions);
+            Ok(())
+        }
     }
 }
 
-fn apply(client: &AdminClient, deploy: &Deploy, output: Output) -> Result<Changed, Failure> {
-    let mut request = request(
+/// Deploys the app, and returns the host's answer and the name of the app.
+fn apply(client: &AdminClient, deploy: &Deploy, output: Output) -> Result<(Changed, AppName), Failure> {
+    let (mut request, app) = request_and_app(
         client,
         (&deploy.file, &deploy.overrides),
         &deploy.registries,
@@ -122,17 +132,27 @@ fn apply(client: &AdminClient, deploy: &Deploy, output: Output) -> Result<Change
     let deploying = || client.send(Method::POST, "/v1/deploy", &request);
     let changed: Answer<Changed> = with_progress("deploying", output, deploying)?;
     show(&changed, output)?;
-    changed.read()
+    Ok((changed.read()?, app))
 }
 
 /// Uploads the components that the host is missing, and returns the request that deploys the app or component in
 /// `file`.
 pub(crate) fn request(
     client: &AdminClient,
-    (file, overrides): (&Path, &Overrides),
+    source: (&Path, &Overrides),
     registries: &RegistryArgs,
     output: Output,
 ) -> Result<weft_api::Deploy, Failure> {
+    Ok(request_and_app(client, source, registries, output)?.0)
+}
+
+/// Like [`request`], but also returns the name of the app.
+fn request_and_app(
+    client: &AdminClient,
+    (file, overrides): (&Path, &Overrides),
+    registries: &RegistryArgs,
+    output: Output,
+) -> Result<(weft_api::Deploy, AppName), Failure> {
     let (mut deployment, mut text) = files::one(file, overrides, registries)?;
     files::check(&deployment, &text)?;
     if deployment.by == BY_COMPONENT
@@ -146,10 +166,12 @@ pub(crate) fn request(
         ));
     }
     let signatures = required_signatures(client, &deployment, registries)?;
-    Ok(weft_api::Deploy {
+    let app = deployment.manifest.app.value.clone();
+    let request = weft_api::Deploy {
         signatures,
         ..pushed(client, deployment, text, file, output)?
-    })
+    };
+    Ok((request, app))
 }
 
 /// Fetches the signatures of the components from registries, if the policy of the app's namespace asks for them.

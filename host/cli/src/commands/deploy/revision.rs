@@ -78,9 +78,13 @@ pub(crate) fn roll_back(rollback: &Rollback, output: Output) -> Result<(), Failu
             plan::show(&planned)
         }
         _ if rollback.dry_run => apply::show(&changed, output),
-        Changed { index, .. } => {
+        Changed {
+            index, conditions, ..
+        } => {
             apply::show(&changed, output)?;
-            super::hosts::wait_until_applied(&client, index, output)
+            super::hosts::wait_until_applied(&client, index, output)?;
+            super::hosts::report_failed_loads(&client, &rollback.app, &conditions);
+            Ok(())
         }
     }
 }

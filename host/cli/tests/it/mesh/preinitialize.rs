@@ -21,7 +21,11 @@ async fn other_hosts_initialize_the_actor_themselves_or_report_their_size_limit(
     let [first, second, small] = &lattice.hosts[..] else {
         unreachable!()
     };
-    first.cli(&["deploy", &app.arg()]).await;
+    let deployed = first.try_cli(&["deploy", &app.arg()]).await;
+    let told = String::from_utf8_lossy(&deployed.stderr);
+    assert!(deployed.status.success(), "{told}");
+    assert_eq!(told.matches("weft: condition").count(), 1, "{told}");
+    assert!(told.contains("weft: condition on h3: actor "), "{told}");
     small
         .cli_until(
             &["get", "conditions"],
