@@ -32,11 +32,19 @@ pub enum Capability {
     BlobStore,
     /// Messages on subjects.
     Messaging,
+    /// WIT interfaces that the provider's author has chosen.
+    Custom,
 }
 
 impl Capability {
     /// The names of all capabilities in manifest syntax.
     pub const NAMES: &'static [&'static str] = Capability::VARIANTS;
+
+    /// Whether a provider of this capability stores data.
+    #[must_use]
+    pub fn is_store(self) -> bool {
+        !matches!(self, Self::Messaging | Self::Custom)
+    }
 }
 
 /// An implementation of a capability, and its options.
@@ -529,6 +537,18 @@ pub const BACKENDS: &[Backend] = &[
         is_single_host: false,
         options: JETSTREAM,
     },
+    Backend {
+        capability: Capability::Messaging,
+        name: OUTSIDE,
+        is_single_host: false,
+        options: &[],
+    },
+    Backend {
+        capability: Capability::Custom,
+        name: OUTSIDE,
+        is_single_host: false,
+        options: &[],
+    },
 ];
 
 /// Whether the data of the backend with this name is on one host, whatever its capability.
@@ -572,7 +592,10 @@ mod tests {
             "\"key-value\""
         );
         assert_eq!("key-value".parse(), Ok(Capability::KeyValue));
-        assert_eq!(Capability::NAMES, ["key-value", "sql", "blob-store", "messaging"]);
+        assert_eq!(
+            Capability::NAMES,
+            ["key-value", "sql", "blob-store", "messaging", "custom"]
+        );
     }
 
     /// Records, and hosts that open backends, look up these properties by name alone.

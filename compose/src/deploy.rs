@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use similar::TextDiff;
 
 pub use self::files::keep_canary_files;
-use crate::capability::{Capability, OUTSIDE};
+use crate::capability::OUTSIDE;
 use crate::diff::{Diff, Sign};
 use crate::encoding::{RecordError, VERSION, decode, encode};
 use crate::fault::{Collector, FaultKind, Faults, Suggestion};
@@ -632,7 +632,7 @@ fn unmigrated_data_warnings(manifest: &Manifest, current: &CurrentApp) -> Vec<St
             config: wanted.config.clone(),
             host: was.host.clone(),
         };
-        let stores = was.capability == wanted.capability && was.capability != Capability::Messaging;
+        let stores = was.capability == wanted.capability && was.capability.is_store();
         let remedy = match was.backend.as_str() {
             OUTSIDE => "copy the data with the provider's own tools",
             "memory" => "the data of the `memory` backend is lost when the backend changes",

@@ -14,6 +14,7 @@ pub mod capability;
 pub mod deploy;
 pub mod diff;
 pub mod encoding;
+pub mod exports;
 pub mod fault;
 pub mod injection;
 mod interface;

@@ -139,10 +139,15 @@ pub(crate) fn check_target(
             "`allow`, a list of allowed destinations, or an actor that handles HTTP requests".to_owned()
         }
         Need::Http => "`allow`, a list of allowed destinations".to_owned(),
-        _ => "an actor that exports it".to_owned(),
+        _ => "an actor or a custom provider that exports it".to_owned(),
     };
     let found = match (need, target) {
-        (Need::Provider(_), LinkTarget::Provider { name, .. }) => {
+        (Need::Actor, LinkTarget::Provider { bucket, shared, .. }) if bucket.is_some() || *shared => {
+            return Err(FaultKind::Found(format!(
+                "`bucket` and `shared` apply only to stores and messaging: remove them from the link of {interface}"
+            )));
+        }
+        (Need::Provider(_) | Need::Actor, LinkTarget::Provider { name, .. }) => {
             return match serves {
                 Some((capability, backend)) => check_provider(interface, name.name(), capability, backend),
                 None => Ok(()),
@@ -203,8 +208,15 @@ pub fn check_provider(
     capability: Capability,
     backend: &str,
 ) -> Result<(), FaultKind> {
-    let Need::Provider(wanted) = need(interface) else {
-        return Ok(());
+    let wanted = match need(interface) {
+        Need::Provider(wanted) => wanted,
+        Need::Actor if capability != Capability::Custom => {
+            return Err(FaultKind::Found(format!(
+                "{interface} must be linked to an actor or a custom provider that exports it, but `{provider}` is a \
+                 provider of {capability}"
+            )));
+        }
+        _ => return Ok(()),
     };
     let only = only_backend(interface);
     let (needs, serves) = match only {

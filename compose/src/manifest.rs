@@ -19,6 +19,7 @@ pub use read::{parse, parse_layers};
 
 use crate::call::ActorCall;
 use crate::capability::Capability;
+use crate::exports::Exports;
 use crate::fault::{Fault, FaultKind, Span, Spanned};
 use crate::limits::Limits;
 use crate::link::options::LinkOptions;
@@ -140,6 +141,23 @@ pub struct Provider {
     pub migrations: Option<Spanned<String>>,
     /// Its scheduled backups.
     pub backup: Option<Spanned<crate::backup::BackupPolicy>>,
+    /// The functions of a custom provider. If the manifest names WIT files, the deploying client fills this field in.
+    pub exports: Exports,
+    /// The files of an external provider in the project's folder.
+    pub project: ProviderProject,
+}
+
+/// The keys of an external provider that refer to the project's folder. Hosts do not store them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProviderProject {
+    /// The WIT file or folder that contains the world of a custom provider.
+    pub wit: Option<Spanned<String>>,
+    /// The name of that world.
+    pub world: Option<String>,
+    /// The shell command that builds the provider's program.
+    pub build: Option<String>,
+    /// The files and folders that the build reads. An empty list means everything in the manifest's folder.
+    pub sources: Vec<String>,
 }
 
 /// Selects a host: by its name, by labels, or any.
@@ -242,7 +260,7 @@ impl Manifest {
         resolved
     }
 
-    /// Removes the keys that only have a meaning in the project's folder: `build`, `sources` and `migrations`. Hosts do
+    /// Removes the keys that only have a meaning in the project's folder, such as `build`, `wit` and `migrations`. Hosts do
     /// not store them.
     #[must_use]
     pub fn without_sources(mut self) -> Self {
@@ -251,6 +269,7 @@ impl Manifest {
         }
         for provider in self.providers.values_mut() {
             provider.migrations = None;
+            provider.project = ProviderProject::default();
         }
         self
     }
@@ -384,6 +403,7 @@ impl Provider {
             host: None,
             has_files: false,
             backup: None,
+            exports: self.exports.clone(),
         }
     }
 }

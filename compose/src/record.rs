@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::call::ActorCall;
 use crate::capability::Capability;
 use crate::encoding::known_version;
+use crate::exports::Exports;
 use crate::limits::Limits;
 use crate::link::options::LinkOptions;
 use crate::link::{LinkKey, LinkTarget};
@@ -174,6 +175,9 @@ pub struct ProviderRecord {
     /// Its scheduled backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<crate::backup::BackupPolicy>,
+    /// The functions of a custom provider.
+    #[serde(default, skip_serializing_if = "Exports::is_empty")]
+    pub exports: Exports,
 }
 
 /// Remembers the host that stores a provider's data, even after the provider is deleted or switches to a shared

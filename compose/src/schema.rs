@@ -103,6 +103,10 @@ fn shape(of: &Shape) -> Value {
             schema
         }
         Shape::Config => json!({ "type": "object", "additionalProperties": { "type": scalar } }),
+        Shape::Exports => json!({
+            "type": "object",
+            "additionalProperties": { "type": "object", "additionalProperties": { "type": "string" } },
+        }),
         Shape::Limits => with_defaults(&LIMITS, &Limits::default().texts()),
         Shape::Headers => json!({
             "type": "object", "propertyNames": { "pattern": "^[A-Za-z0-9_-]{1,63}$" },

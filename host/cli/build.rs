@@ -4,6 +4,17 @@
 use std::path::Path;
 use std::process::Command;
 
+/// The crate `weft-provider` and the crates of this workspace that it needs. They are the SDK for providers in Rust.
+const PROVIDER_CRATES: [&str; 7] = [
+    "capabilities/core",
+    "capabilities/provider",
+    "capabilities/remote",
+    "capabilities/tls",
+    "lattice",
+    "lattice/client",
+    "lattice/util",
+];
+
 fn main() -> std::io::Result<()> {
     println!("cargo::rerun-if-env-changed=WEFT_COMMIT");
     let commit = std::env::var("WEFT_COMMIT").ok().or_else(checked_out);
@@ -14,17 +25,30 @@ fn main() -> std::io::Result<()> {
     let variable = |name| std::env::var(name).map_err(std::io::Error::other);
     let sdk = Path::new(&variable("CARGO_MANIFEST_DIR")?).join("../../actors/sdk");
     let mut files = Vec::new();
-    for folder in ["c/", "go/", "js/", "python/"] {
+    for folder in ["c/", "go/", "js/", "provider/", "python/"] {
         list(&sdk, folder, &mut files)?;
     }
+    let mut files: Vec<_> = files.into_iter().map(|file| (sdk.join(&file), file)).collect();
+    let root = sdk.join("../..");
+    let mut of_crates = vec![
+        "Cargo.lock".to_owned(),
+        "Cargo.toml".to_owned(),
+        "capabilities/provider/examples/minimal.rs".to_owned(),
+    ];
+    for folder in PROVIDER_CRATES {
+        of_crates.push(format!("{folder}/Cargo.toml"));
+        list(&root, &format!("{folder}/src/"), &mut of_crates)?;
+    }
+    files.extend(
+        of_crates
+            .iter()
+            .map(|file| (root.join(file), format!("rust/{file}"))),
+    );
     files.sort();
-    let entry = |file: &String| {
-        format!(
-            "({file:?}, include_str!({:?})),",
-            sdk.join(file).display().to_string()
-        )
-    };
-    let table = format!("&[{}]", files.iter().map(entry).collect::<String>());
+    let entries = files
+        .iter()
+        .map(|(path, name)| format!("({name:?}, include_str!({:?})),", path.display().to_string()));
+    let table = format!("&[{}]", entries.collect::<String>());
     std::fs::write(Path::new(&variable("OUT_DIR")?).join("sdk.rs"), table)
 }
 

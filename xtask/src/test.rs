@@ -95,11 +95,11 @@ pub(crate) fn sdk(project: &Project) -> anyhow::Result<ExitCode> {
     run(project, &["--", "--ignored", "project::sdk::"].map(str::to_owned))
 }
 
-/// Runs the long tests of the SDKs for C++ and Zig.
+/// Runs the long tests of the SDKs for C++ and Zig, and of the templates for providers.
 pub(crate) fn languages(project: &Project) -> anyhow::Result<ExitCode> {
     run(
         project,
-        &["--", "--ignored", "project::languages::"].map(str::to_owned),
+        &["--", "--ignored", "project::languages::", "project::providers::"].map(str::to_owned),
     )
 }
 
@@ -270,19 +270,21 @@ fn go_format(project: &Project) -> anyhow::Result<Command> {
 }
 
 /// The linter, the formatter and the type checker for the Python SDK, and for the other programs in Python.
-fn python_checks(project: &Project) -> anyhow::Result<[Command; 4]> {
+fn python_checks(project: &Project) -> anyhow::Result<[Command; 5]> {
     const SCRIPTS: &str = "../../../xtask/src/soak/scripts";
     let python = setup::venv::ensure(&Cache::open()?, &setup::venv::SDK_CHECKS, project)?;
     let ruff = |verb: &str| {
         format!(
             "ruff {verb} --quiet --no-cache --config pyproject.toml . ../tests ../../../host/cli/tests/clients {SCRIPTS} \
-             ../../examples/search/tests ../../examples/polyglot/in-python"
+             ../../examples/search/tests ../../examples/polyglot/in-python ../provider ../../examples/mail/smtp \
+             ../../../capabilities/provider/tests"
         )
     };
     Ok([
         ruff("check"),
         ruff("format --check"),
         "mypy .".to_owned(),
+        "mypy ../provider/weft_provider".to_owned(),
         format!("mypy {SCRIPTS}"),
     ]
     .map(|args| {

@@ -1,4 +1,7 @@
-//! Write an external provider for Weft: a key-value store, SQL database or blob store that runs as a separate process.
+//! Write an external provider for Weft, which is a separate process that serves actors.
+//!
+//! For your own WIT interfaces or for [`messaging`], start with [`Provider`]. `weft new --provider` creates such a project,
+//! and generates its bindings. The rest of this page describes key-value stores, SQL databases and blob stores.
 //!
 //! This program serves an in-memory key-value store as the provider `carts` of the app `default/shop`:
 //!
@@ -21,6 +24,14 @@
 //! `docs/providers.md` in Weft's repository lists those permissions and the guarantees that a provider must give. The
 //! crate `weft-remote` implements the wire format. This crate does not depend on the host.
 
+mod context;
+mod dispatch;
+mod environment;
+pub mod messaging;
+mod provider;
+#[doc(hidden)]
+pub mod wit;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +47,12 @@ use weft_lattice::transport::nats::{NatsError, NatsSettings, NatsTransport, Role
 use weft_lattice::transport::{Served, TransportError};
 use weft_remote::Provided;
 pub use weft_remote::{Backend, ProvidedStats};
+
+pub use self::context::{Actor, CallError, Context, FailureKind};
+pub use self::provider::Provider;
+
+/// The result of a provider's function. The provider logs an error, and the caller learns only that the call failed.
+pub type Outcome<T> = anyhow::Result<T>;
 
 /// The settings for [`serve`]: how to connect to a lattice, and which provider to serve.
 #[derive(Clone)]

@@ -7,6 +7,7 @@
 //! authorized elsewhere, by the name that each call carries ([`called_by`]).
 //!
 //! [`LatticeMessaging`] uses the lattice's connection directly, because no other process holds the messages.
+//! [`External`] calls the processes of custom providers, and [`ExternalMessaging`] uses it for messaging.
 //!
 //! A run is one process of a provider, from its start to its end. It holds four kinds of sessions for callers: SQL
 //! transactions, objects in transfer, watches of keys, and arguments or results that exceed a message. Such arguments
@@ -14,6 +15,7 @@
 
 mod blob_store;
 mod cbor;
+mod external;
 mod key_value;
 mod messaging;
 mod provided;
@@ -25,6 +27,8 @@ mod watch;
 use std::time::Duration;
 
 pub use self::blob_store::RemoteBlobStore;
+pub use self::external::messaging::ExternalMessaging;
+pub use self::external::{External, ExternalCall, LEASE};
 pub use self::key_value::RemoteKeyValue;
 pub use self::messaging::LatticeMessaging;
 pub use self::provided::{Backend, Provided, ProvidedStats};
@@ -39,6 +43,10 @@ pub const SQL: &str = "weft:provider/sql@1.0.0";
 pub const BLOB_STORE: &str = "weft:provider/blob-store@1.0.0";
 /// The WIT interface for arguments and results that exceed a message.
 pub const PARTS: &str = "weft:provider/parts@1.0.0";
+/// The WIT interface of an external messaging provider.
+pub const MESSAGING: &str = "weft:provider/messaging@1.0.0";
+/// The WIT interface by which hosts find and check the processes of custom and messaging providers.
+pub const PROCESS: &str = "weft:provider/process@1.0.0";
 /// The WIT interface for watches of keys. Only hosts serve it, to each other.
 pub const WATCH: &str = "weft:host/watch@1.0.0";
 /// The WIT interface for the additional functions that a data migration needs. Only hosts serve it, to each other.

@@ -79,6 +79,7 @@ pub(super) fn providers(
             },
             has_files: before.is_some_and(|before| before.has_files && is_same(before)),
             backup: provider.backup.as_ref().map(|backup| backup.value.clone()),
+            exports: provider.exports.clone(),
         };
         (key::provider(&name), record)
     });
@@ -170,6 +171,7 @@ impl Record for ProviderRecord {
             ("command", self.command != before.command),
             ("host", self.host != before.host),
             ("backup", self.backup != before.backup),
+            ("exports", self.exports != before.exports),
         ])
     }
 }

@@ -67,6 +67,8 @@ impl CurrentApp {
                 home: HostSelector::default(),
                 migrations: None,
                 backup: provider.backup.clone().map(Into::into),
+                exports: provider.exports.clone(),
+                project: crate::manifest::ProviderProject::default(),
             };
             (provider.name.name().to_owned(), declared)
         });

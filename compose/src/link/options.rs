@@ -12,6 +12,7 @@ use super::{LinkKey, LinkTarget};
 use crate::capability::Capability;
 use crate::fault::FaultKind;
 use crate::name::ProviderName;
+use crate::platform::{Need, need};
 use crate::text::excerpt;
 use crate::units::duration_text;
 use crate::yaml::reader::Reader;
@@ -64,7 +65,7 @@ pub(crate) const RETRIES: Key = optional(
 );
 pub(crate) const ON_FAILURE: Key = optional(
     "onFailure",
-    "What happens if the called actor fails: `trap` ends the caller, and `error` returns the failure as the `err` of the function's result. Default: `trap`.",
+    "What happens if the called actor or custom provider fails: `trap` ends the caller, and `error` returns the failure as the `err` of the function's result. Default: `trap`.",
     Shape::Pattern {
         pattern: "^(trap|error)$",
         len_max: 5,
@@ -127,6 +128,9 @@ impl LinkOptions {
             let reason = match entry.key.as_str() {
                 "concurrency" if !has_queue => {
                     "applies only to a link with `queue`; to limit the calls of an actor, set its `limits.concurrency`"
+                }
+                "timeout" | "retries" | "onFailure" if matches!(need(&key.interface), Need::Provider(_)) => {
+                    "applies to actors and custom providers, but not to stores or messaging, which return their failures as errors"
                 }
                 "onFailure" if key.is_http() => {
                     "does not apply to HTTP, because a failed request always returns an error code"

@@ -105,12 +105,7 @@ pub(crate) static ACTOR: Object = Object {
                 len_max: ARGUMENT_LEN_MAX,
             },
         ),
-        optional(
-            "sources",
-            "Files and folders that `build` reads, relative to the manifest. The build runs when any of them has \
-             changed. Default: all files in the manifest's folder that `.gitignore` does not exclude.",
-            Shape::List(&PATH),
-        ),
+        SOURCES,
         optional(
             "config",
             "Configuration values by key, which the actor reads through `wasi:config`.",
@@ -178,6 +173,13 @@ pub(crate) static ACTOR: Object = Object {
 const PATH: Shape = Shape::Text {
     len_max: COMPONENT_LEN_MAX,
 };
+
+const SOURCES: Key = optional(
+    "sources",
+    "Files and folders that `build` reads, relative to the manifest. The build runs when any of them has \
+             changed. Default: all files in the manifest's folder that `.gitignore` does not exclude.",
+    Shape::List(&PATH),
+);
 
 const ALLOW_FROM: Key = optional(
     "allowFrom",
@@ -277,7 +279,7 @@ pub(crate) static LINK: Object = Object {
 };
 pub(crate) static PROVIDER_LINK: Object = Object {
     place: "a link to a provider",
-    keys: &[TO_PROVIDER, BUCKET, SHARED],
+    keys: &[TO_PROVIDER, BUCKET, SHARED, TIMEOUT, RETRIES, ON_FAILURE],
 };
 pub(crate) static ACTOR_LINK: Object = Object {
     place: "a link to an actor",
@@ -368,5 +370,28 @@ pub(crate) static PROVIDER: Object = Object {
              labels starts a process. For an embedded backend, one matching host stores the data.",
             Shape::Config,
         ),
+        optional(
+            "wit",
+            "WIT file or folder with the world of a custom provider, relative to the manifest.",
+            PATH,
+        ),
+        optional(
+            "world",
+            "World in `wit` whose exports the provider serves. Default: `NAME-provider`, or the only world.",
+            PATH,
+        ),
+        optional(
+            "exports",
+            "Types of a custom provider's functions, by interface and function. `weft deploy` replaces `wit` with this key.",
+            Shape::Exports,
+        ),
+        optional(
+            "build",
+            "Shell command that writes the program of `command` into `build/providers`. `weft build`, `dev` and `test` run it in the manifest's folder.",
+            Shape::Text {
+                len_max: ARGUMENT_LEN_MAX,
+            },
+        ),
+        SOURCES,
     ],
 };

@@ -5,6 +5,7 @@
 
 mod check;
 mod environment;
+mod external;
 
 use std::collections::{BTreeMap, BTreeSet, btree_map as map};
 
@@ -494,6 +495,8 @@ impl Reader {
             home: home.unwrap_or_default(),
             migrations: fields.get("migrations").and_then(|e| self.migrations(text, e)),
             backup: fields.get("backup").and_then(|e| self.backup(text, e)),
+            exports: self.exports(capability, entry, &fields),
+            project: self.provider_project(&fields),
         })
     }
 

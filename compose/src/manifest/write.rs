@@ -174,10 +174,30 @@ fn of_provider(provider: &Provider) -> Yaml {
         home,
         migrations,
         backup,
+        exports,
+        project,
     } = provider;
     let mut keys = Keys::default();
     keys.text("capability", &capability.to_string());
     keys.text("backend", &backend.value);
+    let wit = project.wit.as_ref().map(|wit| &wit.value);
+    for (key, value) in [
+        ("wit", wit),
+        ("world", project.world.as_ref()),
+        ("build", project.build.as_ref()),
+    ] {
+        if let Some(value) = value {
+            keys.text(key, value);
+        }
+    }
+    keys.list("sources", project.sources.iter().cloned().map(Text));
+    // The key is required even for a provider that only calls actors.
+    if *capability == capability::Capability::Custom && wit.is_none() {
+        let interfaces = exports
+            .interfaces()
+            .map(|(name, functions)| (name.clone(), Map(texts(functions))));
+        keys.put("exports", Map(interfaces.collect()));
+    }
     if let Some(folder) = migrations {
         keys.text("migrations", &folder.value);
     }

@@ -64,6 +64,8 @@ pub(crate) enum Shape {
     Named(&'static Object),
     /// A map from interfaces to link targets.
     Links,
+    /// The types of functions, by interface and function.
+    Exports,
     /// A map from names to sources of secrets.
     Secrets,
     /// An app, or all apps of a namespace.

@@ -228,6 +228,8 @@ pub(crate) fn manifests() -> impl Strategy<Value = Manifest> {
                 command: None,
                 migrations: None,
                 backup: None,
+                exports: Default::default(),
+                project: Default::default(),
                 home: HostSelector {
                     host: (bits & 1 == 1).then(|| "eu-1".parse().unwrap()),
                     labels: BTreeMap::new(),
@@ -251,6 +253,8 @@ pub(crate) fn manifests() -> impl Strategy<Value = Manifest> {
                     home: HostSelector::default(),
                     migrations: None,
                     backup: None,
+                    exports: Default::default(),
+                    project: Default::default(),
                     ..store.clone()
                 };
                 manifest.providers.insert("started".into(), started);

@@ -141,6 +141,7 @@ fn stored_form_of_a_provider_is_unchanged() {
             host: None,
             has_files: false,
             backup: None,
+            exports: Default::default(),
         },
     );
 }
@@ -161,6 +162,7 @@ fn stored_form_of_a_provider_with_files_on_a_host_is_unchanged() {
             host: Some("eu-1".parse().unwrap()),
             has_files: true,
             backup: None,
+            exports: Default::default(),
         },
     );
 }
@@ -193,6 +195,7 @@ fn stored_form_of_a_provider_with_allow_from_is_unchanged() {
             host: None,
             has_files: false,
             backup: None,
+            exports: Default::default(),
         },
     );
 }
@@ -218,6 +221,7 @@ fn stored_form_of_a_provider_process_is_unchanged() {
             host: None,
             has_files: false,
             backup: None,
+            exports: Default::default(),
         },
     );
 }
@@ -243,6 +247,7 @@ fn stored_form_of_a_provider_process_with_host_labels_is_unchanged() {
             host: None,
             has_files: false,
             backup: None,
+            exports: Default::default(),
         },
     );
 }

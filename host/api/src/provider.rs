@@ -17,8 +17,11 @@ pub struct Provider {
     /// Revision of the provider. It increases with each change.
     pub revision: u64,
     /// The capability that the provider serves.
-    #[schemars(with = "String", extend("enum" = ["key-value", "sql", "blob-store", "messaging"]))]
+    #[schemars(with = "String", extend("enum" = ["key-value", "sql", "blob-store", "messaging", "custom"]))]
     pub capability: Capability,
+    /// The type of each function of a custom provider, by interface and function.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub exports: BTreeMap<String, BTreeMap<String, String>>,
     /// The backend that serves it, such as `redis`.
     pub backend: String,
     /// Name of the host with the data, if the backend stores it on one host of a lattice; else null.
@@ -72,6 +75,9 @@ pub struct Process {
     pub pid: Option<u32>,
     /// How many times the process has exited.
     pub ends: u64,
+    /// For a custom or messaging provider: whether the newest process has passed its first health check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready: Option<bool>,
 }
 
 /// The migration of a provider's data to another backend. Only the controller that runs it reports progress.

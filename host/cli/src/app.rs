@@ -6,5 +6,6 @@ pub(crate) mod oci;
 pub(crate) mod overrides;
 pub(crate) mod packing;
 pub(crate) mod preview1;
+pub(crate) mod provider_world;
 pub(crate) mod schema_files;
 pub(crate) mod source;

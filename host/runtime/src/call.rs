@@ -4,8 +4,10 @@
 //! an instance on this host, or forwards the call to another host ([`remote`]). On this host, values are passed without
 //! serialization: bytes and strings in typed form ([`typed`]), and other values by reflection. This module must not
 //! know where a link comes from (see [`crate::link`]). A call through a link with options takes the path in `handled`.
+//! An import can also be linked to a provider, which `custom` calls.
 
 pub mod command;
+mod custom;
 pub mod failure;
 mod handled;
 mod observed;
@@ -275,15 +277,12 @@ impl ReflectedImport {
             signature,
             fallback,
         } = self;
+        let is_linked = || {
+            let links = caller.links(Import::actor(at.import));
+            links.function(at.import, at.function).is_some() || links.custom(at.import).is_some()
+        };
         match fallback {
-            Some(fallback)
-                if caller
-                    .links(Import::actor(at.import))
-                    .function(at.import, at.function)
-                    .is_none() =>
-            {
-                fallback.answer(&caller, params, results)
-            }
+            Some(fallback) if !is_linked() => fallback.answer(&caller, params, results),
             _ => {
                 let has_result = !results.is_empty();
                 let result = call(caller, *at, signature, Reflected { params, has_result }).await?;
@@ -335,6 +334,11 @@ async fn resolve_and_run<'a, S: SerializableStep>(
 ) -> Result<S::Output, CallError> {
     let links = caller.links(Import::actor(at.import));
     let Some(linked) = links.function(at.import, at.function) else {
+        if let Some(link) = links.custom(at.import) {
+            observed.provider = Some(&link.provider.name);
+            let called = custom::run(caller, link, at, signature, &observed.span, step, due);
+            return without_cpu_charge(caller, Box::pin(called)).await;
+        }
         let interface = &caller.target().actor.component.description.actor_imports[at.import].interface;
         let (kind, cause) = if links.is_denied(interface) {
             (

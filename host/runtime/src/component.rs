@@ -21,7 +21,7 @@ pub mod rewrite;
 pub mod shared;
 pub mod signature;
 mod template;
-mod wit;
+pub mod wit;
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};

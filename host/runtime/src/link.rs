@@ -30,7 +30,8 @@ pub use self::http::{HTTP_IMPORTS, HttpActor, HttpLink, HttpRoute};
 use self::queue::QueueLink;
 pub use self::selected::{Import, NameIndex, SelectedLinks};
 use crate::callee::{ActorIndex, Callee, RemoteIndex};
-use crate::component::description::Description;
+use crate::component::description::{Description, Interface};
+use crate::provider::custom::Custom;
 use crate::provider::{Backend, Provider};
 use crate::quota::{Quota, Quotas};
 
@@ -96,7 +97,7 @@ struct Named {
     links: Links,
 }
 
-/// An imported interface that another actor exports.
+/// An imported interface that another actor or a custom provider exports.
 enum ActorLink {
     /// On this host.
     Local {
@@ -106,6 +107,34 @@ enum ActorLink {
     },
     /// On other hosts, which look the function up by its name.
     Remote(RemoteIndex),
+    /// In the processes of a custom provider.
+    Custom(Box<CustomLink>),
+}
+
+/// An interface of a custom provider.
+pub struct CustomLink {
+    /// Keeps the provider's health checks running.
+    pub provider: Arc<Provider>,
+    pub(crate) backend: Arc<Custom>,
+    /// The interface, in the version that the provider exports.
+    pub(crate) interface: String,
+}
+
+impl CustomLink {
+    fn resolve(import: &Interface, provider: Option<&Arc<Provider>>) -> Result<Self, String> {
+        let provider = provider.ok_or("the provider is not open")?;
+        let Backend::Custom(backend) = &provider.backend else {
+            return Err(format!(
+                "{} needs an actor or a custom provider",
+                import.interface
+            ));
+        };
+        Ok(Self {
+            provider: provider.clone(),
+            backend: backend.clone(),
+            interface: check::provides(import, &backend.exports)?.to_owned(),
+        })
+    }
 }
 
 /// The target of a call.
@@ -402,11 +431,20 @@ impl Links {
         self.handlings.get(import)?.as_ref()
     }
 
-    /// The target of an imported function.
+    /// The custom provider that an import is linked to.
+    pub fn custom(&self, import: usize) -> Option<&CustomLink> {
+        match self.actors.get(import)? {
+            Some(ActorLink::Custom(link)) => Some(link),
+            _ => None,
+        }
+    }
+
+    /// The actor that serves an imported function.
     pub fn function(&self, import: usize, function: usize) -> Option<Linked> {
         Some(match self.actors.get(import)?.as_ref()? {
             ActorLink::Local { target, functions } => Linked::Local(*target, *functions.get(function)?),
             ActorLink::Remote(target) => Linked::Remote(*target),
+            ActorLink::Custom(_) => return None,
         })
     }
 
@@ -440,6 +478,11 @@ impl Links {
                         )),
                     },
                 },
+                Some(LinkTarget::Provider { name, .. }) => {
+                    CustomLink::resolve(import, targets.providers.get(name))
+                        .map(|link| Some(ActorLink::Custom(Box::new(link))))
+                        .map_err(|fault| format!("{actor} can't be linked to {name}: {fault}"))
+                }
                 Some(LinkTarget::Removed) | None => Ok(None),
                 Some(_) => Err(format!("{} must be linked to an actor", import.interface)),
             };
@@ -458,6 +501,8 @@ impl Links {
             faults.extend(differing.map(|fault| fault.to_string()));
             before.push(link);
             match &link.target {
+                // Links to custom providers were resolved with the imports.
+                LinkTarget::Provider { .. } if need(&link.interface.interface) == Need::Actor => {}
                 LinkTarget::Provider { name, bucket, shared } => match targets.providers.get(name) {
                     Some(provider) => {
                         let quota = targets.quotas.get(actor.namespace());
@@ -529,6 +574,7 @@ impl Links {
                     container: bucket,
                 });
             }
+            Backend::Custom(_) => {}
             Backend::Sql(database) => {
                 self.sql = Some(SqlLink {
                     provider: provider.clone(),

@@ -5,6 +5,7 @@
 //! must not know which actors are linked to a provider.
 
 pub mod blob_store;
+pub mod custom;
 pub mod files;
 pub(crate) mod gate;
 pub mod health;
@@ -37,10 +38,13 @@ use weft_nats::{JetStreamMessaging, NatsBlobStore, NatsKeyValue, NatsMessaging};
 use weft_postgres::{Isolation, PostgresOptions, PostgresSql};
 use weft_redb::RedbKeyValue;
 use weft_redis::{Deployment, RedisKeyValue, RedisOptions};
-use weft_remote::{Provided, Remote, RemoteBlobStore, RemoteKeyValue, RemoteSql};
+use weft_remote::{
+    External, ExternalMessaging, Provided, Remote, RemoteBlobStore, RemoteKeyValue, RemoteSql,
+};
 use weft_secrets::Secret;
 use weft_sqlite::{SqliteSql, WithTables};
 
+use self::custom::Custom;
 use self::health::Health;
 
 /// The name of the in-memory backend.
@@ -52,6 +56,9 @@ const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// The interval of health checks for providers that are reached over the lattice. It is longer because the lattice's
 /// membership already detects failed hosts.
 const REMOTE_HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval of health checks for custom and external messaging providers. It is short because a provider that only
+/// delivers events has no calls whose failure would start a check.
+const EXTERNAL_HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The bucket or container that health checks read. It is always empty.
 const HEALTH_CHECK_BUCKET: &str = "weft-health";
 
@@ -267,6 +274,8 @@ pub enum Backend {
     Sql(Arc<dyn Sql>),
     /// Messages.
     Messaging(Arc<dyn Messaging>),
+    /// The interfaces of a custom provider.
+    Custom(Arc<Custom>),
 }
 
 /// A provider cannot be opened. The message names the provider and the remedy.
@@ -359,6 +368,15 @@ impl Provider {
                 let health_checks = health.clone().monitor(check_interval, check).boxed();
                 (Backend::Messaging(Arc::new(guarded)), None, health_checks)
             }
+            Backend::Custom(custom) => {
+                // The checks get their own copy, because `is_used` counts the references to the backend.
+                let checked = Custom::clone(&custom);
+                let health_checks = health
+                    .clone()
+                    .monitor(check_interval, move || checked.clone().check())
+                    .boxed();
+                (Backend::Custom(custom), None, health_checks)
+            }
         };
         Self {
             name,
@@ -391,13 +409,11 @@ impl Provider {
                 Backend::Sql(Arc::new(WithTables(RemoteSql::new(remote))))
             }
             Capability::Sql => Backend::Sql(Arc::new(RemoteSql::new(remote))),
-            // Each host connects to messaging itself, and external processes can't provide it.
-            Capability::Messaging => {
-                return Err(ProviderError {
-                    name: record.name.clone(),
-                    backend: record.backend.clone(),
-                    source: "a messaging provider cannot be remote or external".into(),
-                });
+            Capability::Messaging | Capability::Custom => {
+                return Err(ProviderError::refused(
+                    record,
+                    "only stores can be on another host".to_owned(),
+                ));
             }
         };
         let provider = Self::guarded(record, backend, Some(REMOTE_HEALTH_CHECK_INTERVAL));
@@ -408,6 +424,17 @@ impl Provider {
             remote_use: Some(remote_use),
             ..provider
         })
+    }
+
+    /// Creates a custom or messaging provider, whose processes `external` reaches.
+    pub fn external(record: &ProviderRecord, external: External) -> Self {
+        let backend = match record.capability {
+            Capability::Messaging => Backend::Messaging(Arc::new(ExternalMessaging::new(external))),
+            _ => Backend::Custom(Arc::new(Custom::new(external, record.exports.clone()))),
+        };
+        let provider = Self::guarded(record, backend, Some(EXTERNAL_HEALTH_CHECK_INTERVAL));
+        provider.guard.health.allow_startup();
+        provider
     }
 
     /// Whether the backend is on another host or in an external process.
@@ -422,8 +449,8 @@ impl Provider {
             Backend::KeyValue(store) => weft_remote::Backend::KeyValue(store.clone()),
             Backend::BlobStore(store) => weft_remote::Backend::BlobStore(store.clone()),
             Backend::Sql(database) => weft_remote::Backend::Sql(database.clone()),
-            // Each host connects to messaging itself.
-            Backend::Messaging(_) => return self,
+            // Each host connects to these backends itself.
+            Backend::Messaging(_) | Backend::Custom(_) => return self,
         }));
         self
     }
@@ -485,6 +512,7 @@ impl Provider {
             Backend::BlobStore(store) => Arc::strong_count(store),
             Backend::Sql(database) => Arc::strong_count(database),
             Backend::Messaging(broker) => Arc::strong_count(broker),
+            Backend::Custom(custom) => Arc::strong_count(custom),
         };
         // The reference that serves other hosts is not counted as a use.
         holders > 1 + usize::from(self.provided.is_some())
@@ -500,6 +528,7 @@ impl Provider {
             Backend::BlobStore(store) => store.close().await,
             Backend::Sql(database) => database.close().await,
             Backend::Messaging(broker) => broker.close().await,
+            Backend::Custom(_) => {}
         }
     }
 }

@@ -6,54 +6,47 @@
 //!
 //! Each program runs under `weft supervise` ([`child`]), which stops the program when this host exits for any reason.
 //! [`secrets`] decrypts the secrets in the program's environment.
+//!
+//! The process of a store ends before its successor starts, because it may hold a lock on its data. The process of a custom
+//! or messaging provider keeps serving until its successor passes a health check ([`task`]).
 
 pub mod child;
 mod lines;
 mod secrets;
+mod task;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::process::Child;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
-use weft_capabilities::{Backoff, error_chain};
-use weft_compose::record::CommandRecord;
+use weft_compose::record::{CommandRecord, ProviderRecord};
 use weft_compose::{HostName, ProviderName};
+use weft_lattice::transport::nats::Auth;
 use weft_observability::metrics::ProcessReport;
-use weft_runtime::provider::SecretValues;
 
 use self::child::STOP_WAIT;
 use self::secrets::Records;
+use self::task::ProcessTask;
+use crate::config::Purpose;
 use crate::desired::Desired;
-use crate::mesh::{LatticeSettings, seconds_now};
+use crate::mesh::{LatticeSettings, Mesh, seconds_now};
 use crate::secret::Vault;
-use crate::secret::opened::FILE_CHECK_INTERVAL;
 
-/// The pause before an ended process is restarted. It doubles up to the maximum, and varies by half, so that the
-/// processes of many hosts don't start together.
-const RESTART_PAUSE_MIN: Duration = Duration::from_millis(500);
-const RESTART_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// After a process has run this long, its restart backoff is reset and its condition is cleared.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// A process that ends this often within [`STABLE_AFTER`] is in a crash loop.
 const CRASH_LOOP_ENDS: usize = 5;
 /// Extra time for the supervisor to exit, beyond the time that its program gets.
 const STOP_MARGIN: Duration = Duration::from_secs(1);
-/// How long output is still read after a process exits. The limit is needed because its children may keep the pipes
-/// open.
-const LAST_OUTPUT_WAIT: Duration = Duration::from_millis(200);
 /// The log message for a restart that is caused by a changed secret.
 const SECRET_RENEWED: &str = "a secret of a provider's process has a new value: restarting the process";
 /// Variables that a process inherits from this host's environment.
@@ -63,6 +56,8 @@ const INHERITED_VARIABLES: &[&str] = &["PATH", "LANG", "TZ"];
 pub(crate) struct ProviderProcesses {
     host: HostName,
     lattice: LatticeSettings,
+    mesh: Weak<Mesh>,
+    purpose: Purpose,
     /// `weft` itself.
     executable: PathBuf,
     /// The folder of programs. Without it, none can be started.
@@ -86,7 +81,12 @@ struct Process {
     stop: CancellationToken,
     status: Arc<ProcessStatus>,
     task: JoinHandle<()>,
+    /// `None` for a store.
+    serving: Option<Arc<Serving>>,
 }
+
+/// Keeps the last process running that passed its health check. Replacing or dropping the guard stops that process.
+type Serving = Mutex<Option<DropGuard>>;
 
 impl std::fmt::Debug for ProviderProcesses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -109,8 +109,12 @@ struct StatusDetails {
     last_ends: VecDeque<Instant>,
     /// Whether it is in a crash loop.
     is_crash_loop: bool,
+    /// Whether the process has passed its first health check.
+    is_ready: bool,
     /// The reason for the process's condition, and when the condition began, in seconds since 1970.
     last_error: Option<(String, u64)>,
+    /// Like `last_error`, for a process that runs but does not answer.
+    unresponsive: Option<(String, u64)>,
 }
 
 impl ProcessStatus {
@@ -118,6 +122,7 @@ impl ProcessStatus {
     fn started(&self, pid: Option<u32>) {
         let mut details = self.0.lock();
         details.pid = pid;
+        details.is_ready = false;
         if !details.is_crash_loop {
             details.last_error = None;
         }
@@ -133,6 +138,17 @@ impl ProcessStatus {
     /// Records that the process was stopped in order to restart it with new secrets.
     fn renewed(&self) {
         self.0.lock().pid = None;
+    }
+
+    /// Records why the running process does not answer, or that it answers.
+    fn set_unresponsive(&self, reason: Option<String>) {
+        let mut details = self.0.lock();
+        let since = details
+            .unresponsive
+            .take()
+            .map_or_else(seconds_now, |(_, since)| since);
+        details.is_ready |= reason.is_none();
+        details.unresponsive = reason.map(|reason| (reason, since));
     }
 
     /// Records that the process could not be started.
@@ -175,18 +191,20 @@ impl StatusDetails {
 }
 
 impl ProviderProcesses {
-    /// Runs processes on `host`, whose programs are in `folder`, with secrets that `vault` opens. Tasks run on the
+    /// Runs processes on this host, whose programs are in `folder`, with secrets that `vault` opens. Tasks run on the
     /// runtime that this is called on.
     pub(crate) fn new(
-        host: HostName,
-        lattice: LatticeSettings,
+        mesh: &Arc<Mesh>,
+        purpose: Purpose,
         executable: PathBuf,
         folder: Option<PathBuf>,
         vault: Arc<Vault>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            host,
-            lattice,
+            host: mesh.name.clone(),
+            lattice: mesh.settings.clone(),
+            mesh: Arc::downgrade(mesh),
+            purpose,
             executable,
             // The path must be absolute, because the processes run in a different working directory.
             folder: folder.map(|folder| std::path::absolute(&folder).unwrap_or(folder)),
@@ -212,7 +230,7 @@ impl ProviderProcesses {
             .by_provider
             .extract_if(.., |name, _| wanted(name).is_none());
         gone.for_each(|(_, process)| process.stop.cancel());
-        for name in desired.providers.keys() {
+        for (name, record) in &desired.providers {
             let Some(command) = wanted(name) else { continue };
             let secrets = secrets::records(desired, &name.app_name(), command);
             let before = processes.by_provider.get(name);
@@ -224,23 +242,26 @@ impl ProviderProcesses {
                 tracing::info!(provider = %name, "{SECRET_RENEWED}");
             }
             let before = processes.by_provider.remove(name);
-            let process = self.start(name.clone(), command.clone(), secrets, before);
+            let process = self.start(record, command.clone(), secrets, before);
             processes.by_provider.insert(name.clone(), process);
         }
     }
 
     fn start(
         self: &Arc<Self>,
-        name: ProviderName,
+        record: &ProviderRecord,
         command: CommandRecord,
         secrets: Records,
-        before: Option<Process>,
+        mut before: Option<Process>,
     ) -> Process {
         let (stop, status) = (CancellationToken::new(), Arc::<ProcessStatus>::default());
         let secrets = Arc::new(ArcSwap::from_pointee(secrets));
+        let inherited = before.as_mut().and_then(|before| before.serving.take());
+        let serving = (!record.capability.is_store()).then(|| inherited.unwrap_or_default());
         let process = ProcessTask {
             commands: self.clone(),
-            name,
+            name: record.name.clone(),
+            serving: serving.clone(),
             command: command.clone(),
             secrets: secrets.clone(),
             status: status.clone(),
@@ -259,19 +280,20 @@ impl ProviderProcesses {
             secrets,
             stop,
             status,
+            serving,
             task: self.tasks.spawn_on(task, &self.runtime),
         }
     }
 
-    /// Ends all processes, and prevents new ones. Takes as long as one process may take to end.
+    /// Ends all processes, and prevents new ones. Waits as long as the process of a store may take to end.
     pub(crate) async fn stop(&self) {
         {
             let mut processes = self.processes.lock();
             processes.closed = true;
-            processes
-                .by_provider
-                .values()
-                .for_each(|process| process.stop.cancel());
+            for process in processes.by_provider.values_mut() {
+                process.stop.cancel();
+                process.serving = None;
+            }
         }
         self.tasks.close();
         drop(timeout(STOP_WAIT + 2 * STOP_MARGIN, self.tasks.wait()).await);
@@ -281,17 +303,30 @@ impl ProviderProcesses {
     pub(crate) fn conditions(&self) -> Vec<(ProviderName, String, u64)> {
         let processes = self.processes.lock();
         let conditions = processes.by_provider.iter().filter_map(|(name, process)| {
-            let (reason, since) = process.status.0.lock().last_error.clone()?;
+            let details = process.status.0.lock();
+            let (reason, since) = details
+                .last_error
+                .as_ref()
+                .or(details.unresponsive.as_ref())?
+                .clone();
             Some((name.clone(), reason, since))
         });
         conditions.collect()
     }
 
-    /// The process of a provider that should run here: its id if it runs, and how often it has ended.
-    pub(crate) fn process(&self, name: &ProviderName) -> Option<(Option<u32>, u64)> {
+    /// The state of a provider's process, if this host should run it.
+    pub(crate) fn process(&self, name: &ProviderName) -> Option<weft_api::Process> {
         let processes = self.processes.lock();
-        let details = processes.by_provider.get(name)?.status.0.lock();
-        Some((details.pid, details.ends))
+        let process = processes.by_provider.get(name)?;
+        let details = process.status.0.lock();
+        Some(weft_api::Process {
+            pid: details.pid,
+            ends: details.ends,
+            ready: process
+                .serving
+                .as_ref()
+                .map(|_| details.pid.is_some() && details.is_ready),
+        })
     }
 
     /// The numbers for metrics.
@@ -344,7 +379,14 @@ impl ProviderProcesses {
         set("WEFT_NATS", servers.join(","));
         set("WEFT_LATTICE", self.lattice.lattice.clone());
         set("WEFT_PROVIDER", name.to_string());
+        // The NATS server of `weft dev` and `weft test` has one token, which the developer's own programs share.
+        if let (Purpose::Development | Purpose::Test, Auth::Token(token)) = (self.purpose, &self.lattice.auth)
+        {
+            set("WEFT_NATS_TOKEN", token.clone());
+        }
         if let Some(authority) = self.lattice.tls.authorities.first() {
+            // The process runs in another working directory.
+            let authority = std::path::absolute(authority).unwrap_or_else(|_| authority.clone());
             set("WEFT_NATS_CA", authority.display().to_string());
         }
         let credentials = folder.join(format!(
@@ -367,201 +409,10 @@ fn without_credentials(url: &str) -> String {
     format!("{scheme}://{host}")
 }
 
-/// Keeps one process running.
-struct ProcessTask {
-    commands: Arc<ProviderProcesses>,
-    name: ProviderName,
-    command: CommandRecord,
-    secrets: Arc<ArcSwap<Records>>,
-    status: Arc<ProcessStatus>,
-    stop: CancellationToken,
-}
-
-impl ProcessTask {
-    async fn run(self) {
-        let mut backoff = Backoff::new(RESTART_PAUSE_MIN, RESTART_PAUSE_MAX);
-        loop {
-            let started = Instant::now();
-            match self.start().await {
-                Ok((child, secrets)) => {
-                    let (exit, is_renewed) = self.wait_for_end(child, &secrets).await;
-                    if self.stop.is_cancelled() {
-                        tracing::info!(provider = %self.name, exit, "stopped the child process of an external provider");
-                        return;
-                    }
-                    if is_renewed {
-                        // Files are checked every few seconds, so this is no busy loop.
-                        self.status.renewed();
-                        tracing::info!(provider = %self.name, exit, "{SECRET_RENEWED}");
-                        continue;
-                    }
-                    self.status.ended(&exit, Instant::now());
-                    tracing::warn!(provider = %self.name, exit, "the process of a provider has ended: restarting it");
-                }
-                Err(reason) => {
-                    self.status.refused(reason);
-                }
-            }
-            if started.elapsed() >= STABLE_AFTER {
-                backoff.reset();
-            }
-            tokio::select! {
-                () = self.stop.cancelled() => return,
-                () = sleep(backoff.next_pause()) => {}
-            }
-        }
-    }
-
-    /// Starts the process, and returns the secrets in its environment.
-    async fn start(&self) -> Result<(Child, SecretValues), String> {
-        let commands = &self.commands;
-        let (program, args) = self
-            .command
-            .args
-            .split_first()
-            .ok_or_else(|| "the provider's `command` is empty".to_owned())?;
-        let (program, folder) = commands.program(program)?;
-        let secrets = self.open_secrets().await?;
-        let environment = secrets::environment(&self.command, &secrets)?;
-        let mut supervisor = tokio::process::Command::new(&commands.executable);
-        supervisor
-            .args(["supervise", "--"])
-            .arg(&program)
-            .args(args)
-            .env_clear()
-            .envs(commands.environment(&self.name, folder))
-            .envs(environment.iter().map(|(key, value)| (key, value.as_str())))
-            .current_dir(folder)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            // A separate process group lets the host kill the process together with its children.
-            .process_group(0);
-        let child = supervisor
-            .spawn()
-            .map_err(|error| format!("failed to start {}: {error}", program.display()))?;
-        self.status.started(child.id());
-        tracing::info!(provider = %self.name, program = %program.display(), pid = child.id(), "started an external provider as a child process");
-        Ok((child, secrets))
-    }
-
-    /// The secrets that the environment refers to, with their current values.
-    async fn open_secrets(&self) -> Result<SecretValues, String> {
-        let (vault, app, command) = (
-            self.commands.vault.clone(),
-            self.name.app_name(),
-            self.command.clone(),
-        );
-        let records = self.secrets.load_full();
-        // Opening a secret takes some 100 us of CPU time, and files may be on a slow disk.
-        let opened =
-            tokio::task::spawn_blocking(move || secrets::open(&vault, &app, &command, &records)).await;
-        opened.map_err(|error| error_chain(&error))?
-    }
-
-    /// Waits until a file that the environment refers to has another value than in `secrets`. Files that can't be read
-    /// are ignored.
-    async fn renewed(&self, secrets: &SecretValues) {
-        if !secrets::has_files(secrets) {
-            return std::future::pending().await;
-        }
-        loop {
-            sleep(FILE_CHECK_INTERVAL).await;
-            if self.open_secrets().await.is_ok_and(|now| now != *secrets) {
-                return;
-            }
-        }
-    }
-
-    /// Waits for a process to exit, and stops it if it is no longer wanted or a secret file has changed. Returns a
-    /// description of the exit, and whether a changed secret caused it.
-    async fn wait_for_end(&self, mut child: Child, secrets: &SecretValues) -> (String, bool) {
-        let group = child.id();
-        // Closing this makes the supervisor end the program; the death of this host closes it too.
-        let mut stdin = child.stdin.take();
-        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
-        let output = async {
-            tokio::join!(
-                lines::log_output(&self.name, "stdout", stdout, secrets),
-                lines::log_output(&self.name, "stderr", stderr, secrets)
-            )
-        };
-        let (mut output, mut renewed) = (std::pin::pin!(output), std::pin::pin!(self.renewed(secrets)));
-        let (mut output_ended, mut is_stable, mut is_renewed) = (false, false, false);
-        let stable_at = Instant::now() + STABLE_AFTER;
-        let mut kill_at: Option<Instant> = None;
-        let status = loop {
-            tokio::select! {
-                status = child.wait() => break status,
-                _ = &mut output, if !output_ended => output_ended = true,
-                () = self.stop.cancelled(), if stdin.is_some() => {
-                    stdin = None;
-                    kill_at = Some(Instant::now() + STOP_WAIT + STOP_MARGIN);
-                }
-                () = &mut renewed, if stdin.is_some() => {
-                    stdin = None;
-                    is_renewed = true;
-                    kill_at = Some(Instant::now() + STOP_WAIT + STOP_MARGIN);
-                }
-                () = until(kill_at) => {
-                    kill_at = None;
-                    kill_group(group);
-                }
-                () = sleep_until(stable_at), if !is_stable => {
-                    is_stable = true;
-                    self.status.mark_stable();
-                }
-            }
-        };
-        // Ends the processes that it left behind.
-        kill_group(group);
-        if !output_ended {
-            drop(timeout(LAST_OUTPUT_WAIT, output).await);
-        }
-        let exit = match status {
-            Ok(status) => describe_exit(status),
-            Err(error) => format!("failed to get the exit status: {error}"),
-        };
-        (exit, is_renewed)
-    }
-}
-
-/// Waits until `until`; forever if that is `None`.
-async fn until(until: Option<Instant>) {
-    match until {
-        Some(until) => sleep_until(until).await,
-        None => std::future::pending().await,
-    }
-}
-
-fn kill_group(group: Option<u32>) {
-    let group = group
-        .and_then(|id| i32::try_from(id).ok())
-        .and_then(Pid::from_raw);
-    if let Some(group) = group {
-        // This fails if no process is left, which is usual.
-        let _ = kill_process_group(group, Signal::KILL);
-    }
-}
-
-/// Says how a process ended. The supervisor reports a signal in its exit code, as shells do.
-fn describe_exit(status: ExitStatus) -> String {
-    let mut text = match status.code() {
-        Some(code) => format!("exit code {code}"),
-        None => return status.to_string(),
-    };
-    if let Some(signal) = status
-        .code()
-        .and_then(|code| code.checked_sub(128))
-        .filter(|signal| *signal > 0)
-    {
-        let _ = write!(text, " (signal {signal})");
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
+    use tokio::time::sleep;
+
     use super::*;
 
     #[test]

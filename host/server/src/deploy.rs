@@ -258,7 +258,7 @@ impl Deployer {
             })?)
         };
         let desired = self.desired().await?;
-        self.check(manifest, &components, &desired, &options).await?;
+        self.check(declared, &components, &desired, &options).await?;
         if !options.immediate && !options.dry_run {
             self.check_new_keys(manifest, &desired).await?;
         }
@@ -610,7 +610,16 @@ impl Deployer {
             Some(component) => OtherActor::Deployed(&component.description),
             None => OtherActor::Missing,
         };
-        check::manifest(manifest, &described.collect(), others, &mut faults);
+        let described = described.collect();
+        check::manifest(manifest, &described, others, &mut faults);
+        check::custom_links(manifest, &described, &mut faults, |import, name| {
+            match desired.providers.get(name) {
+                _ if name.app_name() == manifest.app.value => Ok(()),
+                // An app that may not use a provider must not learn its types.
+                Some(record) if !record.allows(&manifest.app.value) => Ok(()),
+                record => check::check_custom(import, record.map(|record| &record.exports)),
+            }
+        });
         for provider in manifest.providers.values() {
             let name = &provider.name.value;
             let is_running = |migration: &&Arc<MigrationRecord>| migration.step < Step::Switched;

@@ -434,7 +434,10 @@ impl Reconciler {
                     continue;
                 }
                 let is_same = is_same_store(self.mesh.as_deref(), open, record);
-                if is_same && (is_file || open.config == record.config && unchanged) {
+                if is_same
+                    && (is_file
+                        || open.config == record.config && open.exports == record.exports && unchanged)
+                {
                     // An open file can't be opened twice, so changes take effect at the next start.
                     *provider = Arc::new(provider.with_revision(record.revision));
                     *open = record.clone();
@@ -533,6 +536,11 @@ impl Reconciler {
         let pinned = is_single_host(&record.backend);
         match &self.mesh {
             None if record.backend == OUTSIDE => Ok(Err(ProviderError::no_lattice(record))),
+            Some(mesh) if record.backend == OUTSIDE && !record.capability.is_store() => Ok(mesh
+                .providers()
+                .external(&record.name)
+                .map(|external| Provider::external(record, external))
+                .map_err(|reason| ProviderError::refused(record, reason))),
             Some(mesh) if record.backend == LATTICE => {
                 let messaging = Backend::Messaging(Arc::new(mesh.messaging(&record.name)));
                 Ok(Ok(Provider::from_backend(record, messaging)))

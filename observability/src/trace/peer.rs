@@ -37,6 +37,7 @@ impl Peer {
             "nats" => "NATS",
             "jetstream" => "JetStream",
             "s3" => "S3",
+            "outside" => "external process",
             other => other,
         };
         match &self.location {

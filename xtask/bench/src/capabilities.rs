@@ -92,6 +92,7 @@ pub(crate) fn open(
         host: None,
         has_files: false,
         backup: None,
+        exports: Default::default(),
     };
     let provider = Provider::open(&record, folder)?;
     Ok((record.name, Arc::new(provider)))

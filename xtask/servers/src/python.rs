@@ -22,6 +22,8 @@ pub fn python(what: &str) -> PathBuf {
             name.starts_with(&format!("{what}-python-")) && path.extension().is_none()
         })
         .map(|path| path.join("bin/python"))
-        .find(|python| python.exists());
+        .filter(|python| python.exists())
+        // Environments with older requirements stay in the cache.
+        .max_by_key(|python| python.symlink_metadata().and_then(|link| link.modified()).ok());
     python.unwrap_or_else(|| panic!("Python packages are missing: run `cargo xtask setup {what}`"))
 }

@@ -1,4 +1,4 @@
-//! Installs the servers that tests use: Redis, Postgres, PgBouncer, Prometheus, a proxy and an OCI registry from
+//! Installs the servers that tests use: Redis, Postgres, PgBouncer, Mosquitto, Prometheus, a proxy and an OCI registry from
 //! Debian packages if the machine has none, an S3 server compiled by cargo, an Azure server from npm, and an OTLP
 //! receiver from conda-forge.
 //!
@@ -44,6 +44,7 @@ const POSTGRES_PROGRAMS: [&str; 2] = ["initdb", "postgres"];
 pub(crate) enum Server {
     Azure,
     Collector,
+    Mosquitto,
     PgBouncer,
     Postgres,
     Prometheus,
@@ -60,6 +61,8 @@ pub(crate) fn ensure(cache: &Cache, server: Server) -> anyhow::Result<PathBuf> {
         Server::Collector => {
             collector(cache).context("otel-tui is missing. Put otel-tui or micromamba into PATH")
         }
+        Server::Mosquitto => single(cache, "mosquitto", "usr/sbin/mosquitto", &["mosquitto"])
+            .context("Mosquitto is missing. Install it (Debian: apt-get install mosquitto)"),
         Server::PgBouncer => single(
             cache,
             "pgbouncer",
@@ -214,6 +217,12 @@ fn single(cache: &Cache, package: &str, path: &str, libraries: &[&str]) -> anyho
     };
     let folder = cache.entry(name, |folder| {
         debian::unpack(name, &packages, &cache.path("apt"), &folder.join("root"))?;
+        // Some packages leave the links to their libraries to ldconfig.
+        let libraries = folder.join("root/usr/lib").join(debian::library_folder()?);
+        sh::read(
+            COMPILE_LIMIT,
+            Command::new("/sbin/ldconfig").arg("-n").arg(libraries),
+        )?;
         debian::write_starter(&folder.join(name), "root", path)
     })?;
     Ok(folder.join(name))

@@ -38,9 +38,9 @@ pub(crate) const COMPONENTIZE: Environment = Environment {
 /// Runs the example of an external provider.
 pub(crate) const PROVIDER: Environment = Environment {
     name: "provider-python",
-    what: "nats-py and cbor2",
+    what: "nats-py, cbor2 and aiosmtpd",
     requirements: "capabilities/provider/examples/requirements.txt",
-    modules: "cbor2, nats",
+    modules: "aiosmtpd, cbor2, nats",
 };
 /// The second client with which WebSockets are tested.
 pub(crate) const WEBSOCKETS: Environment = Environment {

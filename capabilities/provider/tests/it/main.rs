@@ -2,6 +2,7 @@
 //! Python without code of Weft.
 #![cfg(test)]
 
+mod messaging;
 mod public_api;
 mod python;
 mod rust;

@@ -16,6 +16,7 @@ use weft_runtime::component::description::Description;
 
 use super::oci::Registries;
 use super::overrides::Overrides;
+use super::provider_world::ProviderWorld;
 use super::source::{self, RegistryArgs, is_reference, suggested_reference};
 use super::{generate, packing, preview1, schema_files};
 use crate::failure::{Exit, Failure};
@@ -232,9 +233,9 @@ pub(crate) fn references(manifest: &Manifest) -> impl Iterator<Item = &str> {
 }
 
 /// Reads the components that the manifest in `file` refers to by path or registry reference, and its schema migrations.
-/// Reports all errors at once.
+/// Replaces the `wit` of each provider with its `exports`. Reports all errors at once.
 pub(crate) fn with_components(
-    manifest: Manifest,
+    mut manifest: Manifest,
     text: &str,
     file: &Path,
     registries: &Registries,
@@ -300,6 +301,21 @@ pub(crate) fn with_components(
             ),
         }
     }
+    let mut unreadable = Vec::new();
+    for provider in manifest.providers.values_mut() {
+        let world = ProviderWorld::read(folder, provider);
+        provider.project.world = None;
+        match (provider.project.wit.take(), world) {
+            (Some(_), Ok(world)) => provider.exports = world.exports,
+            (Some(wit), Err(reason)) => unreadable.push((wit.span, FaultKind::Found(reason))),
+            (None, _) => {}
+        }
+    }
+    faults.extend(
+        unreadable
+            .into_iter()
+            .map(|(span, kind)| manifest.fault(span, kind).render(text)),
+    );
     if faults.is_empty() {
         Ok(Deployment {
             manifest,

@@ -29,6 +29,8 @@ pub(crate) fn embedded(capability: Capability) -> (&'static str, &'static str) {
         Capability::BlobStore => ("blobs", "fs"),
         Capability::Sql => ("sql", "sqlite"),
         Capability::Messaging => ("messaging", LATTICE),
+        // No backend of a host serves custom interfaces, and no interface of the platform needs this capability.
+        Capability::Custom => ("custom", weft_compose::capability::OUTSIDE),
     }
 }
 
@@ -44,6 +46,8 @@ pub(crate) fn embedded_provider(name: ProviderName, capability: Capability) -> P
         home: HostSelector::default(),
         migrations: None,
         backup: None,
+        exports: Default::default(),
+        project: Default::default(),
     }
 }
 

@@ -5,6 +5,7 @@
 mod dev;
 mod files;
 mod languages;
+mod providers;
 mod sdk;
 mod test;
 

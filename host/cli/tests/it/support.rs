@@ -53,6 +53,7 @@ pub(crate) mod guests {
     pub(crate) const KV2: &str = "kv2";
     pub(crate) const KV: &str = "kv";
     pub(crate) const LOGGER: &str = "logger";
+    pub(crate) const MAIL: &str = "mail";
     pub(crate) const MEMO: &str = "memo";
     pub(crate) const MESSENGER: &str = "messenger";
     pub(crate) const MESSENGER_RESOURCES: &str = "messenger-resources";

@@ -42,7 +42,12 @@ pub(super) async fn call<S: SerializableStep>(
         enqueue(caller, handling, at, types, &step).await?;
         return step.output_of(None).ok_or(CallError::started(ErrorKind::Trap));
     }
-    let name = callee.map_or(import.interface.as_str(), |callee| callee.name.as_str());
+    let provider = links.custom(at.import).map(|link| &link.provider.name);
+    let name = match (callee, provider) {
+        (Some(callee), _) => callee.name.as_str(),
+        (None, Some(provider)) => provider.as_str(),
+        (None, None) => import.interface.as_str(),
+    };
     let is_idempotent = is_listed(
         &handling.idempotent,
         &import.interface,
@@ -63,6 +68,7 @@ pub(super) async fn call<S: SerializableStep>(
             Err(stopped) => {
                 let (mut observed, error) = (Observed::start(caller, at), CallError::from(stopped));
                 observed.callee = callee.map(|callee| &**callee);
+                observed.provider = provider;
                 observed.end(Some(&error));
                 Err(error)
             }
@@ -77,10 +83,11 @@ pub(super) async fn call<S: SerializableStep>(
             (None, Err(error)) => break error,
         }
     };
-    let who = callee.map_or_else(
-        || format!("the link of {name}"),
-        |_| format!("the actor {}", service_name(name)),
-    );
+    let who = match (callee, provider) {
+        (Some(_), _) => format!("the actor {}", service_name(name)),
+        (None, Some(_)) => format!("the provider {}", service_name(name)),
+        (None, None) => format!("the link of {name}"),
+    };
     let returned = types
         .and_then(Signature::result)
         .filter(|_| handling.options.returns_failures);

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use weft_compose::ProviderName;
 use weft_observability::metrics::{CallPath, Outcome, Timing, Value};
 use weft_observability::trace::{Kind, Name, Span, service_name};
 
@@ -15,8 +16,10 @@ pub(super) struct Observed<'a> {
     caller: &'a Invocation,
     pub(super) name: &'a Name,
     pub(super) span: Span,
-    /// `None` if nothing is linked.
+    /// `None` if no actor is linked.
     pub(super) callee: Option<&'a ActorInfo>,
+    /// The custom provider that is called instead of an actor.
+    pub(super) provider: Option<&'a ProviderName>,
     pub(super) path: CallPath,
     ended: Option<(Outcome, Timing)>,
 }
@@ -30,6 +33,7 @@ impl<'a> Observed<'a> {
             name,
             span,
             callee: None,
+            provider: None,
             path: CallPath::Local,
             ended: None,
         }
@@ -66,6 +70,17 @@ impl Drop for Observed<'_> {
             };
             (outcome, self.span.end(outcome, now))
         });
+        if let Some(provider) = self.provider {
+            // The provider's own metrics count this call.
+            let name = provider.as_str();
+            self.span.describe(|| {
+                [
+                    ("peer.service", service_name(name).into()),
+                    ("weft.provider", name.into()),
+                ]
+            });
+            return;
+        }
         let metrics = &self.caller.actor.metrics;
         metrics.call(self.path, outcome);
         if let Some(callee) = self.callee {

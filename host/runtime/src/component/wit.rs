@@ -7,7 +7,7 @@ use wit_parser::{Function, Resolve, Type, TypeDefKind};
 use super::signature::{FOREIGN, RESOURCE, Signature};
 
 /// A function's parameters and result.
-pub(super) fn signature(resolve: &Resolve, function: &Function) -> Signature {
+pub fn signature(resolve: &Resolve, function: &Function) -> Signature {
     let params = function.params.iter();
     Signature {
         params: params

@@ -1,8 +1,9 @@
-//! Checks that the functions that one component imports match the functions that another component exports.
+//! Checks that the functions that one component imports match the functions that its link's target exports.
 //!
 //! A mismatch is reported with the types of both sides.
 
 use weft_compose::InterfacePattern;
+use weft_compose::exports::Exports;
 
 use crate::component::description::{Description, Interface};
 
@@ -57,4 +58,16 @@ pub fn exports(import: &Interface, target: &Description) -> Result<Vec<usize>, S
             }
         })
         .collect()
+}
+
+/// Returns the name under which a custom provider exports the interface `import`.
+///
+/// # Errors
+/// One sentence that names the missing interface or function, or describes the mismatch.
+pub fn provides<'e>(import: &Interface, provider: &'e Exports) -> Result<&'e str, String> {
+    let functions = import.functions.iter();
+    provider.serving(
+        &import.interface,
+        functions.map(|function| (&*function.name, &*function.signature)),
+    )
 }

@@ -34,7 +34,7 @@ impl Gate {
         match self.store() {
             Backend::KeyValue(store) => spawn_blocking(move || store.copy_to(&to, &*progress)).await?,
             Backend::Sql(_) => spawn_blocking(move || weft_sqlite::copy(&path, &to, &*progress)).await?,
-            Backend::BlobStore(_) | Backend::Messaging(_) => {
+            Backend::BlobStore(_) | Backend::Messaging(_) | Backend::Custom(_) => {
                 let mirror = |until: Option<Instant>| {
                     let (path, to, progress) = (path.clone(), to.clone(), progress.clone());
                     let check = move || match until {
@@ -143,7 +143,7 @@ impl Provider {
             Backend::KeyValue(store) => store.close().await,
             Backend::Sql(database) => database.close().await,
             Backend::BlobStore(store) => store.close().await,
-            Backend::Messaging(_) => {}
+            Backend::Messaging(_) | Backend::Custom(_) => {}
         }
         let (record, folder) = (record.clone(), folder.to_owned());
         let reopened = spawn_blocking(move || {

@@ -379,8 +379,21 @@ fn target(
         bucket,
         shared,
     } = to;
+    // An actor takes precedence over a custom provider of the same name, unless only the provider is in the caller's app.
+    let is_custom = |name: &str| {
+        let is_own_actor = ActorName::new(actor.namespace(), actor.app(), name)
+            .is_ok_and(|own| desired.actors.contains_key(&own));
+        need(interface) == Need::Actor
+            && !is_own_actor
+            && provider_named(desired, scope, actor, interface, name).is_ok_and(|provider| {
+                provider.app_name() == actor.app_name()
+                    || scope.complete("actor", name, desired.actors.keys()).is_err()
+            })
+    };
     let (provider, callee) = match (provider, callee, &allow, name) {
-        (None, None, None, Some(name)) if matches!(need(interface), Need::Actor | Need::Http) => {
+        (None, None, None, Some(name))
+            if matches!(need(interface), Need::Actor | Need::Http) && !is_custom(&name) =>
+        {
             (None, Some(name))
         }
         (None, None, None, Some(name)) => (Some(name), None),

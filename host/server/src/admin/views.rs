@@ -271,6 +271,11 @@ pub(super) async fn providers(
             name: name.to_string(),
             revision: record.revision,
             capability: record.capability,
+            exports: record
+                .exports
+                .interfaces()
+                .map(|(name, functions)| (name.clone(), functions.clone()))
+                .collect(),
             backend: record.backend.clone(),
             host: admin
                 .status
@@ -286,9 +291,7 @@ pub(super) async fn providers(
                 .unwrap_or_default(),
             allow_from: texts(record.allow_from.iter()),
             command: record.command.clone().map(CommandRecord::without_secrets),
-            process: commands
-                .and_then(|commands| commands.process(name))
-                .map(|(pid, ends)| api::Process { pid, ends }),
+            process: commands.and_then(|commands| commands.process(name)),
             config: config.collect(),
             open: !progress
                 .conditions
@@ -540,7 +543,14 @@ fn served(state: &Snapshot, link: &LinkRecord, all: &[LinkRecord]) -> bool {
             let blob_store = links.blob_store.as_ref().map(|link| &link.provider.name);
             let sql = links.sql.as_ref().map(|link| &link.provider.name);
             let messaging = links.messaging.as_ref().map(|link| &link.provider.name);
+            let mut imports = actor.component.description.actor_imports.iter().enumerate();
             [key_value, blob_store, sql, messaging].contains(&Some(name))
+                || imports.any(|(at, import)| {
+                    link.interface.interface.matches(&import.interface)
+                        && links
+                            .custom(at)
+                            .is_some_and(|custom| custom.provider.name == *name)
+                })
         }
         LinkTarget::Actor { name } if link.interface.is_http() => {
             let mut actors = links.http_routes.iter().filter_map(|route| route.actor.as_ref());

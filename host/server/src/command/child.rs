@@ -16,6 +16,12 @@ use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 /// How long a program may take to end after SIGTERM, before it is killed with all that it has started.
 pub(crate) const STOP_WAIT: Duration = Duration::from_secs(5);
 
+/// Like [`STOP_WAIT`], for a custom or messaging provider. Its successor is already serving, so it can take as long as a
+/// call may take by default.
+pub(super) const DRAIN_WAIT: Duration = Duration::from_secs(35);
+/// The variable that names the run of a custom or messaging provider.
+pub(super) const RUN_VARIABLE: &str = "WEFT_RUN";
+
 /// The exit code if the program can't be started, as in shells.
 const NOT_STARTED: u8 = 127;
 
@@ -49,7 +55,8 @@ pub fn run(program: &Path, args: &[String]) -> ExitCode {
         Ok(Event::Ended(status)) => code(status),
         Ok(Event::HostGone) | Err(_) => {
             let _ = kill_process(pid, Signal::TERM);
-            let status = match event.recv_timeout(STOP_WAIT) {
+            let wait = std::env::var_os(RUN_VARIABLE).map_or(STOP_WAIT, |_| DRAIN_WAIT);
+            let status = match event.recv_timeout(wait) {
                 Ok(Event::Ended(status)) => code(status),
                 _ => ExitCode::FAILURE,
             };

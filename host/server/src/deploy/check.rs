@@ -9,13 +9,14 @@
 use std::collections::BTreeMap;
 
 use weft_compose::LinkTarget;
+use weft_compose::exports::Exports;
 use weft_compose::fault::Collector;
 use weft_compose::platform::is_for_spin;
-use weft_compose::{ActorName, FaultKind, LinkKey, Manifest};
+use weft_compose::{ActorName, FaultKind, LinkKey, Manifest, ProviderName};
 use weft_runtime::call::failure::can_be_returned_by;
-use weft_runtime::component::description::{Description, Function};
+use weft_runtime::component::description::{Description, Function, Interface};
 use weft_runtime::component::inspect::{Provision, is_replaceable, provision};
-use weft_runtime::link::check::exports;
+use weft_runtime::link::check::{exports, provides};
 
 use crate::ingress::invoker;
 use crate::ingress::triggers::missing_export;
@@ -132,6 +133,62 @@ pub fn manifest<'a>(
     }
     check_callees(manifest, components, faults);
     check_commands(manifest, faults);
+    for (name, provider) in &manifest.providers {
+        if provider.project.wit.is_some() {
+            faults.push(provider.name.span, || {
+                FaultKind::Found(format!(
+                    "the functions of the provider `{name}` are unknown, because hosts do not read WIT files: deploy with \
+                     `weft deploy`, or list the functions under `exports`"
+                ))
+            });
+        }
+    }
+    custom_links(manifest, components, faults, |import, name| {
+        match manifest.providers.get(name.name()) {
+            Some(own) if own.name.value == *name && own.project.wit.is_none() => {
+                check_custom(import, Some(&own.exports))
+            }
+            _ => Ok(()),
+        }
+    });
+}
+
+/// Applies `check` to each import that is linked to a custom provider.
+pub(super) fn custom_links(
+    manifest: &Manifest,
+    components: &BTreeMap<String, &Description>,
+    faults: &mut Collector,
+    check: impl Fn(&Interface, &ProviderName) -> Result<(), String>,
+) {
+    for (name, actor) in &manifest.actors {
+        for import in components
+            .get(name)
+            .iter()
+            .flat_map(|component| &component.actor_imports)
+        {
+            let names = actor.link_names().into_iter();
+            for (_, link) in names.filter_map(|link| actor.link_named(link, &import.interface)) {
+                if let LinkTarget::Provider { name: target, .. } = &link.target.value
+                    && let Err(reason) = check(import, target)
+                {
+                    faults.push(link.target.span, || {
+                        FaultKind::Found(format!("{name} can't be linked to {target}: {reason}"))
+                    });
+                }
+            }
+        }
+    }
+}
+
+/// Checks an import against the functions of a deployed provider, which are `None` if the provider does not exist.
+pub(super) fn check_custom(import: &Interface, provider: Option<&Exports>) -> Result<(), String> {
+    match provider {
+        None => Err("that provider is not deployed".to_owned()),
+        Some(exports) if exports.is_empty() => {
+            Err(format!("that provider does not export {}", import.interface))
+        }
+        Some(exports) => provides(import, exports).map(drop),
+    }
 }
 
 /// Rejects variables by which an allowed program could be made to run other code as the host's user.

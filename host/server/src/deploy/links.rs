@@ -2,14 +2,15 @@
 
 use weft_compose::LinkTarget;
 use weft_compose::deploy::{self, CurrentApp};
+use weft_compose::platform::{Need, need};
 use weft_compose::{ActorName, FaultKind, LinkKey};
-use weft_runtime::component::description::Interface;
+use weft_runtime::component::description::{Description, Interface};
 use weft_runtime::link::check::exports;
 
-use super::check::{is_selected_by_host, no_http_handler, unselectable_link};
+use super::check::{check_custom, is_selected_by_host, no_http_handler, unselectable_link};
 use super::{DeployError, Deployed, Deployer};
 use crate::desired::Desired;
-use crate::mesh::KNOWS_RESILIENCE;
+use crate::mesh::{KNOWS_CUSTOM_PROVIDERS, KNOWS_RESILIENCE};
 
 impl Deployer {
     /// Links an import of an actor, until the app's next changed deploy.
@@ -28,7 +29,7 @@ impl Deployer {
             let refused = FaultKind::not_allowed(actor, target.name().unwrap_or_default());
             return Err(DeployError::Refused(refused));
         }
-        self.check_http_link_level(interface, &target)?;
+        self.check_link_level(interface, &target)?;
         if !interface.is_default()
             && !is_selected_by_host(interface, &target)
             && let Some(component) = self.deployed(actor, &desired).await?
@@ -41,6 +42,16 @@ impl Deployer {
         }
         if let LinkTarget::Actor { name } = &target {
             self.check_link(actor, interface, name, &desired).await?;
+        }
+        if let LinkTarget::Provider { name, .. } = &target
+            && need(&interface.interface) == Need::Actor
+            && let Some(caller) = self.deployed(actor, &desired).await?
+        {
+            for import in linked_imports(actor, interface, &caller.description)? {
+                check_custom(import, desired.providers.get(name).map(|record| &record.exports)).map_err(
+                    |reason| DeployError::refused(format!("{actor} can't be linked to {name}: {reason}")),
+                )?;
+            }
         }
         let plan = |current: &CurrentApp, _: &deploy::Claims| {
             deploy::put_link(current, actor, interface, target.clone(), by).map_err(DeployError::Refused)
@@ -64,15 +75,14 @@ impl Deployer {
         self.write(&actor.app_name(), by, plan).await
     }
 
-    /// Refuses a link that sends HTTP requests to an actor while an older host is present, which would deny the requests.
-    pub(super) fn check_http_link_level(
-        &self,
-        link: &LinkKey,
-        target: &LinkTarget,
-    ) -> Result<(), DeployError> {
+    /// Rejects a link while an older host is present that could not serve it.
+    pub(super) fn check_link_level(&self, link: &LinkKey, target: &LinkTarget) -> Result<(), DeployError> {
         match (&self.mesh, target) {
             (Some(mesh), LinkTarget::Actor { .. }) if link.is_http() => mesh
                 .check_level_from(KNOWS_RESILIENCE, "links that send HTTP requests to an actor")
+                .map_err(DeployError::refused),
+            (Some(mesh), LinkTarget::Provider { .. }) if need(&link.interface) == Need::Actor => mesh
+                .check_level_from(KNOWS_CUSTOM_PROVIDERS, "links to custom providers")
                 .map_err(DeployError::refused),
             _ => Ok(()),
         }
@@ -105,34 +115,41 @@ impl Deployer {
                 .then_some(())
                 .ok_or_else(|| refused(no_http_handler(actor.name(), target)));
         }
-        let taken: Vec<&Interface> = caller
-            .description
-            .actor_imports
-            .iter()
-            .filter(|import| link.interface.matches(&import.interface))
-            .collect();
-        if taken.is_empty() {
-            let imports: Vec<_> = caller
-                .description
-                .actor_imports
-                .iter()
-                .map(|import| import.interface.as_str())
-                .collect();
-            return Err(refused(format!(
-                "{actor} imports no {} that an actor could provide; imports that can be linked to an actor: {}",
-                link.interface,
-                if imports.is_empty() {
-                    "none".to_owned()
-                } else {
-                    imports.join(", ")
-                }
-            )));
-        }
-        for import in taken {
+        for import in linked_imports(actor, link, &caller.description)? {
             exports(import, &callee.description).map_err(|difference| {
                 refused(format!("{actor} can't be linked to {target}: {difference}"))
             })?;
         }
         Ok(())
     }
+}
+
+/// Returns the imports of an actor that a link covers, and fails if there are none.
+fn linked_imports<'c>(
+    actor: &ActorName,
+    link: &LinkKey,
+    caller: &'c Description,
+) -> Result<Vec<&'c Interface>, DeployError> {
+    let taken: Vec<&Interface> = caller
+        .actor_imports
+        .iter()
+        .filter(|import| link.interface.matches(&import.interface))
+        .collect();
+    if taken.is_empty() {
+        let imports: Vec<_> = caller
+            .actor_imports
+            .iter()
+            .map(|import| import.interface.as_str())
+            .collect();
+        return Err(DeployError::refused(format!(
+            "{actor} imports no {} that an actor could provide; imports that can be linked to an actor: {}",
+            link.interface,
+            if imports.is_empty() {
+                "none".to_owned()
+            } else {
+                imports.join(", ")
+            }
+        )));
+    }
+    Ok(taken)
 }

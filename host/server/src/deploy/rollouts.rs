@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use weft_api::{RolloutAction, describe_sender};
-use weft_compose::capability::is_server;
+use weft_compose::capability::{OUTSIDE, is_server};
 use weft_compose::deploy::{Change, Claims, CurrentApp, keep_canary_files, rollout};
 use weft_compose::manifest::Provider;
 use weft_compose::migration::Step;
@@ -19,7 +19,8 @@ use weft_runtime::provider::health::HealthState;
 use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
 use crate::desired::Desired;
 use crate::mesh::{
-    KNOWS_BACKUPS, KNOWS_PASSWORDS, KNOWS_PREINITIALIZE, KNOWS_RESILIENCE, KNOWS_WASI_0_3, KNOWS_WEB,
+    KNOWS_BACKUPS, KNOWS_CUSTOM_PROVIDERS, KNOWS_PASSWORDS, KNOWS_PREINITIALIZE, KNOWS_RESILIENCE,
+    KNOWS_WASI_0_3, KNOWS_WEB,
 };
 
 /// How long a deploy waits for a provider's new server. A slower server is checked in a rollout, which waits longer.
@@ -92,6 +93,17 @@ impl Deployer {
                 )
                 .map_err(DeployError::refused)?;
             }
+            if manifest
+                .providers
+                .values()
+                .any(|provider| provider.backend.value == OUTSIDE && !provider.capability.is_store())
+            {
+                mesh.check_level_from(
+                    KNOWS_CUSTOM_PROVIDERS,
+                    "custom providers or external messaging providers",
+                )
+                .map_err(DeployError::refused)?;
+            }
             if manifest.actors.values().any(|actor| actor.preinitialize) {
                 mesh.check_level_from(KNOWS_PREINITIALIZE, "the actor setting `preinitialize`")
                     .map_err(DeployError::refused)?;
@@ -122,7 +134,7 @@ impl Deployer {
                     mesh.check_level_from(KNOWS_RESILIENCE, feature)
                         .map_err(DeployError::refused)?;
                 }
-                self.check_http_link_level(key, &link.target.value)?;
+                self.check_link_level(key, &link.target.value)?;
             }
             match mesh.check_level("rollouts, probes, placements or schedules") {
                 Err(reason) if is_asked_for || has_schedules => return Err(DeployError::refused(reason)),

@@ -266,6 +266,7 @@ fn record(name: ProviderName, backend: &str, config: BTreeMap<String, String>) -
         host: None,
         has_files: false,
         backup: None,
+        exports: Default::default(),
     }
 }
 

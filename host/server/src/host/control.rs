@@ -165,8 +165,8 @@ fn provider_processes(
         return Ok(None);
     };
     Ok(Some(ProviderProcesses::new(
-        mesh.name.clone(),
-        mesh.settings.clone(),
+        mesh,
+        setup.config.purpose,
         std::env::current_exe().map_err(HostError::Executable)?,
         setup.config.commands.clone(),
         vault.clone(),

@@ -27,8 +27,10 @@ pub(crate) const KNOWS_RESILIENCE: u32 = 9;
 pub(crate) const KNOWS_WEB: u32 = 10;
 /// The feature level that added `preinitialize` and WebAssembly exceptions.
 pub(crate) const KNOWS_PREINITIALIZE: u32 = 11;
+/// The feature level that added custom providers and external messaging providers.
+pub(crate) const KNOWS_CUSTOM_PROVIDERS: u32 = 12;
 /// The level of this version.
-pub(crate) const LEVEL: u32 = KNOWS_PREINITIALIZE;
+pub(crate) const LEVEL: u32 = KNOWS_CUSTOM_PROVIDERS;
 
 /// The details of one host, as JSON. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,10 +9,10 @@ use std::sync::{Arc, Weak};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use weft_compose::record::ProviderRecord;
-use weft_compose::{ActorName, FaultKind, HostName};
+use weft_compose::{ActorName, FaultKind, HostName, ProviderName};
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::subject::Address;
-use weft_remote::{Provided, Remote};
+use weft_remote::{External, Provided, Remote};
 use weft_runtime::bindings::operation::current_trace;
 use weft_runtime::provider::RemoteUse;
 
@@ -109,6 +109,26 @@ impl SharedProviders<'_> {
         let entry = (Arc::downgrade(&held), remote.clone(), at);
         self.mesh.providers.used.lock().push(entry);
         Ok((remote, held))
+    }
+
+    /// Creates a client for the processes of a custom or messaging provider.
+    ///
+    /// # Errors
+    /// Returns a message if this host has not joined yet.
+    pub(crate) fn external(self, name: &ProviderName) -> Result<External, String> {
+        let joined = self
+            .mesh
+            .joined
+            .load_full()
+            .ok_or("this host has not joined the lattice yet")?;
+        let parts = [name.namespace(), name.app(), name.name()];
+        External::new(
+            joined.client().clone(),
+            self.mesh.settings.subjects.clone(),
+            parts,
+            self.mesh.name.as_str(),
+        )
+        .map_err(|error| error.to_string())
     }
 
     /// Updates the locations of the providers that this host uses.

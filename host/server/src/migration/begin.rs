@@ -608,7 +608,7 @@ fn refuse_during_rollout(desired: &Desired, app: &AppName) -> Result<(), BeginEr
 
 /// Checks that a provider has data that Weft can list.
 fn check_has_data(record: &ProviderRecord) -> Result<(), BeginError> {
-    if record.capability == Capability::Messaging {
+    if !record.capability.is_store() {
         return Err(BeginError::Capability(record.name.clone(), record.capability));
     }
     if record.backend == OUTSIDE {

@@ -79,7 +79,7 @@ impl Migrator {
             to,
             opened: Err("the backend can be opened only by the hosts that use it".to_owned()),
         };
-        let has_no_data = wanted.record.capability == Capability::Messaging;
+        let has_no_data = !wanted.record.capability.is_store();
         let needs_no_check =
             is_single_host(&wanted.to.backend) && wanted.record.capability != Capability::Sql;
         if !(has_no_data || needs_no_check || wanted.to.backend == OUTSIDE) {

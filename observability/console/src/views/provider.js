@@ -25,6 +25,8 @@ export async function provider(reader, params) {
       ["State", health(own, conditions)],
       ["Capability", own.capability],
       ["Backend", own.backend],
+      ["Interfaces", own.exports && Object.keys(own.exports).join(", ")],
+      ["Program", Array.isArray(own.command?.args) ? String(own.command.args[0]) : undefined],
       ["Data on host", own.host && named("host", own.host)],
     ]),
     charts(history, changes?.events ?? [], "Operations"),

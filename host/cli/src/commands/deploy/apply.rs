@@ -167,9 +167,20 @@ fn request_and_app(
     }
     let signatures = required_signatures(client, &deployment, registries)?;
     let app = deployment.manifest.app.value.clone();
+    let mut name = file.display().to_string();
+    // Hosts do not read WIT files, so they get a manifest that contains the types.
+    if deployment
+        .manifest
+        .providers
+        .values()
+        .any(|provider| provider.capability == weft_compose::Capability::Custom)
+    {
+        text = deployment.manifest.to_yaml();
+        name += " with its WIT";
+    }
     let request = weft_api::Deploy {
         signatures,
-        ..pushed(client, deployment, text, file, output)?
+        ..pushed(client, deployment, text, Path::new(&name), output)?
     };
     Ok((request, app))
 }

@@ -42,7 +42,7 @@ struct Put {
     interface: LinkKey,
     #[command(flatten)]
     named: Named,
-    /// Provider (a store or message broker) or actor that serves the import.
+    /// Provider or actor that serves the import.
     #[arg(
         long,
         value_name = "NAME",

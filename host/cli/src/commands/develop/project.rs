@@ -3,6 +3,7 @@
 //! `new`, `add` and `wit` write the project's files through a [`draft`]. `build` runs the manifest's build commands.
 //! It also keeps the project's copy of the [`sdk`] current. [`compile`] is the build command of several languages.
 //! `dev` and `test` also start a [`host`], and use it through the admin API like any other client.
+//! For a project that contains an external [`provider`], they also start a [`lattice`].
 
 mod add;
 mod answers;
@@ -14,9 +15,11 @@ mod env_file;
 mod fakes;
 mod host;
 mod language;
+mod lattice;
 mod log;
 mod new;
 mod process;
+mod provider;
 mod requests;
 mod sdk;
 mod sources;
@@ -38,7 +41,7 @@ pub(crate) enum Command {
     /// An actor is a WebAssembly component that is deployed under a name. The project's manifest, app.yaml, declares
     /// the app: its actors, stores and routes.
     New(new::New),
-    /// Add an actor to the project.
+    /// Add an actor or an external provider to the project.
     Add(add::Add),
     /// List the WIT interfaces that Weft offers, or add one to an actor.
     ///
@@ -46,9 +49,9 @@ pub(crate) enum Command {
     /// interfaces to use stores and services.
     #[command(subcommand)]
     Wit(wit::Command),
-    /// Build the actors whose sources changed, and validate the app.
+    /// Build the actors and providers whose sources changed, and validate the app.
     Build(build::Build),
-    /// Compile one actor in Go, C, C++ or Zig to a component.
+    /// Compile one actor in Go, C, C++ or Zig to a component, or build one external provider.
     Compile(compile::Compile),
     /// Build and serve the project, and rebuild it when a file changes.
     Dev(dev::Dev),

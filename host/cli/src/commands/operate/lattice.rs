@@ -142,7 +142,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
                     HostOptions {
                         region,
                         controller: at < controllers,
-                        addresses: Vec::new(),
+                        ..HostOptions::default()
                     },
                 )
             });

@@ -269,7 +269,7 @@ pub(crate) fn progress(capability: Capability, moving: &Move) -> String {
     let unit = match capability {
         Capability::Sql => "rows",
         Capability::BlobStore => "objects",
-        Capability::KeyValue | Capability::Messaging => "keys",
+        Capability::KeyValue | Capability::Messaging | Capability::Custom => "keys",
     };
     let keys = match (moving.keys, moving.bytes) {
         // A file is being copied.

@@ -9,7 +9,7 @@ use weft_host::config::Config;
 use weft_host::mesh::LatticeSettings;
 
 use super::serving::Serving;
-use super::up::run_host;
+use super::up::{run_host, set_purpose};
 use crate::client::lattice_args::LatticeArgs;
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
@@ -60,6 +60,9 @@ pub(crate) struct HostCommand {
     /// allowed.
     #[arg(long, value_name = "DIR", env = "WEFT_ALLOW_COMMANDS")]
     allow_commands: Option<PathBuf>,
+    /// Set by `weft dev` and `weft test`, which run the host as their child.
+    #[arg(long, hide = true, value_parser = ["development", "test"])]
+    purpose: Option<String>,
     #[command(flatten)]
     serving: Serving,
 }
@@ -80,10 +83,11 @@ pub(crate) fn run(host: HostCommand, output: Output) -> Result<(), Failure> {
     let config = host
         .serving
         .into_config(Vec::new(), Limits::default(), Some(settings), host.name);
-    let config = Config {
+    let mut config = Config {
         commands: host.allow_commands,
         ..config
     };
+    set_purpose(&mut config, host.purpose.as_deref())?;
     run_host(config, output, log_format)
 }
 

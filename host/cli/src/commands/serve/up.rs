@@ -139,17 +139,19 @@ pub(crate) fn run(up: Up, output: Output) -> Result<(), Failure> {
     }
     let log_format = up.serving.log_format(output);
     let mut config = up.serving.into_config(deployments, limits, None, None);
-    if let Some(purpose) = up.purpose {
-        config.purpose = if purpose == "test" {
-            Purpose::Test
-        } else {
-            Purpose::Development
-        };
-        // Exit with the parent, because a parent that is killed can't stop this host.
-        weft_runtime::platform::stop_with_parent()
-            .map_err(|error| Failure::new(Exit::Environment, &error))?;
-    }
+    set_purpose(&mut config, up.purpose.as_deref())?;
     run_host(config, output, log_format)
+}
+
+/// Applies the flag `--purpose`, by which `weft dev` and `weft test` run a host as their child.
+pub(super) fn set_purpose(config: &mut Config, purpose: Option<&str>) -> Result<(), Failure> {
+    config.purpose = match purpose {
+        None => return Ok(()),
+        Some("test") => Purpose::Test,
+        Some(_) => Purpose::Development,
+    };
+    // Exit with the parent, because a parent that is killed can't stop this host.
+    weft_runtime::platform::stop_with_parent().map_err(|error| Failure::new(Exit::Environment, &error))
 }
 
 /// Runs a host until it gets a stop signal.

@@ -274,3 +274,48 @@ fn a_call_can_take_longer_than_two_minutes() {
     lattice.deploy_calls();
     lattice.admin(&["call", "callee", "test:call/echo.wait", "130000"]);
 }
+
+#[tokio::test]
+async fn providers_serve_with_their_own_credentials_and_call_only_permitted_actors() {
+    use super::custom_providers::{EchoApp, Language};
+
+    let lattice = Secured::start(&["eu"], "eu=h1");
+    let host = &lattice.hosts[0];
+    for (language, name, actor) in [
+        (Language::Rust, "one", "callee"),
+        (Language::Python, "two", "callee"),
+        (Language::Rust, "three", "caller"),
+    ] {
+        let app = EchoApp::new(language);
+        lattice.change(
+            "add",
+            &["provider", &format!("default/{name}/echo"), "--calls", actor],
+        );
+        let mut shell = tokio::process::Command::new("bash");
+        shell
+            .args(["-c", r#"source "$1/env.sh" && exec "$2""#, "-"])
+            .env("VERSION", "one");
+        shell
+            .arg(lattice.path(&format!("providers/default.{name}.echo")))
+            .arg(app.programs().join("echo"));
+        let _process = shell.kill_on_drop(true).spawn().unwrap();
+        let changes = "providers: { echo: { command: null, host: null, env: null } }, actors: { caller: { limits: { timeout: 2s } } }";
+        let overlay = app
+            .0
+            .beside("overlay.yaml", format!("{{ name: {name}, {changes} }}"));
+        lattice.admin(&["deploy", &app.0.arg(), "--overlay", overlay.to_str().unwrap()]);
+        eventually("the provider answers", async || {
+            host.get("/nothing").await.status == 200
+        })
+        .await;
+        if actor == "callee" {
+            eventually("the provider reaches the actor", async || {
+                host.get("/mix").await.text() == "same\n"
+            })
+            .await;
+        } else {
+            assert_ne!(host.get("/mix").await.status, 200);
+        }
+        lattice.admin(&["delete", "app", name]);
+    }
+}

@@ -53,6 +53,7 @@ impl Terminal {
             .env("GUESTS", Path::new(RUST_TOOLS).parent().unwrap())
             .env("WEFT_CACHE_DIR", concat!(env!("CARGO_TARGET_TMPDIR"), "/cache"))
             .env("WEFT_HTTP", "127.0.0.1:0")
+            .env("WEFT_NATS_SERVER", weft_servers::Nats::program())
             .current_dir(folder)
             .stdin(Stdio::null())
             .stdout(output.as_file().try_clone().unwrap())

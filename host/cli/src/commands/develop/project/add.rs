@@ -1,10 +1,10 @@
-//! `weft add`: adds an actor with an interface, and links its callers to it.
+//! `weft add`: adds an actor or a provider with an interface, and links its callers to it.
 
 use weft_compose::Manifest;
 
-use super::ProjectArgs;
 use super::draft::Draft;
 use super::language::{Language, Values};
+use super::{ProjectArgs, provider};
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
 
@@ -19,7 +19,7 @@ const RESERVED: &str = "abstract and arguments as assert async await become bool
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft add codes --called-by api\n  weft add ranking --called-by api,codes --lang python\n\n\
+    after_help = "Examples:\n  weft add codes --called-by api\n  weft add ranking --called-by api,codes --lang python\n  weft add mail --provider --called-by api --lang python\n\n\
         Creates the actor's source files and its interface, wit/NAME.wit. Each actor in --called-by gets\n\
         an import of that interface and a link to the new actor."
 )]
@@ -33,6 +33,9 @@ pub(crate) struct Add {
     /// Language of the new actor. Defaults to the language of its first caller.
     #[arg(long, value_enum, ignore_case = true)]
     lang: Option<Language>,
+    /// Add an external provider instead of an actor. It is a native program in Rust or Python.
+    #[arg(long)]
+    provider: bool,
     #[command(flatten)]
     project: ProjectArgs,
 }
@@ -68,6 +71,13 @@ pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
             format!("the app has an actor `{actor}` already: choose another name"),
         ));
     }
+    if add.provider && manifest.providers.contains_key(actor) {
+        return Err(Failure::text(
+            Exit::Input,
+            format!("the app has a provider `{actor}` already: choose another name"),
+        ));
+    }
+    let kind = if add.provider { "provider" } else { "actor" };
     let mut others = add.called_by.iter().chain(manifest.actors.keys());
     let language = add
         .lang
@@ -81,18 +91,18 @@ pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
     };
     for caller in &add.called_by {
         check_actor(&manifest, caller)?;
-        draft.add_to_world(caller, &format!("import {actor};"));
-        draft.declare(
-            &["actors", caller, "links"],
-            &format!("app:actors/{actor}: {{ actor: {actor}, onFailure: error }}"),
-        )?;
+        draft.link(caller, actor, kind)?;
         let call = Language::of_actor(&draft, caller)
             .map(|language| values.fill(language.call()).replace("{{caller}}", caller));
         draft
             .hints
-            .extend(call.map(|call| format!("to call the new actor, add this code to {caller}:\n{call}")));
+            .extend(call.map(|call| format!("to call the new {kind}, add this code to {caller}:\n{call}")));
     }
-    language.add_actor(&mut draft, values)?;
+    if add.provider {
+        provider::add(&mut draft, actor, language)?;
+    } else {
+        language.add_actor(&mut draft, values)?;
+    }
     draft.save(output)
 }
 

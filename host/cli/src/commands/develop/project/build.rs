@@ -10,11 +10,12 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use weft_compose::Manifest;
-use weft_compose::manifest::{Actor, ComponentRef};
+use weft_compose::manifest::ComponentRef;
 use weft_runtime::digest::Digest;
 
 use super::language::Language;
 use super::process::{Process, catch_signals};
+use super::provider::PROGRAMS;
 use super::sources::Scanner;
 use super::{Project, ProjectArgs, sdk};
 use crate::app::overrides::Overrides;
@@ -46,7 +47,42 @@ pub(super) fn run(build: &Build, output: Output) -> Result<(), Failure> {
     validate::files(&[project.manifest], &build.overrides, output)
 }
 
-/// Builds the actors that are out of date, and stops at the first failure. Returns `false` if sources changed during
+/// An actor or a provider that has a `build` command.
+struct Target<'m> {
+    name: &'m str,
+    command: &'m str,
+    sources: &'m [String],
+    /// The file that the build writes, and the advice if that file is missing afterwards.
+    file: String,
+    remedy: &'static str,
+}
+
+fn targets(manifest: &Manifest) -> Vec<Target<'_>> {
+    let actors = manifest.actors.iter().filter_map(|(name, actor)| {
+        let ComponentRef::Path(file) = &actor.component.value else {
+            return None;
+        };
+        Some(Target {
+            name,
+            command: actor.build.as_ref()?,
+            sources: &actor.sources,
+            file: file.clone(),
+            remedy: "correct the actor's `component` path; for cargo, `--target-dir` sets the output folder",
+        })
+    });
+    let providers = manifest.providers.iter().filter_map(|(name, provider)| {
+        Some(Target {
+            name,
+            command: provider.project.build.as_ref()?,
+            sources: &provider.project.sources,
+            file: format!("{PROGRAMS}/{}", provider.command.as_ref()?.args.first()?),
+            remedy: "the first word of the provider's `command` must name the program that the build writes",
+        })
+    });
+    actors.chain(providers).collect()
+}
+
+/// Builds the actors and providers that are out of date, and stops at the first failure. Returns `false` if sources changed during
 /// the build.
 pub(super) fn build_all(
     project: &Project,
@@ -56,15 +92,19 @@ pub(super) fn build_all(
 ) -> Result<bool, Failure> {
     // One command may build several actors.
     let (mut ran, mut is_current) = (HashSet::new(), true);
-    for (name, actor) in &manifest.actors {
-        let (Some(command), ComponentRef::Path(file)) = (&actor.build, &actor.component.value) else {
-            continue;
-        };
+    for target in &targets(manifest) {
+        let Target {
+            name,
+            command,
+            file,
+            remedy,
+            ..
+        } = target;
         let component = project.path(file);
         let stamp_file = component.with_added_extension("stamp");
         let (sdk, inputs) = (
             sdk::update(project, command)?,
-            inputs_digest(project, actor, scanner)?,
+            inputs_digest(project, target, scanner)?,
         );
         let stamp = |scanner: &mut Scanner<'_>| {
             scanner
@@ -78,14 +118,11 @@ pub(super) fn build_all(
             run_command(project, name, command)?;
         }
         let stamp = stamp(scanner).ok_or_else(|| {
-            let text = format!(
-                "the build of {name} has not written {file}: correct the actor's `component` path; \
-                for cargo, `--target-dir` sets the output folder"
-            );
+            let text = format!("the build of {name} has not written {file}: {remedy}");
             Failure::text(Exit::Input, text)
         })?;
         // If a source was saved during the build, it is unknown which version the build read.
-        let is_certain = inputs == inputs_digest(project, actor, scanner)?;
+        let is_certain = inputs == inputs_digest(project, target, scanner)?;
         fs::write(&stamp_file, if is_certain { &stamp } else { "" })
             .map_err(Failure::io("write", &stamp_file))?;
         is_current &= is_certain;
@@ -93,9 +130,13 @@ pub(super) fn build_all(
     Ok(is_current)
 }
 
-fn inputs_digest(project: &Project, actor: &Actor, scanner: &mut Scanner<'_>) -> Result<Digest, Failure> {
-    let (folder, mut text) = (project.path("."), format!("{:?}", actor.build));
-    for (file, digest) in scanner.scan(&scanner.inputs(actor))? {
+fn inputs_digest(
+    project: &Project,
+    target: &Target<'_>,
+    scanner: &mut Scanner<'_>,
+) -> Result<Digest, Failure> {
+    let (folder, mut text) = (project.path("."), format!("{:?}", Some(target.command)));
+    for (file, digest) in scanner.scan(&scanner.roots(target.sources))? {
         if file != project.manifest {
             text += &format!("{:?}{digest}", file.strip_prefix(&folder).unwrap_or(&file));
         }

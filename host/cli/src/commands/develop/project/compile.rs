@@ -20,7 +20,7 @@ use wasmparser::{Parser, Payload};
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 
 use self::world::Worlds;
-use super::{Project, ProjectArgs};
+use super::{Project, ProjectArgs, provider};
 use crate::failure::{Exit, Failure};
 
 pub(super) use self::go::missing as missing_go;
@@ -28,13 +28,14 @@ pub(super) use self::zig::missing as missing_zig;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft compile api --lang go\n  weft compile api --lang c -- -DNDEBUG -Ivendor/include\n  weft compile api --module build/core.wasm\n\n\
+    after_help = "Examples:\n  weft compile api --lang go\n  weft compile api --lang c -- -DNDEBUG -Ivendor/include\n  weft compile api --module build/core.wasm\n  weft compile mail --provider python\n\n\
         The templates for these languages use this command as their `build`, so you rarely run it yourself.\n\
-        It reads the sources in the folder ACTOR and the world ACTOR-actor in wit/, and writes build/ACTOR.wasm."
+        It reads the sources in the folder ACTOR and the world ACTOR-actor in wit/, and writes build/ACTOR.wasm.\n\
+        For a provider, it generates the bindings of the provider's world, and writes the program into build/providers."
 )]
-#[command(group = clap::ArgGroup::new("input").required(true).args(["lang", "module"]))]
+#[command(group = clap::ArgGroup::new("input").required(true).args(["lang", "module", "provider"]))]
 pub(crate) struct Compile {
-    /// Name of the actor.
+    /// Name of the actor or provider.
     #[arg(value_parser = super::add::label)]
     actor: String,
     /// Language of the actor's sources.
@@ -43,6 +44,9 @@ pub(crate) struct Compile {
     /// Core module that another compiler has built for the actor's world. It is only converted to a component.
     #[arg(long, value_name = "FILE")]
     module: Option<PathBuf>,
+    /// Build an external provider in this language instead of an actor.
+    #[arg(long, value_enum, value_name = "LANG", ignore_case = true)]
+    provider: Option<provider::Source>,
     /// Further arguments for the compiler.
     #[arg(last = true, conflicts_with = "module")]
     flags: Vec<OsString>,
@@ -71,6 +75,9 @@ struct Job<'a> {
 
 pub(super) fn run(compile: &Compile) -> Result<(), Failure> {
     let (project, actor) = (&compile.project.find()?, &compile.actor);
+    if let Some(language) = compile.provider {
+        return provider::build(project, actor, language, &compile.flags);
+    }
     let job = Job {
         project,
         actor,

@@ -72,10 +72,16 @@ pub(super) fn run(dev: &Dev, output: Output) -> Result<(), Failure> {
         let _unused_by_others = DataDir::open(&data)?;
         std::fs::remove_dir_all(&data).map_err(Failure::io("delete", &data))?;
     }
+    // The first build reports the errors of the manifest.
+    let manifest = dev
+        .overrides
+        .apply(&project.manifest)
+        .ok()
+        .map(|(manifest, _)| manifest);
     let mut watcher = Watcher {
         dev,
         project: &project,
-        host: LocalHost::start(&project, "development", &data, dev.http)?,
+        host: LocalHost::start(&project, "development", manifest.as_ref(), &data, dev.http)?,
         scanner: Scanner::new(&project),
         roots: Vec::new(),
         mounts: Vec::new(),
@@ -179,6 +185,12 @@ impl Watcher<'_> {
                 .values()
                 .flat_map(|actor| self.scanner.inputs(actor)),
         );
+        for own in manifest.providers.values().map(|provider| &provider.project) {
+            self.roots
+                .extend(own.wit.iter().map(|wit| project.path(&wit.value)));
+            self.roots
+                .extend(own.build.iter().flat_map(|_| self.scanner.roots(&own.sources)));
+        }
         self.mounts = manifest
             .actors
             .values()

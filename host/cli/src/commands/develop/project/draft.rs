@@ -83,6 +83,15 @@ impl Draft {
         });
     }
 
+    /// Lets `caller` import the interface `name`, which the actor or provider with the same name serves.
+    pub(super) fn link(&mut self, caller: &str, name: &str, kind: &str) -> Result<(), Failure> {
+        self.add_to_world(caller, &format!("import {name};"));
+        self.declare(
+            &["actors", caller, "links"],
+            &format!("app:actors/{name}: {{ {kind}: {name}, onFailure: error }}"),
+        )
+    }
+
     fn manifest_text(&self) -> Result<String, Failure> {
         let file = &self.project.manifest;
         self.files

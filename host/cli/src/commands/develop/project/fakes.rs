@@ -27,7 +27,7 @@ use crate::output::print_stderr;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Fakes {
-    /// Replace the actor NAME with a component or a file of canned responses, or fill the store NAME from a file; may
+    /// Replace the actor or custom provider NAME with a component or a file of canned responses, or fill the store NAME from a file; may
     /// be repeated. For an actor or store of another app, use the full name.
     #[arg(long = "fake", value_name = "NAME=FILE", value_parser = fake)]
     fakes: Vec<(String, PathBuf)>,
@@ -53,6 +53,8 @@ impl Fakes {
 
     /// Changes a manifest so that it needs no server and no other app, and that faked actors are neither built nor read.
     pub(super) fn isolate(&self, manifest: &mut Manifest) -> Result<(), Failure> {
+        self.replace_custom_providers(manifest)
+            .map_err(|error| Failure::new(Exit::Input, &error))?;
         let adopted = adopt(manifest).map_err(|error| Failure::new(Exit::Input, &error))?;
         if let Some(actor) = adopted
             .iter()
@@ -84,7 +86,18 @@ impl Fakes {
             // Backups of test data must not displace real backups.
             provider.backup = None;
             let backend = provider.backend.value.clone();
-            if !(is_single_host(&backend) || backend == LATTICE || self.keep.contains(name)) {
+            if provider.capability == Capability::Custom {
+                if provider.project.build.is_none()
+                    && !(self.keep.contains(name) && provider.command.is_some())
+                {
+                    return Err(refused(format!(
+                        "the provider {name} has no `build`, so it is not part of this project: replace it with --fake {name}=FILE"
+                    )));
+                }
+                print_stderr(&format!(
+                    "weft: {name} runs its real program; `--fake {name}=FILE` replaces it"
+                ));
+            } else if !(is_single_host(&backend) || backend == LATTICE || self.keep.contains(name)) {
                 *provider = Provider {
                     migrations: provider.migrations.take(),
                     ..embedded_provider(provider.name.value.clone(), provider.capability)
@@ -97,6 +110,35 @@ impl Fakes {
         }
         for (_, actor) in manifest.actors.iter_mut().filter(|(name, _)| self.has(name)) {
             (actor.component.value, actor.probe) = (no_component(), None);
+        }
+        Ok(())
+    }
+
+    /// Turns the custom providers that are faked or belong to other apps into actors, which can serve the same interfaces.
+    fn replace_custom_providers(&self, manifest: &mut Manifest) -> Result<(), NameError> {
+        let Manifest {
+            actors, providers, ..
+        } = manifest;
+        let is_faked = |name: &String, provider: &mut Provider| {
+            provider.capability == Capability::Custom && self.has(name) && !actors.contains_key(name)
+        };
+        for (name, provider) in providers.extract_if(.., is_faked).collect::<Vec<_>>() {
+            actors.insert(
+                name,
+                Actor::new(provider.name.value.as_str().parse()?, no_component()),
+            );
+        }
+        for (key, link) in actors.values_mut().flat_map(|actor| &mut actor.links) {
+            if let LinkTarget::Provider { name, .. } = &link.target.value
+                && need(&key.interface) == Need::Actor
+                && providers
+                    .get(name.name())
+                    .is_none_or(|own| own.name.value != *name)
+            {
+                link.target.value = LinkTarget::Actor {
+                    name: name.as_str().parse()?,
+                };
+            }
         }
         Ok(())
     }

@@ -6,16 +6,18 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 use heck::ToShoutySnakeCase as _;
 use http::Method;
-use weft_api::{Apps, Changed, DeleteSecret, Deploy, Secrets};
+use weft_api::{Apps, Changed, DeleteSecret, Deploy, Providers, Secrets};
 use weft_compose::secret::Template;
 use weft_compose::{Manifest, SecretSource};
 use weft_host::config::Deployment;
 use weft_secrets::Secret;
 
-use super::process::Process;
+use super::lattice::{self, LocalLattice};
+use super::process::{Process, is_stopping};
 use super::{Project, log};
 use crate::app::files;
 use crate::client::admin::AdminClient;
@@ -26,6 +28,9 @@ use crate::output::{Output, print_stderr};
 pub(super) const ENV_FILE: &str = ".env";
 /// The author that the host records for changes.
 const BY: &str = "weft dev";
+/// How long the process of a provider may take to pass its health check.
+const PROVIDER_WAIT: Duration = Duration::from_secs(15);
+const PROVIDER_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 pub(super) struct LocalHost {
     pub(super) url: String,
@@ -33,6 +38,8 @@ pub(super) struct LocalHost {
     pub(super) process: Process,
     /// Must be dropped after `process`, because the thread ends only when the process closes its log.
     _log: LogThread,
+    /// Must be dropped after `process`, so that the host and its providers can stop in order.
+    lattice: Option<LocalLattice>,
     /// The secret values that were stored on the host, keyed by the full name of each secret.
     secrets: BTreeMap<String, String>,
     last_good: Option<Deploy>,
@@ -47,16 +54,26 @@ impl Drop for LogThread {
 }
 
 impl LocalHost {
-    /// Starts `weft up --purpose PURPOSE`, and waits until it serves.
+    /// Starts a host that can run the app of `manifest`, and waits until it serves.
     pub(super) fn start(
         project: &Project,
         purpose: &str,
+        manifest: Option<&Manifest>,
         data: &Path,
         http: SocketAddr,
     ) -> Result<Self, Failure> {
         let mut up =
             Command::new(std::env::current_exe().map_err(|error| Failure::new(Exit::Failed, &error))?);
-        up.args(["up", "--purpose", purpose, "--http", &http.to_string(), "--data"])
+        let lattice = manifest
+            .is_some_and(lattice::is_needed_by)
+            .then(LocalLattice::start)
+            .transpose()?;
+        if let Some(lattice) = &lattice {
+            lattice.add_host_arguments(project, &mut up)?;
+        } else {
+            up.arg("up");
+        }
+        up.args(["--purpose", purpose, "--http", &http.to_string(), "--data"])
             .arg(data);
         up.args([
             "--monitor=127.0.0.1:0",
@@ -74,7 +91,7 @@ impl LocalHost {
                 .filter(|(name, _)| name.starts_with("WEFT_SECRET_")),
         );
         if std::env::var_os("WEFT_LOG").is_none() {
-            up.env("WEFT_LOG", "warn,guest=debug");
+            up.env("WEFT_LOG", "warn,guest=debug,weft_host::command::lines=info");
         }
         let client = AdminClient::new(data)?;
         let mut process = Process::start(
@@ -95,6 +112,7 @@ impl LocalHost {
             client,
             process,
             _log: log,
+            lattice,
             secrets: BTreeMap::new(),
             last_good: None,
         };
@@ -125,6 +143,12 @@ impl LocalHost {
     ) -> Result<Changed, Failure> {
         let manifest = &mut deployment.manifest;
         manifest.rollout = None;
+        if self.lattice.is_some() {
+            lattice::adapt(project, manifest);
+        } else if lattice::is_needed_by(manifest) {
+            let text = "the app now has an external provider, which needs a NATS server: stop `weft dev` and start it again";
+            return Err(Failure::text(Exit::Input, text));
+        }
         for actor in manifest.actors.values_mut() {
             actor.placement = None;
         }
@@ -160,7 +184,35 @@ impl LocalHost {
             print_stderr(&format!("weft: warning: {warning}"));
         }
         self.last_good = Some(request);
+        self.wait_for_providers()?;
         Ok(changed)
+    }
+
+    /// Waits until the newest process of each provider serves, so that the next request reaches the new build.
+    fn wait_for_providers(&self) -> Result<(), Failure> {
+        let began = Instant::now();
+        while self.lattice.is_some() && !is_stopping() {
+            let Providers { providers, .. } = self.client.get("/v1/providers")?;
+            let starting = providers.iter().find_map(|provider| {
+                let process = provider.process.as_ref()?;
+                (process.ready == Some(false) || provider.state.as_deref() == Some("down"))
+                    .then_some((provider, process))
+            });
+            match starting {
+                None => break,
+                Some((provider, process))
+                    if process.ends > 0 && process.pid.is_none() || began.elapsed() > PROVIDER_WAIT =>
+                {
+                    let text = format!(
+                        "the process of the provider {} is not ready: see its output above",
+                        provider.name
+                    );
+                    return Err(Failure::text(Exit::Failed, text));
+                }
+                Some(_) => thread::sleep(PROVIDER_POLL_INTERVAL),
+            }
+        }
+        Ok(())
     }
 
     /// Sets each `secret:NAME` to its value from `.env`, or else from the environment.
@@ -214,7 +266,12 @@ fn secrets_of(manifest: &Manifest) -> BTreeSet<String> {
     let options = manifest
         .providers
         .values()
-        .flat_map(|provider| provider.config.values())
+        .flat_map(|provider| {
+            provider
+                .config
+                .values()
+                .chain(provider.command.iter().flat_map(|command| command.env.values()))
+        })
         .chain(manifest.actors.values().flat_map(|actor| actor.env.values()));
     let templates: Vec<Template> = options.filter_map(|text| text.parse().ok()).collect();
     let of_actors = manifest.actors.values().flat_map(|actor| actor.secrets.values());

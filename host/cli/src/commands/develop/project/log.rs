@@ -52,6 +52,10 @@ pub(super) fn follow(log: impl Read) {
 
 fn shortened(fields: &Map<String, Value>) -> String {
     let field = |name| fields.get(name).and_then(Value::as_str);
+    if let (Some(provider), Some(_)) = (field("provider"), field("stream")) {
+        let name = provider.rsplit('/').next().unwrap_or(provider);
+        return text(&format!("{name}: {}", field("message").unwrap_or_default()));
+    }
     let who = field("actor")
         .and_then(|actor| actor.rsplit('/').next())
         .unwrap_or("weft");

@@ -2,19 +2,18 @@
 
 use std::path::PathBuf;
 
-use weft_compose::Capability;
 use weft_compose::name::label_from;
 use weft_compose::schema::json_schema;
 
 use super::draft::Draft;
 use super::language::{Language, Values, template};
-use super::{MANIFEST, Project, wit};
+use super::{MANIFEST, Project, provider, wit};
 use crate::failure::Failure;
 use crate::output::Output;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft new shop --lang rust\n  weft new shop --lang python --with key-value,sql\n  weft new shop --lang go\n  weft new . --lang ts\n\n\
+    after_help = "Examples:\n  weft new shop --lang rust\n  weft new shop --lang python --with key-value,sql\n  weft new shop --lang go\n  weft new post --provider --lang python\n  weft new . --lang ts\n\n\
         This command needs no network and overwrites no files. The first build downloads the packages that\n\
         the language needs."
 )]
@@ -25,14 +24,23 @@ pub(crate) struct New {
     #[arg(long, value_enum, ignore_case = true)]
     lang: Language,
     /// Capabilities (stores or messaging) to set up for the actor, separated by commas.
-    #[arg(long, value_name = "CAPABILITY", value_delimiter = ',', value_parser = Capability::NAMES.to_vec())]
+    #[arg(long, value_name = "CAPABILITY", value_delimiter = ',', value_parser = ["key-value", "sql", "blob-store", "messaging"])]
     with: Vec<String>,
+    /// Also create an external provider, which the actor calls. Its language must be Rust or Python.
+    #[arg(long)]
+    provider: bool,
 }
 
 pub(super) fn run(new: &New, output: Output) -> Result<(), Failure> {
     let folder = new.folder.canonicalize().unwrap_or_else(|_| new.folder.clone());
     let app = label_from(&folder.file_name().unwrap_or_default().to_string_lossy());
-    let flags = new.with.iter().map(String::as_str).chain(["http"]).collect();
+    let flags = new
+        .with
+        .iter()
+        .map(String::as_str)
+        .chain(["http"])
+        .chain(new.provider.then_some("provider"))
+        .collect();
     let values = Values {
         app: &app,
         actor: "api",
@@ -62,6 +70,10 @@ pub(super) fn run(new: &New, output: Output) -> Result<(), Failure> {
         draft.create("migrations/0001_visits.sql", values.fill(template!("visits.sql")))?;
     }
     new.lang.add_actor(&mut draft, values)?;
+    if new.provider {
+        provider::add(&mut draft, "greeter", new.lang)?;
+        draft.link("api", "greeter", "provider")?;
+    }
     for capability in &new.with {
         wit::find(capability)?.add(&mut draft, "api")?;
     }

@@ -1,4 +1,4 @@
-//! The SDKs for JavaScript, Python, Go and C, which this binary contains.
+//! The SDKs for actors in JavaScript, Python, Go and C, and for providers in Python and Rust, which this binary contains.
 //!
 //! A project has a generated copy of each SDK that its `build` commands name. The copy is in a folder of its own, so updating it
 //! never overwrites a file that belongs to the user.
@@ -12,13 +12,13 @@ use super::{Project, wit};
 use crate::failure::Failure;
 
 /// The folder of the copies in a project.
-const FOLDER: &str = ".weft-sdk";
+pub(super) const FOLDER: &str = ".weft-sdk";
 /// The SDKs that have their own build scripts, which need the WIT of the platform.
 const WITH_SCRIPTS: [&str; 2] = ["js", "python"];
 /// Lists the files that were written, so that a later version can remove those that it no longer has.
 const LIST: &str = ".files";
 
-/// The files below `actors/sdk`, with their paths.
+/// The files below `actors/sdk`, with their paths. The crates for providers have paths below `rust/`.
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/sdk.rs"));
 
 /// Brings the copies that `command` names up to date. Returns a digest of their files, which is empty if there are none.
@@ -42,7 +42,7 @@ pub(super) fn copy(project: &Project, language: &str) -> Result<Digest, Failure>
     let own = FILES.iter().filter_map(|(path, text)| {
         Some((
             path.strip_prefix(language)?.strip_prefix('/')?,
-            (*text).to_owned(),
+            for_users(path, text),
         ))
     });
     let wit = wit::files_for_sdk().filter(|_| WITH_SCRIPTS.contains(&language));
@@ -65,6 +65,20 @@ pub(super) fn copy(project: &Project, language: &str) -> Result<Digest, Failure>
     }
     write(&folder.join(LIST), &list)?;
     Ok(Digest::of(all.as_bytes()))
+}
+
+/// Removes the members and the tests from Weft's Cargo manifests, because a copy contains only some crates and their sources.
+fn for_users(path: &str, text: &str) -> String {
+    if !path.ends_with("/Cargo.toml") {
+        return text.to_owned();
+    }
+    let sections = text
+        .split("\n[")
+        .filter(|section| !section.starts_with("dev-dependencies]") && !section.starts_with('['));
+    let text = sections.collect::<Vec<_>>().join("\n[");
+    text.split_inclusive('\n')
+        .filter(|line| !line.starts_with("members = "))
+        .collect()
 }
 
 /// Writes a file unless it has this text, so that editors and tools see no needless change.

@@ -60,11 +60,16 @@ impl<'p> Scanner<'p> {
     pub(super) fn inputs(&self, actor: &Actor) -> Vec<PathBuf> {
         match (&actor.component.value, &actor.build) {
             (ComponentRef::Path(file), None) => vec![self.project.path(file)],
-            (ComponentRef::Path(_), Some(_)) if actor.sources.is_empty() => vec![self.project.path(".")],
-            (ComponentRef::Path(_), Some(_)) => {
-                actor.sources.iter().map(|path| self.project.path(path)).collect()
-            }
+            (ComponentRef::Path(_), Some(_)) => self.roots(&actor.sources),
             _ => Vec::new(),
+        }
+    }
+
+    /// Returns the files and folders that a build with these `sources` reads.
+    pub(super) fn roots(&self, sources: &[String]) -> Vec<PathBuf> {
+        match sources {
+            [] => vec![self.project.path(".")],
+            _ => sources.iter().map(|path| self.project.path(path)).collect(),
         }
     }
 

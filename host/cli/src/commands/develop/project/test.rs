@@ -65,7 +65,13 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
         .prefix("weft-test-")
         .tempdir()
         .map_err(Failure::io("write to", &env::temp_dir()))?;
-    let mut host = LocalHost::start(&project, "test", data.path(), ([127, 0, 0, 1], 0).into())?;
+    let mut host = LocalHost::start(
+        &project,
+        "test",
+        Some(&manifest),
+        data.path(),
+        ([127, 0, 0, 1], 0).into(),
+    )?;
     host.deploy(&project, deployment, output)?;
     test.fakes.fill_stores(&host.client, &manifest)?;
     for fault in &faults {

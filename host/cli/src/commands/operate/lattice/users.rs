@@ -26,6 +26,10 @@ pub(crate) struct HostOptions {
     /// For a host or a pool: another name or address for the certificate of its admin API; may be repeated.
     #[arg(long = "address", value_name = "NAME", value_parser = address)]
     pub(super) addresses: Vec<String>,
+    /// For a provider: an actor of its app that it may call; may be repeated.
+    #[arg(long, value_name = "ACTOR", value_parser = label, value_delimiter = ',')]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) calls: Vec<String>,
 }
 
 impl HostOptions {
@@ -69,12 +73,15 @@ fn address(text: &str) -> Result<String, String> {
 impl User {
     pub(super) fn new(kind: Kind, name: &str, host: HostOptions) -> Result<Self, Failure> {
         let name = match kind {
+            _ if kind != Kind::Provider && !host.calls.is_empty() => {
+                Err("--calls applies only to a provider".to_owned())
+            }
             Kind::Host | Kind::Pool => label(name).and_then(|name| {
                 name.parse::<HostName>()
                     .map(|_| name)
                     .map_err(|error| error.to_string())
             }),
-            _ if host != HostOptions::default() => {
+            _ if host.region.is_some() || host.controller || !host.addresses.is_empty() => {
                 Err("--region, --controller and --address apply only to a host or a pool".to_owned())
             }
             // The inbox of a provider is named after it, and must not be the inbox of the commands or of the hosts.
@@ -142,6 +149,18 @@ impl User {
         };
         publish.push(format!("{}.>", if self.is_host() { HOST_INBOX } else { &inbox }));
         subscribe.push(format!("{inbox}.>"));
+        if let (Kind::Provider, Some((app, _))) = (self.kind, name.rsplit_once('.')) {
+            // The answers of actors need an inbox that no provider of another app can read.
+            let inbox = format!("_INBOX_weft_provider.{name}.>");
+            subscribe.push(inbox.clone());
+            publish.push(inbox);
+            publish.extend(
+                self.host
+                    .calls
+                    .iter()
+                    .map(|actor| format!("weft.{lattice}.front.{app}.{actor}")),
+            );
+        }
         let mut permissions = json!({ "pub": { "allow": publish }, "sub": { "allow": subscribe } });
         if self.is_host() || self.kind == Kind::Provider {
             permissions["resp"] = json!({ "max": 1, "ttl": REPLY_TTL_NS });
