@@ -101,7 +101,7 @@ class Dispatcher:
         if self._running + weight > RUNNING_MAX:
             raise CallError("overloaded", f"the provider's process already runs {RUNNING_MAX} calls")
         seconds = request["ttl"] / 1000
-        trace = {field: request[field] for field in ("trace", "state", "baggage") if field in request}
+        trace: dict[str, Any] = {field: request[field] for field in ("trace", "state", "baggage") if field in request}
         context = Context(self.lattice, request["by"], trace, time.monotonic() + seconds)
         self._running += weight
         try:

@@ -57,7 +57,9 @@ _HEADERS = wit.list_of(wit.tuple_of(wit.STRING, wit.STRING))
 _MESSAGE = wit.record(
     Message, {"subject": wit.STRING, "body": wit.BYTES, "reply-to": wit.option_of(wit.STRING), "headers": _HEADERS}
 )
-_POLLED = wit.record(_Polled, {"messages": wit.list_of(_MESSAGE), "lost": wit.U64, "leaving": wit.BOOL, "ended": wit.BOOL})
+_POLLED = wit.record(
+    _Polled, {"messages": wit.list_of(_MESSAGE), "lost": wit.U64, "leaving": wit.BOOL, "ended": wit.BOOL}
+)
 
 
 class Subscription:
@@ -148,9 +150,15 @@ class Broker(wit.Exports, ABC):
     """A client of a message broker."""
 
     _functions = {
-        "_weft_publish": wit.Function(MESSAGING, "publish", wit.tuple_of(_MESSAGE), wit.result_of(wit.BOOL, wit.STRING), raises=True),
+        "_weft_publish": wit.Function(
+            MESSAGING, "publish", wit.tuple_of(_MESSAGE), wit.result_of(wit.BOOL, wit.STRING), raises=True
+        ),
         "_weft_subscribe": wit.Function(
-            MESSAGING, "subscribe", wit.tuple_of(wit.STRING, wit.STRING), wit.result_of(wit.U64, wit.STRING), raises=True
+            MESSAGING,
+            "subscribe",
+            wit.tuple_of(wit.STRING, wit.STRING),
+            wit.result_of(wit.U64, wit.STRING),
+            raises=True,
         ),
         "_weft_next": wit.Function(MESSAGING, "next", wit.tuple_of(wit.U64), _POLLED),
         "_weft_unsubscribe": wit.Function(MESSAGING, "unsubscribe", wit.tuple_of(wit.U64), None),

@@ -73,7 +73,9 @@ def _scalar(expected: str, is_valid: Callable[[Any], bool], convert: Callable[[A
 
 
 def _integer(least: int, most: int) -> Type:
-    return _scalar(f"an int from {least} to {most}", lambda value: isinstance(value, int) and least <= value <= most, int)
+    return _scalar(
+        f"an int from {least} to {most}", lambda value: isinstance(value, int) and least <= value <= most, int
+    )
 
 
 U8, U16, U32, U64 = (_integer(0, 2**bits - 1) for bits in (8, 16, 32, 64))
