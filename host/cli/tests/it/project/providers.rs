@@ -59,6 +59,29 @@ fn a_custom_provider_can_be_faked_without_its_program_or_nats() {
     );
 }
 
+#[test]
+fn cargo_accepts_the_manifests_of_the_sdk_for_rust() {
+    let project = Folder::of(guests::HELLO);
+    project.run("weft add greeter --provider --lang rust");
+    // The build writes the SDK, and then stops at the missing compiler.
+    project.fails("RUSTC=missing weft compile greeter --provider rust");
+    let metadata = project.run(
+        "cd .weft-sdk/rust/capabilities/provider; cargo metadata --no-deps --offline --format-version 1",
+    );
+    assert_has(&metadata, r#""name":"weft-provider""#);
+}
+
+#[test]
+fn a_project_with_a_provider_can_store_secrets() {
+    let project = Folder::of(guests::HELLO);
+    project.run("weft add greeter --provider --lang python");
+    project.write(".env", "MAIL_KEY=abcdefgh\n");
+    assert_has(
+        &project.run("weft test --set 'providers.greeter.env.KEY=${secret:mail-key}' -- weft secret list"),
+        "mail-key",
+    );
+}
+
 /// An interface whose names are keywords or built-in names of Rust and Python.
 const AWKWARD: &str = "package app:actors;
 interface base { record %option { %from: list<byte>, self: option<option<f32>>, %list: bool } type byte = u8; type outcome = result<%option>; }

@@ -70,6 +70,7 @@ impl LocalHost {
             .transpose()?;
         if let Some(lattice) = &lattice {
             lattice.add_host_arguments(project, &mut up)?;
+            lattice::ensure_root_key(data)?;
         } else {
             up.arg("up");
         }

@@ -59,6 +59,16 @@ pub(super) fn adapt(project: &Project, manifest: &mut Manifest) {
     }
 }
 
+/// Creates the key for the project's secrets, because a host in a lattice does not create its own key.
+pub(super) fn ensure_root_key(data: &std::path::Path) -> Result<(), Failure> {
+    let key = weft_host::data::root_key(data);
+    if !key.exists() {
+        weft_runtime::files::make_folder(data).map_err(Failure::io("create", data))?;
+        weft_secrets::Keyring::add(&key)?;
+    }
+    Ok(())
+}
+
 impl LocalLattice {
     pub(super) fn start() -> Result<Self, Failure> {
         let program = std::env::var_os("WEFT_NATS_SERVER").unwrap_or_else(|| "nats-server".into());

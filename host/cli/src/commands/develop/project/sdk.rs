@@ -72,6 +72,8 @@ fn for_users(path: &str, text: &str) -> String {
     if !path.ends_with("/Cargo.toml") {
         return text.to_owned();
     }
+    // With this line break, the first section is split off like all other sections.
+    let text = format!("\n{text}");
     let sections = text
         .split("\n[")
         .filter(|section| !section.starts_with("dev-dependencies]") && !section.starts_with('['));
