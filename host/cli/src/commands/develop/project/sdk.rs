@@ -67,7 +67,7 @@ pub(super) fn copy(project: &Project, language: &str) -> Result<Digest, Failure>
     Ok(Digest::of(all.as_bytes()))
 }
 
-/// Removes the members and the tests from Weft's Cargo manifests, because a copy contains only some crates and their sources.
+/// Removes other members and the tests from Weft's Cargo manifests, because a copy contains only some crates and their sources.
 fn for_users(path: &str, text: &str) -> String {
     if !path.ends_with("/Cargo.toml") {
         return text.to_owned();
@@ -79,7 +79,13 @@ fn for_users(path: &str, text: &str) -> String {
         .filter(|section| !section.starts_with("dev-dependencies]") && !section.starts_with('['));
     let text = sections.collect::<Vec<_>>().join("\n[");
     text.split_inclusive('\n')
-        .filter(|line| !line.starts_with("members = "))
+        .map(|line| {
+            if line.starts_with("members = ") {
+                "members = [\"capabilities/provider\"]\n"
+            } else {
+                line
+            }
+        })
         .collect()
 }
 
