@@ -15,10 +15,14 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use crate::cache::{self, Cache};
-use crate::project::{Profile, Project, RELEASE_LIMIT};
+use crate::project::{Project, RELEASE_LIMIT};
 use crate::setup::venv;
 use crate::sh;
 
+/// The architectures that Weft runs on, under the names that `uname -m` prints.
+pub(crate) const ARCHITECTURES: [&str; 3] = ["x86_64", "aarch64", "riscv64"];
+/// The unoptimized profile, which builds in less than half of the time.
+pub(crate) const DEV: &str = "dev";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The time limit of every step except the release builds.
 const LIMIT: Duration = Duration::from_secs(20 * 60);
@@ -40,11 +44,12 @@ const FILES: [(&str, &str); 4] = [
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// The architectures
-    #[arg(value_parser = ["x86_64", "aarch64"], default_values = ["x86_64", "aarch64"])]
+    #[arg(value_parser = ARCHITECTURES, default_values = ["x86_64", "aarch64"])]
     architectures: Vec<String>,
-    /// The profile that weft is built with
-    #[arg(long, value_enum, default_value = "dist")]
-    profile: Profile,
+    /// The profile that weft is built with: `release` is the profile of `cargo install`, and `dev` is only for trying
+    /// the packages
+    #[arg(long, value_parser = ["dist", "release", DEV], default_value = "dist")]
+    profile: String,
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
@@ -60,7 +65,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
     let python = venv::ensure(&Cache::open()?, &venv::PACKAGING, project)?;
     let cargo_deb = deb::cargo_deb()?;
 
-    let native = build(project, args.profile, std::env::consts::ARCH)?;
+    let native = build(project, &args.profile, std::env::consts::ARCH)?;
     let output = project.root().join("target/package");
     cache::remove(&output)?;
     let mut binaries = Vec::new();
@@ -69,7 +74,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
         let folder = output.join(format!("weft-{VERSION}-{architecture}-linux"));
         lay_out(project, &native, &folder)?;
         let binary = new_file(&folder, "bin/weft")?;
-        fs::copy(build(project, args.profile, architecture)?, &binary)?;
+        fs::copy(build(project, &args.profile, architecture)?, &binary)?;
         let glibc = glibc_of(&binary)?;
         write_archive(&folder, &output)?;
         deb::write(&cargo_deb, architecture, glibc, &folder, &output)?;
@@ -90,27 +95,22 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn prepare_cross_compiler(project: &Project, architecture: &str) -> anyhow::Result<()> {
+/// Checks that the C compiler for another architecture is installed, and adds its Rust target.
+pub(crate) fn prepare_cross_compiler(project: &Project, architecture: &str) -> anyhow::Result<()> {
     let gcc = gcc(architecture);
     let package = architecture.replace('_', "-");
     ensure!(
         sh::which(&gcc).is_some(),
-        "{gcc} is missing. Install it (Debian: apt-get install gcc-{package}-linux-gnu), or name one architecture"
+        "{gcc} is missing. Install it (Debian: apt-get install gcc-{package}-linux-gnu libc6-dev-{}-cross)",
+        debian_name(architecture)
     );
     project.add_target(&target(architecture))
 }
 
 /// Builds only the package `weft`, so that the binary has the features that `cargo install` gives it.
-fn build(project: &Project, profile: Profile, architecture: &str) -> anyhow::Result<PathBuf> {
+pub(crate) fn build(project: &Project, profile: &str, architecture: &str) -> anyhow::Result<PathBuf> {
     let mut cargo = project.cargo();
-    cargo.args([
-        "build",
-        "--profile",
-        profile.name(),
-        "--locked",
-        "--package",
-        "weft",
-    ]);
+    cargo.args(["build", "--profile", profile, "--locked", "--package", "weft"]);
     let mut folder = project.target_dir()?;
     if !is_native(architecture) {
         let target = target(architecture);
@@ -119,11 +119,13 @@ fn build(project: &Project, profile: Profile, architecture: &str) -> anyhow::Res
         folder.push(target);
     }
     sh::run(
-        &format!("Building weft for {architecture} ({})", profile.name()),
+        &format!("Building weft for {architecture} ({profile})"),
         RELEASE_LIMIT,
         &mut cargo,
     )?;
-    Ok(folder.join(profile.name()).join("weft"))
+    Ok(folder
+        .join(if profile == DEV { "debug" } else { profile })
+        .join("weft"))
 }
 
 fn write_archive(folder: &Path, output: &Path) -> anyhow::Result<()> {
@@ -164,12 +166,24 @@ fn prints_version(installer: &str, weft: &mut Command) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn is_native(architecture: &str) -> bool {
+pub(crate) fn is_native(architecture: &str) -> bool {
     architecture == std::env::consts::ARCH
 }
 
+/// The Rust target of an architecture.
 fn target(architecture: &str) -> String {
-    format!("{architecture}-unknown-linux-gnu")
+    // Rust's name for RISC-V includes the extensions that Linux distributions require.
+    let extensions = if architecture == "riscv64" { "gc" } else { "" };
+    format!("{architecture}{extensions}-unknown-linux-gnu")
+}
+
+/// Debian's name for an architecture.
+fn debian_name(architecture: &str) -> &str {
+    match architecture {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
 }
 
 /// Returns the path of `file` below `folder`, after creating its parent folders.

@@ -68,6 +68,8 @@ enum Part {
     Languages,
     /// The same service as an actor and as a container; needs root, for runc
     Containers,
+    /// The same components on x86-64, arm64 and riscv64; needs qemu-user and the C compilers of the other architectures
+    Architectures,
     /// The SDKs for JavaScript and Python, and 45 packages; writes the table of packages in the docs
     Sdk,
     /// The example Conduit on both databases, and in two browsers
@@ -125,7 +127,8 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             | Part::Memory
             | Part::Templates
             | Part::Languages
-            | Part::Containers,
+            | Part::Containers
+            | Part::Architectures,
         )
         | None => {}
     }
@@ -149,6 +152,15 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
                     "containers",
                     format!("{error:#}"),
                     "run as root",
+                    false,
+                )]
+            }),
+            // A machine without the cross compilers can still run the other parts.
+            Part::Architectures => scripts::architectures(project, &subjects).unwrap_or_else(|error| {
+                vec![Finding::new(
+                    "architectures",
+                    format!("{error:#}"),
+                    "works",
                     false,
                 )]
             }),
@@ -227,6 +239,7 @@ fn prepare(project: &Project, args: &Args) -> anyhow::Result<Subjects> {
         None => {
             let mut guests = vec![
                 "hello",
+                "hello-async",
                 "echo",
                 "kv",
                 "sql",

@@ -20,10 +20,11 @@ pub(super) fn write(
     let mut cpus = Vec::new();
     for (architecture, binary) in binaries {
         fs::copy(binary, new_file(&folder, &format!("bin/{architecture}/weft"))?)?;
-        cpus.push(if *architecture == "aarch64" {
-            "arm64"
-        } else {
-            "x64"
+        // These are Node's names for the architectures.
+        cpus.push(match *architecture {
+            "x86_64" => "x64",
+            "aarch64" => "arm64",
+            other => other,
         });
     }
     fs::copy(

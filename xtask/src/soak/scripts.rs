@@ -1,16 +1,17 @@
-//! The parts `languages` and `containers`. Each is a Python program in `scripts/` that prints its findings as lines of JSON.
+//! The parts `languages`, `containers` and `architectures`. Each is a Python program in `scripts/` that prints its
+//! findings as lines of JSON.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 
 use super::{Finding, Subjects};
-use crate::cache::Cache;
+use crate::cache::{self, Cache};
 use crate::project::Project;
 use crate::setup::{self, venv};
-use crate::{actors, sh, test};
+use crate::{actors, package, sh, test};
 
 const LIMIT: Duration = Duration::from_secs(60 * 60);
 
@@ -32,9 +33,9 @@ pub(super) fn languages(project: &Project, subjects: &Subjects) -> anyhow::Resul
     )?;
     let passed = test::languages(project)? == ExitCode::SUCCESS;
     findings.push(Finding::new(
-        "SDKs for C++ and Zig",
-        "2 tests",
-        "both pass",
+        "SDKs for C++ and Zig, and templates for providers",
+        "3 tests",
+        "all pass",
         passed,
     ));
     Ok(findings)
@@ -48,6 +49,39 @@ pub(super) fn containers(project: &Project, subjects: &Subjects) -> anyhow::Resu
         (Path::new("python3"), "containers.py"),
         &[runc],
         "",
+    )
+}
+
+/// Builds unoptimized hosts for the other architectures, and compares their answers with the native host's answers.
+pub(super) fn architectures(project: &Project, subjects: &Subjects) -> anyhow::Result<Vec<Finding>> {
+    let others = package::ARCHITECTURES
+        .into_iter()
+        .filter(|architecture| !package::is_native(architecture));
+    // Missing tools are reported before anything is built.
+    for architecture in others.clone() {
+        ensure!(
+            sh::which(&format!("qemu-{architecture}")).is_some(),
+            "qemu-{architecture} is missing. Install it (Debian: apt-get install qemu-user)"
+        );
+        package::prepare_cross_compiler(project, architecture)?;
+    }
+    let folder = subjects.scratch.join("architectures");
+    cache::remove(&folder)?;
+    for architecture in others {
+        let own = folder.join(architecture);
+        std::fs::create_dir_all(&own)?;
+        std::os::unix::fs::symlink(
+            package::build(project, package::DEV, architecture)?,
+            own.join("weft"),
+        )?;
+    }
+    let rust_tools = setup::wasm::ensure(&Cache::open()?)?.shell_lines();
+    run(
+        project,
+        subjects,
+        (Path::new("python3"), "architectures.py"),
+        &[],
+        &rust_tools,
     )
 }
 

@@ -3,7 +3,7 @@
 import json
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -45,11 +45,11 @@ class Host:
 
 
 @contextmanager
-def host(*files: Path) -> Iterator[Host]:
+def host(*files: Path, options: Sequence[str] = ()) -> Iterator[Host]:
     """A host that serves manifests or components."""
     with tempfile.TemporaryDirectory() as data:
         command = ["weft", "up", *map(str, files), "--output", "json", "--http", "127.0.0.1:0", "--data", data]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        with subprocess.Popen([*command, *options], stdout=subprocess.PIPE, text=True) as process:
             try:
                 assert process.stdout
                 yield Host(process.pid, json.loads(process.stdout.readline())["http"], data)
