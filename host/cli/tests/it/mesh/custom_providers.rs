@@ -1,4 +1,4 @@
-//! External providers that serve an interface of their own, in Rust and in Python.
+//! External providers that serve a user-defined interface, in Rust and in Python.
 
 use std::fs;
 use std::path::{Path, PathBuf};
