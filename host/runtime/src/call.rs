@@ -463,6 +463,11 @@ async fn without_cpu_charge<T>(caller: &Invocation, mut called: Pin<Box<impl Fut
     .await
 }
 
+/// The most nested calls on one stack. In an unoptimized build, each of them takes up to 100 KiB, and a guest may leave
+/// only 512 KiB of its stack to the host.
+const HOPS_PER_STACK: u8 = 4;
+const EXTRA_STACK_LEN: usize = 2 << 20;
+
 /// Runs a nested call until it ends or its deadline passes. No timer is set for a deadline that the call shares with
 /// its caller, because the code that runs the caller enforces that deadline.
 async fn within_deadline<S: Step>(
@@ -473,10 +478,17 @@ async fn within_deadline<S: Step>(
 ) -> Result<S::Output, CallError> {
     let mut guest = pin!(Metered::new(call.clone(), run(call.clone(), function, step)));
     let mut timer = None;
+    // The imports of a WASI 0.3 component run on the stack that polls the component, so a chain of them shares one stack.
+    let needs_stack = call.hops.is_multiple_of(HOPS_PER_STACK)
+        && caller.target().actor.component.description.abi == crate::engine::Abi::Async;
     let ended = poll_fn(|cx| {
         // The callee's time is charged to its own account.
         caller.runner().cpu.end_poll();
-        let polled = guest.as_mut().poll(cx);
+        let polled = if needs_stack {
+            stacker::grow(EXTRA_STACK_LEN, || guest.as_mut().poll(cx))
+        } else {
+            guest.as_mut().poll(cx)
+        };
         caller.runner().cpu.start_poll();
         if let Poll::Ready(ended) = polled {
             return Poll::Ready(Some(ended));

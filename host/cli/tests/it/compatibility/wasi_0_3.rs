@@ -112,6 +112,26 @@ async fn calls_reach_either_version_run_at_once_and_end_with_their_caller() {
 }
 
 #[tokio::test]
+async fn longest_chain_of_calls_fits_on_the_stack_of_a_wasi_0_2_caller() {
+    let component = guest(SERVICE);
+    for options in ["", ", timeout: 20s, retries: 1"] {
+        let links = format!("links: {{ test:call: {{ actor: new{options} }} }}");
+        let others = format!(
+            "  old: {{ component: {}, {links} }}\n  new: {{ component: {}, {links} }}",
+            guest(CALLEE).display(),
+            component.display()
+        );
+        let weft = serve(&manifest(
+            SERVICE,
+            "links: { test:call: { actor: old } }",
+            &others,
+        ));
+        assert_eq!(ask(&weft, "/call-deep/31", "").await, "31");
+        assert_eq!(weft.get("/call-deep/40").await.problem().1, "denied");
+    }
+}
+
+#[tokio::test]
 async fn requests_and_connections_reach_only_what_is_allowed() {
     let (server, port, other) = (Weft::start(&[CANDIDATE], &[]), greeter(), greeter());
     let weft = serve(&service(
