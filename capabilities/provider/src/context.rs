@@ -10,6 +10,7 @@ use weft_lattice::envelope::{Failure, Trace};
 use weft_lattice::rpc::{Call, Client};
 use weft_lattice::subject::Subjects;
 
+use crate::health::Health;
 use crate::wit::{Payload, decode_result, encode_args};
 
 /// The time limit of a call from a task, which equals the default timeout of actors.
@@ -24,6 +25,7 @@ pub(crate) struct Lattice {
     pub(crate) subjects: Subjects,
     pub(crate) name: [String; 3],
     pub(crate) stopping: CancellationToken,
+    pub(crate) health: Health,
 }
 
 /// Describes the call that a function is serving, and lets a function or a task call actors.

@@ -1,4 +1,4 @@
-//! Passes the calls of hosts to a provider's functions, and rejects new work while the process stops.
+//! Passes the calls of hosts to a provider's functions, and rejects new work while the process stops or is unhealthy.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -15,6 +15,7 @@ use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{Invocation, Service};
 use weft_remote::{MESSAGING, PROCESS};
 
+use crate::health::UNHEALTHY;
 use crate::wit::{Payload, decode_args, encode_result, parameter_types};
 use crate::{Context, Outcome};
 
@@ -36,7 +37,7 @@ impl Function {
         handler: impl Fn(Context, A) -> F + Send + Sync + 'static,
     ) -> Self {
         let shared = Arc::new((handler, parameter_types::<A>(), R::payload_ty()));
-        let run = move |context, args: Bytes| {
+        let run = move |context: Context, args: Bytes| {
             let shared = shared.clone();
             async move {
                 let (handler, parameters, result) = &*shared;
@@ -46,6 +47,7 @@ impl Function {
                         format!("the arguments of `{name}` have other types: {error}"),
                     )
                 })?;
+                let lattice = context.lattice.clone();
                 let work = async { encode_result(result.as_slice(), handler(context, args).await?) };
                 match AssertUnwindSafe(work).catch_unwind().await {
                     Ok(Ok(results)) => return Ok(results.into()),
@@ -53,6 +55,7 @@ impl Function {
                     // The panic hook has printed the reason.
                     Err(_) => {}
                 }
+                lattice.health.call_failed();
                 // The reason can quote secrets, which the host removes only from the output of the process.
                 Err(Failure::started(
                     FailureKind::Trap,
@@ -98,6 +101,9 @@ impl Service for Dispatcher {
                     FailureKind::Unavailable,
                     "the provider's process is stopping".to_owned(),
                 );
+            }
+            if !self.context.lattice.health.is_serving() && (interface, name) != (PROCESS, "check") {
+                return rejected(FailureKind::Unavailable, UNHEALTHY.to_owned());
             }
             *leased = Some(Instant::now());
         }

@@ -1,12 +1,13 @@
 //! Reads the settings that a host gives to the processes that it starts.
 
 use anyhow::Context as _;
+use weft_lattice::transport::nats::login_in;
 
 use crate::{Auth, Outcome, Settings};
 
 impl Settings {
     /// Reads `WEFT_NATS`, `WEFT_PROVIDER`, and the optional variables `WEFT_LATTICE`, `WEFT_NATS_CREDS`,
-    /// `WEFT_NATS_TOKEN` and `WEFT_NATS_CA`.
+    /// `WEFT_NATS_TOKEN` and `WEFT_NATS_CA`. Without other credentials, it uses the credentials in the first URL.
     ///
     /// # Errors
     /// A required variable is not set.
@@ -30,6 +31,7 @@ impl Settings {
         let credentials = variable("WEFT_NATS_CREDS").map(|file| Auth::Credentials(file.into()));
         settings.auth = credentials
             .or_else(|| variable("WEFT_NATS_TOKEN").map(Auth::Token))
+            .or_else(|| login_in(settings.servers.first()?).ok())
             .unwrap_or_default();
         settings
             .tls

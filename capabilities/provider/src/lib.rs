@@ -27,6 +27,7 @@
 mod context;
 mod dispatch;
 mod environment;
+mod health;
 pub mod messaging;
 mod provider;
 #[doc(hidden)]

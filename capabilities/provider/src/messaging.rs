@@ -103,6 +103,8 @@ struct Buffer {
     lost: u64,
     /// Set when the broker's function has returned.
     end: Option<Error>,
+    /// The number of the last poll, and its result, which the host may not have received.
+    last: (u64, Polled),
 }
 
 impl Subscription {
@@ -129,12 +131,17 @@ impl Subscription {
         self.ending.cancelled().await;
     }
 
-    async fn next(&self, context: &Context) -> Polled {
+    async fn next(&self, context: &Context, number: u64) -> Polled {
         self.polled.notify_one();
-        if self.buffer.lock().messages.is_empty() {
+        let is_idle =
+            |buffer: &Buffer| buffer.messages.is_empty() && buffer.end.is_none() && number > buffer.last.0;
+        if is_idle(&self.buffer.lock()) {
             let _ = timeout(NEXT_WAIT, self.arrived.notified()).await;
         }
         let mut buffer = self.buffer.lock();
+        if number <= buffer.last.0 {
+            return buffer.last.1.clone();
+        }
         let mut messages = Vec::new();
         let mut room = self.reply_len_max;
         while messages.len() < BATCH_MAX
@@ -146,16 +153,18 @@ impl Subscription {
             buffer.len -= message.encoded_len();
             messages.push(message);
         }
-        let ended = buffer.end.is_some() && buffer.messages.is_empty();
+        let ended = buffer.end.is_some() && messages.is_empty();
         if ended {
             self.drained.cancel();
         }
-        Polled {
+        let polled = Polled {
             messages,
             lost: std::mem::take(&mut buffer.lost),
             leaving: context.lattice.stopping.is_cancelled(),
             ended,
-        }
+        };
+        buffer.last = (number, polled.clone());
+        polled
     }
 
     /// Runs the subscription until its host has fetched the last message or has stopped polling.
@@ -201,7 +210,7 @@ impl Error {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Polled {
     messages: Vec<Message>,
     lost: u64,
@@ -280,18 +289,21 @@ pub fn serve(provider: &mut Provider, broker: impl Broker) {
         subscriptions.clone().subscribe(context, args)
     });
     let polled = open.clone();
-    provider.add((MESSAGING, "next", ""), move |context, (id,): (u64,)| {
-        let subscription = polled.lock().get(&id).cloned();
-        async move {
-            Ok(match subscription {
-                Some(subscription) => subscription.next(&context).await,
-                None => Polled {
-                    ended: true,
-                    ..Polled::default()
-                },
-            })
-        }
-    });
+    provider.add(
+        (MESSAGING, "next", ""),
+        move |context, (id, number): (u64, u64)| {
+            let subscription = polled.lock().get(&id).cloned();
+            async move {
+                Ok(match subscription {
+                    Some(subscription) => subscription.next(&context, number).await,
+                    None => Polled {
+                        ended: true,
+                        ..Polled::default()
+                    },
+                })
+            }
+        },
+    );
     provider.add((MESSAGING, "unsubscribe", ""), move |_, (id,): (u64,)| {
         if let Some(subscription) = open.lock().get(&id) {
             subscription.ending.cancel();
@@ -299,15 +311,19 @@ pub fn serve(provider: &mut Provider, broker: impl Broker) {
         async { Ok(()) }
     });
     let publisher = broker.clone();
-    provider.add((MESSAGING, "publish", ""), move |_, (message,): (Message,)| {
-        let broker = publisher.clone();
-        async move {
-            Ok(broker
-                .publish(message)
-                .await
-                .map_err(|error| Error::logged("publishing", &error)))
-        }
-    });
+    provider.add(
+        (MESSAGING, "publish", ""),
+        move |context: Context, (message,): (Message,)| {
+            let broker = publisher.clone();
+            async move {
+                Ok(broker
+                    .publish(message)
+                    .await
+                    .inspect_err(|_| context.lattice.health.call_failed())
+                    .map_err(|error| Error::logged("publishing", &error)))
+            }
+        },
+    );
     provider.health_check(move || {
         let broker = broker.clone();
         async move { broker.check().await }

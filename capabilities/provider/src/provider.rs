@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weft_lattice::rpc::{Client, Locality, MonotonicClock, Server};
@@ -20,6 +20,7 @@ use weft_remote::{LEASE, PROCESS};
 
 use crate::context::Lattice;
 use crate::dispatch::{Dispatcher, Function, Functions, log};
+use crate::health::{Check, Health, UNHEALTHY};
 use crate::wit::Payload;
 use crate::{Context, Outcome, ServeError, Settings};
 
@@ -29,10 +30,8 @@ const DRAIN_WAIT: Duration = Duration::from_secs(32);
 const TASK_WAIT: Duration = Duration::from_secs(5);
 /// How long a request that was sent at the end of a lease may be in transit.
 const TRANSIT_MAX: Duration = Duration::from_secs(1);
-/// The time limit of a health check. Hosts wait one second longer.
-const CHECK_WAIT: Duration = Duration::from_secs(4);
-/// The pause between the health checks of a process that has never been healthy.
-const CHECK_PAUSE: Duration = Duration::from_millis(500);
+/// How long leaving a subject may take. It takes that long only if the connection is lost.
+const LEAVE_WAIT: Duration = Duration::from_secs(2);
 
 type Work = BoxFuture<'static, Outcome<()>>;
 
@@ -50,7 +49,7 @@ pub struct Provider {
     transport: NatsTransport,
     run: Address,
     functions: Functions,
-    health: Health,
+    checks: Vec<Check>,
     tasks: Vec<Work>,
     pub(crate) context: Context,
     pub(crate) work: TaskTracker,
@@ -104,12 +103,13 @@ impl Provider {
             subjects,
             name,
             stopping: CancellationToken::new(),
+            health: Health::default(),
         });
         Ok(Self {
             transport,
             run,
             functions: Functions::new(),
-            health: Health::default(),
+            checks: Vec::new(),
             tasks: Vec::new(),
             context: Context {
                 lattice,
@@ -131,13 +131,13 @@ impl Provider {
             .insert((interface, name), Function::new(name, signature, handler));
     }
 
-    /// Adds a check of the provider's backend. The process gets no calls until the check has passed once. While the check
-    /// fails afterwards, hosts report the provider as down.
+    /// Adds a check of the provider's backend. It runs every 5 s and after a failed call. The process gets calls
+    /// only while the check passes.
     pub fn health_check<F: Future<Output = Outcome<()>> + Send + 'static>(
         &mut self,
         check: impl Fn() -> F + Send + Sync + 'static,
     ) {
-        self.health.checks.push(Box::new(move || check().boxed()));
+        self.checks.push(Box::new(move || check().boxed()));
     }
 
     /// Adds a task, such as a source of events, which starts when the process is healthy. If the task fails, the provider
@@ -170,12 +170,13 @@ impl Provider {
     /// # Errors
     /// As [`Self::run`].
     pub async fn run_until(mut self, stop: impl Future<Output = ()>) -> Outcome<()> {
-        let health = self.add_process_functions();
+        self.add_process_functions();
         let Self {
             transport,
             run,
             functions,
             tasks,
+            checks,
             context,
             work,
             ..
@@ -217,18 +218,36 @@ impl Provider {
         let mut shared = None;
         let mut running = JoinSet::new();
         let serve = async {
-            while !health.passes().await {
-                sleep(CHECK_PAUSE).await;
-            }
+            let health = &lattice.health;
+            health.wait_until_passing(&checks).await;
             shared = Some(subscribe(shared_subject.clone()).await?);
-            health.serving.cancel();
-            for task in tasks {
-                running.spawn(task);
+            running.extend(tasks);
+            let follow_health = async {
+                loop {
+                    health.serve_while_passing(&checks).await;
+                    if let Some(shared) = shared.take() {
+                        let _ = timeout(LEAVE_WAIT, shared.finish()).await;
+                    }
+                    while shared.is_none() {
+                        health.wait_until_passing(&checks).await;
+                        // The permission is known to exist, so this fails only while the connection is lost.
+                        shared = server.serve_at(&transport, shared_subject.clone()).await.ok();
+                        if shared.is_none() {
+                            tokio::time::sleep(LEAVE_WAIT).await;
+                        }
+                    }
+                }
+            };
+            let run_tasks = async {
+                while let Some(ended) = running.join_next().await {
+                    ended?.context("a task of the provider failed")?;
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                never = follow_health => never,
+                failed = run_tasks => failed,
             }
-            while let Some(ended) = running.join_next().await {
-                ended?.context("a task of the provider failed")?;
-            }
-            std::future::pending().await
         };
         let outcome = tokio::select! {
             outcome = serve => outcome,
@@ -240,7 +259,7 @@ impl Provider {
         let leased = *dispatcher.leased.lock();
         let drained = async {
             if let Some(shared) = shared {
-                shared.finish().await;
+                let _ = timeout(LEAVE_WAIT, shared.finish()).await;
             }
             let _ = timeout(TASK_WAIT, async { while running.join_next().await.is_some() {} }).await;
             running.abort_all();
@@ -248,7 +267,7 @@ impl Provider {
                 sleep_until(leased + LEASE + TRANSIT_MAX).await;
             }
             work.wait().await;
-            own.finish().await;
+            let _ = timeout(LEAVE_WAIT, own.finish()).await;
         };
         if timeout(DRAIN_WAIT, drained).await.is_err() {
             log(format_args!(
@@ -260,7 +279,7 @@ impl Provider {
     }
 
     /// Adds the functions of `weft:provider/process`.
-    fn add_process_functions(&mut self) -> Arc<Health> {
+    fn add_process_functions(&mut self) {
         let served = self.functions.iter().map(|((interface, name), function)| {
             (
                 (*interface).to_owned(),
@@ -270,46 +289,11 @@ impl Provider {
         });
         let served: Vec<_> = served.collect();
         let run = self.run.as_str().to_owned();
-        let health = Arc::new(std::mem::take(&mut self.health));
         self.add((PROCESS, "find", ""), move |_, ()| ready(Ok(run.clone())));
         self.add((PROCESS, "ping", ""), |_, ()| ready(Ok(())));
-        let checked = health.clone();
-        self.add((PROCESS, "check", ""), move |_, ()| {
-            let (health, served) = (checked.clone(), served.clone());
-            async move {
-                let is_healthy = health.serving.is_cancelled() && health.passes().await;
-                let reason =
-                    || "the health check of the process fails, and its output has the reason".to_owned();
-                Ok(is_healthy.then_some(served).ok_or_else(reason))
-            }
+        self.add((PROCESS, "check", ""), move |context: Context, ()| {
+            let served = context.lattice.health.is_serving().then(|| served.clone());
+            ready(Ok(served.ok_or_else(|| UNHEALTHY.to_owned())))
         });
-        health
-    }
-}
-
-#[derive(Default)]
-struct Health {
-    checks: Vec<Box<dyn Fn() -> Work + Send + Sync>>,
-    /// Cancelled when hosts can find the process.
-    serving: CancellationToken,
-    /// The reason of the last failure, which is logged only once.
-    reason: Mutex<Option<String>>,
-}
-
-impl Health {
-    async fn passes(&self) -> bool {
-        let checks = futures::future::try_join_all(self.checks.iter().map(|check| check()));
-        let checked = timeout(CHECK_WAIT, checks).await;
-        let error = checked
-            .unwrap_or_else(|_| Err(anyhow!("it took longer than {CHECK_WAIT:?}")))
-            .err();
-        let reason = error.map(|error| format!("{error:#}"));
-        if std::mem::replace(&mut *self.reason.lock(), reason.clone()) != reason {
-            match &reason {
-                Some(reason) => log(format_args!("the health check fails: {reason}")),
-                None => log(format_args!("the health check passes again")),
-            }
-        }
-        reason.is_none()
     }
 }

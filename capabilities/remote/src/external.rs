@@ -37,6 +37,9 @@ const RUNS_MAX: usize = 64;
 /// An empty array in CBOR.
 const NO_ARGUMENTS: Bytes = Bytes::from_static(&[0x80]);
 
+/// The interface, name and type of each function that a process serves.
+pub type ServedFunctions = Vec<(String, String, String)>;
+
 /// A client for the processes of one provider.
 pub struct External {
     client: Client,
@@ -115,7 +118,7 @@ impl External {
     ///
     /// # Errors
     /// No process answers, or the process reports that its backend is unavailable.
-    pub async fn check(&self) -> Result<Vec<(String, String, String)>, Failure> {
+    pub async fn check(&self) -> Result<ServedFunctions, Failure> {
         let call = self.own_call(PROCESS, "check", NO_ARGUMENTS, PATIENCE);
         // The short wait is enough to get past a run that is stopping or hangs.
         let (_, results) = self
@@ -126,25 +129,18 @@ impl External {
     }
 
     /// Checks that the run with this name answers.
-    ///
-    /// # Errors
-    /// The run does not answer.
-    pub async fn ping(&self, run: &str) -> Result<(), Failure> {
+    async fn ping(&self, run: &str) -> Result<(), Failure> {
         let call = self.own_call(PROCESS, "ping", NO_ARGUMENTS, ANSWER_WAIT);
         self.send(&self.run(run)?.targets, &call).await.map(drop)
     }
 
-    /// Checks that the run with this name answers, and that it reaches its backend.
+    /// Asks the run with this name for its health. The inner error is the reason why its health check fails.
     ///
     /// # Errors
-    /// The run does not answer, or its health check fails.
-    pub async fn check_run(&self, run: &str) -> Result<(), Failure> {
+    /// The run does not answer.
+    pub async fn check_run(&self, run: &str) -> Result<Result<ServedFunctions, String>, Failure> {
         let call = self.own_call(PROCESS, "check", NO_ARGUMENTS, PATIENCE);
-        let results = self.send(&self.run(run)?.targets, &call).await?;
-        let checked: Result<Vec<(String, String, String)>, String> = result_of(&call, &results)?;
-        checked
-            .map(drop)
-            .map_err(|reason| Failure::started(FailureKind::Unavailable, reason))
+        result_of(&call, &self.send(&self.run(run)?.targets, &call).await?)
     }
 
     fn own_call<'a>(
@@ -184,6 +180,7 @@ impl External {
             );
             return Err(Failure::not_started(FailureKind::Denied, detail));
         }
+        let mixed_until = self.starts_until().max(Instant::now() + ANSWER_WAIT);
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let failure = match self.attempt(call).await {
@@ -192,8 +189,8 @@ impl External {
             };
             let may_pass = match failure.kind {
                 FailureKind::Unavailable => true,
-                // Directly after a deploy, the previous program may still be serving the previous functions.
-                FailureKind::NotFound | FailureKind::RefusedByGuest => Instant::now() < self.starts_until(),
+                // During an update, another process may run a program that has the function.
+                FailureKind::NotFound | FailureKind::RefusedByGuest => Instant::now() < mixed_until,
                 _ => false,
             };
             let pause = backoff.next_pause();
@@ -255,7 +252,10 @@ impl External {
     async fn find(&self, within: Duration) -> Result<Run, Failure> {
         let call = self.own_call(PROCESS, "find", NO_ARGUMENTS, within);
         let results = self.send(&self.shared, &call).await.map_err(|failure| {
-            let detail = format!("no process of the provider answers ({})", failure.detail);
+            let detail = format!(
+                "no process of the provider is running and passes its health check ({})",
+                failure.detail
+            );
             Failure::not_started(FailureKind::Unavailable, detail)
         })?;
         self.run(&result_of::<String>(&call, &results)?)

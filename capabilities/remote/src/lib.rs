@@ -28,7 +28,7 @@ use std::time::Duration;
 
 pub use self::blob_store::RemoteBlobStore;
 pub use self::external::messaging::ExternalMessaging;
-pub use self::external::{External, ExternalCall, LEASE};
+pub use self::external::{External, ExternalCall, LEASE, ServedFunctions};
 pub use self::key_value::RemoteKeyValue;
 pub use self::messaging::LatticeMessaging;
 pub use self::provided::{Backend, Provided, ProvidedStats};

@@ -123,6 +123,8 @@ pub struct LogQuery {
     pub follow: bool,
     /// Only lines of this actor. A short name works if it is unique.
     pub actor: Option<String>,
+    /// Only lines about this provider, including the output of its processes. A short name works if it is unique.
+    pub provider: Option<String>,
     /// Only lines of one request or trace. Give its id or the id of any of its invocations; the first 8 digits are
     /// enough.
     pub invocation: Option<String>,

@@ -71,7 +71,7 @@ pub use problem::{Fault, Problem};
 pub use profile::{Profile, ProfileQuery};
 pub use provider::{
     BeginMoves, BegunMove, CancelMove, CancelledMove, Move, MoveToHost, Moves, PlannedDeploy, Process,
-    Provider, Providers,
+    Provider, ProviderQuery, Providers,
 };
 pub use quota::{DeleteQuota, PutQuota, Quota, Quotas, Refused};
 pub use revision::{DeployedManifest, ManifestQuery, Revision, Revisions, RollBack};

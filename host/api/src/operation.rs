@@ -112,7 +112,7 @@ pub fn operations() -> Vec<Operation> {
             .query::<ByName>()
             .answers::<Actors>("The actors."),
         get("/v1/providers", "Lists the deployed providers and their state on this host")
-            .query::<ByName>()
+            .query::<ProviderQuery>()
             .answers::<Providers>("The providers."),
         get("/v1/backups", "Lists the scheduled backups of a provider")
             .query::<BackupQuery>()

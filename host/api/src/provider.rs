@@ -37,6 +37,9 @@ pub struct Provider {
     pub command: Option<CommandRecord>,
     /// State of the provider's process; null on hosts that do not start it.
     pub process: Option<Process>,
+    /// The hosts on which a process of the provider takes calls. Only requests with `hosts=true` get this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub served_on: Vec<String>,
     /// Configuration from the manifest, without passwords in addresses.
     pub config: BTreeMap<String, String>,
     /// Whether this host has opened the provider as deployed.
@@ -78,6 +81,27 @@ pub struct Process {
     /// For a custom or messaging provider: whether the newest process has passed its first health check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<bool>,
+    /// For a custom or messaging provider: whether the serving process passed its last health check. While the newest
+    /// process is not ready, this field and `pid` describe the previous process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healthy: Option<bool>,
+}
+
+impl Process {
+    /// Whether the process takes calls.
+    pub fn serves(&self) -> bool {
+        self.healthy.unwrap_or(self.pid.is_some())
+    }
+}
+
+/// Which providers to list.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ProviderQuery {
+    /// Only the provider with this name. A short name works if it is unique.
+    pub name: Option<String>,
+    /// Ask the other hosts of the lattice for their processes, and list them in `served_on`.
+    #[serde(default)]
+    pub hosts: bool,
 }
 
 /// The migration of a provider's data to another backend. Only the controller that runs it reports progress.

@@ -8,11 +8,12 @@
 //! [`secrets`] decrypts the secrets in the program's environment.
 //!
 //! The process of a store ends before its successor starts, because it may hold a lock on its data. The process of a custom
-//! or messaging provider keeps serving until its successor passes a health check ([`task`]).
+//! or messaging provider keeps serving until its successor passes a health check ([`serving`]), even on another host.
 
 pub mod child;
 mod lines;
 mod secrets;
+mod serving;
 mod task;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -26,7 +27,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weft_compose::record::{CommandRecord, ProviderRecord};
 use weft_compose::{HostName, ProviderName};
@@ -35,10 +36,12 @@ use weft_observability::metrics::ProcessReport;
 
 use self::child::STOP_WAIT;
 use self::secrets::Records;
+use self::serving::Serving;
 use self::task::ProcessTask;
 use crate::config::Purpose;
 use crate::desired::Desired;
 use crate::mesh::{LatticeSettings, Mesh, seconds_now};
+use crate::progress::Condition;
 use crate::secret::Vault;
 
 /// After a process has run this long, its restart backoff is reset and its condition is cleared.
@@ -76,6 +79,8 @@ struct Processes {
 
 struct Process {
     command: CommandRecord,
+    /// The newest record, whose functions can change without a change of the command.
+    record: Arc<ArcSwap<ProviderRecord>>,
     /// The sealed secrets for the next start of the process.
     secrets: Arc<ArcSwap<Records>>,
     stop: CancellationToken,
@@ -85,8 +90,17 @@ struct Process {
     serving: Option<Arc<Serving>>,
 }
 
-/// Keeps the last process running that passed its health check. Replacing or dropping the guard stops that process.
-type Serving = Mutex<Option<DropGuard>>;
+impl Process {
+    fn describe(&self) -> weft_api::Process {
+        let (serving, details) = (self.serving.as_deref(), self.status.0.lock());
+        weft_api::Process {
+            pid: serving.and_then(Serving::pid).or(details.pid),
+            ends: details.ends,
+            ready: serving.map(|_| details.pid.is_some() && details.is_ready),
+            healthy: serving.map(Serving::is_healthy),
+        }
+    }
+}
 
 impl std::fmt::Debug for ProviderProcesses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -113,8 +127,8 @@ struct StatusDetails {
     is_ready: bool,
     /// The reason for the process's condition, and when the condition began, in seconds since 1970.
     last_error: Option<(String, u64)>,
-    /// Like `last_error`, for a process that runs but does not answer.
-    unresponsive: Option<(String, u64)>,
+    /// Like `last_error`, for the reason why no new process has become ready.
+    not_ready: Option<(String, u64)>,
 }
 
 impl ProcessStatus {
@@ -135,20 +149,24 @@ impl ProcessStatus {
         details.last_error = None;
     }
 
-    /// Records that the process was stopped in order to restart it with new secrets.
-    fn renewed(&self) {
+    /// Records that the process is being replaced.
+    fn stopped(&self) {
         self.0.lock().pid = None;
     }
 
-    /// Records why the running process does not answer, or that it answers.
-    fn set_unresponsive(&self, reason: Option<String>) {
+    fn mark_ready(&self) {
+        let mut details = self.0.lock();
+        details.is_ready = true;
+        details.not_ready = None;
+    }
+
+    fn set_not_ready(&self, reason: String) {
         let mut details = self.0.lock();
         let since = details
-            .unresponsive
+            .not_ready
             .take()
             .map_or_else(seconds_now, |(_, since)| since);
-        details.is_ready |= reason.is_none();
-        details.unresponsive = reason.map(|reason| (reason, since));
+        details.not_ready = Some((reason, since));
     }
 
     /// Records that the process could not be started.
@@ -172,9 +190,7 @@ impl ProcessStatus {
                 .is_some_and(|first| at.saturating_duration_since(*first) <= STABLE_AFTER);
         details.is_crash_loop |= is_loop;
         if details.is_crash_loop {
-            details.set_error(format!(
-                "the provider's process keeps exiting: {exit}; `weft logs` shows its output"
-            ));
+            details.set_error(format!("the provider's process keeps exiting: {exit}"));
         }
     }
 }
@@ -221,22 +237,31 @@ impl ProviderProcesses {
         if processes.closed {
             return;
         }
-        let wanted = |name: &ProviderName| {
-            let command = desired.providers.get(name)?.command.as_ref()?;
-            let labels = &self.lattice.labels;
-            command.is_for(&self.host, labels).then_some(command)
+        let wanted = |name: &ProviderName, process: Option<&Process>| {
+            let record = desired.providers.get(name)?;
+            let serves = process
+                .and_then(|process| process.serving.as_ref()?.run())
+                .is_some();
+            let hands_over = serves && !record.capability.is_store();
+            record
+                .command
+                .as_ref()
+                .filter(|command| self.starts(command) || hands_over)
         };
         let gone = processes
             .by_provider
-            .extract_if(.., |name, _| wanted(name).is_none());
+            .extract_if(.., |name, process| wanted(name, Some(process)).is_none());
         gone.for_each(|(_, process)| process.stop.cancel());
         for (name, record) in &desired.providers {
-            let Some(command) = wanted(name) else { continue };
+            let Some(command) = wanted(name, processes.by_provider.get(name)) else {
+                continue;
+            };
             let secrets = secrets::records(desired, &name.app_name(), command);
             let before = processes.by_provider.get(name);
             if let Some(process) = before.filter(|process| process.command == *command) {
                 if !secrets::is_renewed(&process.secrets.load(), &secrets) {
                     process.secrets.store(secrets.into());
+                    process.record.store(record.clone());
                     continue;
                 }
                 tracing::info!(provider = %name, "{SECRET_RENEWED}");
@@ -247,9 +272,22 @@ impl ProviderProcesses {
         }
     }
 
+    /// Whether this host is one of the hosts of `command`.
+    fn starts(&self, command: &CommandRecord) -> bool {
+        command.is_for(&self.host, &self.lattice.labels)
+    }
+
+    /// Removes the entry that has this status, unless a newer entry has replaced it.
+    fn forget(&self, status: &Arc<ProcessStatus>) {
+        self.processes
+            .lock()
+            .by_provider
+            .retain(|_, process| !Arc::ptr_eq(&process.status, status));
+    }
+
     fn start(
         self: &Arc<Self>,
-        record: &ProviderRecord,
+        record: &Arc<ProviderRecord>,
         command: CommandRecord,
         secrets: Records,
         mut before: Option<Process>,
@@ -258,7 +296,9 @@ impl ProviderProcesses {
         let secrets = Arc::new(ArcSwap::from_pointee(secrets));
         let inherited = before.as_mut().and_then(|before| before.serving.take());
         let serving = (!record.capability.is_store()).then(|| inherited.unwrap_or_default());
+        let newest = Arc::new(ArcSwap::new(record.clone()));
         let process = ProcessTask {
+            record: newest.clone(),
             commands: self.clone(),
             name: record.name.clone(),
             serving: serving.clone(),
@@ -277,6 +317,7 @@ impl ProviderProcesses {
         };
         Process {
             command,
+            record: newest,
             secrets,
             stop,
             status,
@@ -299,44 +340,72 @@ impl ProviderProcesses {
         drop(timeout(STOP_WAIT + 2 * STOP_MARGIN, self.tasks.wait()).await);
     }
 
-    /// The conditions of processes, and since when, in seconds since 1970.
-    pub(crate) fn conditions(&self) -> Vec<(ProviderName, String, u64)> {
+    /// The conditions of this host's processes.
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
         let processes = self.processes.lock();
         let conditions = processes.by_provider.iter().filter_map(|(name, process)| {
-            let details = process.status.0.lock();
-            let (reason, since) = details
+            let (serving, details) = (process.serving.as_deref(), process.status.0.lock());
+            let own = details
                 .last_error
                 .as_ref()
-                .or(details.unresponsive.as_ref())?
-                .clone();
-            Some((name.clone(), reason, since))
+                .or(details.not_ready.as_ref())
+                .cloned();
+            let (mut reason, since) = own.or_else(|| {
+                let (reason, since) = serving?.failure()?;
+                Some((
+                    format!("the provider's process gets no calls, because {reason}"),
+                    since,
+                ))
+            })?;
+            if !details.is_ready && serving.is_some_and(Serving::is_healthy) {
+                reason += "; the previous process keeps serving";
+            }
+            if details.pid.is_some() || details.ends > 0 {
+                reason += &format!("; `weft logs --provider {name}` shows its output");
+                if let Some(file) = self.missing_credentials(name, &process.command) {
+                    reason += &format!(
+                        "; the process has no NATS credentials, so copy the provider's nats.creds to {}",
+                        file.display()
+                    );
+                }
+            }
+            // Other processes may serve meanwhile. If none does, the provider's health check reports the outage.
+            let subject = if serving.is_some() {
+                format!("process of {name}")
+            } else {
+                format!("provider {name}")
+            };
+            Some(Condition {
+                app: Some(name.app_name()),
+                subject,
+                reason,
+                since,
+                attempts: None,
+            })
         });
         conditions.collect()
     }
 
+    /// The path of the credentials that a process needs and does not have.
+    fn missing_credentials(&self, name: &ProviderName, command: &CommandRecord) -> Option<PathBuf> {
+        let is_needed = matches!(self.lattice.auth, Auth::Credentials(_))
+            && !command.env.keys().any(|key| key.starts_with("WEFT_NATS"));
+        Some(credentials_file(name, self.folder.as_deref()?)).filter(|file| is_needed && !file.is_file())
+    }
+
     /// The state of a provider's process, if this host should run it.
     pub(crate) fn process(&self, name: &ProviderName) -> Option<weft_api::Process> {
-        let processes = self.processes.lock();
-        let process = processes.by_provider.get(name)?;
-        let details = process.status.0.lock();
-        Some(weft_api::Process {
-            pid: details.pid,
-            ends: details.ends,
-            ready: process
-                .serving
-                .as_ref()
-                .map(|_| details.pid.is_some() && details.is_ready),
-        })
+        self.processes.lock().by_provider.get(name).map(Process::describe)
     }
 
     /// The numbers for metrics.
     pub(crate) fn reports(&self) -> Vec<ProcessReport> {
         let processes = self.processes.lock();
         let reports = processes.by_provider.iter().map(|(name, process)| {
-            let details = process.status.0.lock();
+            let details = process.describe();
             ProcessReport {
                 provider: name.as_str().into(),
-                runs: details.pid.is_some(),
+                runs: details.serves(),
                 ends: details.ends,
             }
         });
@@ -389,17 +458,21 @@ impl ProviderProcesses {
             let authority = std::path::absolute(authority).unwrap_or_else(|_| authority.clone());
             set("WEFT_NATS_CA", authority.display().to_string());
         }
-        let credentials = folder.join(format!(
-            "{}.{}.{}.creds",
-            name.namespace(),
-            name.app(),
-            name.name()
-        ));
+        let credentials = credentials_file(name, folder);
         if credentials.is_file() {
             set("WEFT_NATS_CREDS", credentials.display().to_string());
         }
         environment
     }
+}
+
+fn credentials_file(name: &ProviderName, folder: &Path) -> PathBuf {
+    folder.join(format!(
+        "{}.{}.{}.creds",
+        name.namespace(),
+        name.app(),
+        name.name()
+    ))
 }
 
 /// The address of a server, without this host's credentials.

@@ -355,6 +355,16 @@ impl Deployer {
         deployed
             .warnings
             .extend(backups_beside_their_data(manifest, &homes, &desired));
+        deployed
+            .warnings
+            .extend(manifest.providers.iter().filter_map(|(name, provider)| {
+                let has_no_host = self
+                    .mesh
+                    .as_ref()?
+                    .providers()
+                    .has_no_host(provider.command.as_ref()?);
+                has_no_host.then(|| format!("provider {name}: {}", crate::mesh::NO_HOST_FOR_COMMAND))
+            }));
         Ok(deployed)
     }
 

@@ -41,6 +41,10 @@ struct Buffer {
 pub(crate) struct LogRecord {
     /// The actor it is about, if it is about one.
     pub actor: Option<Arc<str>>,
+    /// The provider that it is about.
+    pub provider: Option<Arc<str>>,
+    /// Whether it is the output of that provider's process, or reports the start or the end of the process.
+    pub is_about_process: bool,
     /// When it was logged.
     pub at: jiff::Timestamp,
     /// Its severity.
@@ -112,6 +116,8 @@ impl<S: Subscriber> Layer<S> for LogLayer {
         let actor = fields.0.get("actor").and_then(Value::as_str).map(Arc::from);
         self.0.push(LogRecord {
             actor,
+            provider: fields.0.get("provider").and_then(Value::as_str).map(Arc::from),
+            is_about_process: event.metadata().target().starts_with("weft_host::command"),
             at,
             level: *event.metadata().level(),
             span,

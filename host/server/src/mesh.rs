@@ -75,7 +75,7 @@ use self::monitoring::LatticeMonitor;
 use self::providers::Providers;
 pub use self::providers::ServedProvider;
 use self::providers::SharedProviders;
-pub(crate) use self::providers::{ProviderLocation, store_name};
+pub(crate) use self::providers::{NO_HOST_FOR_COMMAND, ProviderLocation, store_name};
 pub use self::records::{FollowedReplica, follow};
 pub use self::settings::LatticeSettings;
 use crate::desired::Desired;
@@ -167,6 +167,8 @@ struct Faults {
     last: Mutex<Option<(String, u64)>>,
     /// Actors whose hosts are all unavailable.
     unplaced: FirstSeen<ActorName>,
+    /// Providers whose command matches no running host.
+    unstarted: FirstSeen<ProviderName>,
     /// Providers whose home is unavailable.
     unreachable_homes: FirstSeen<(ProviderName, HostName)>,
     /// When a message to another controller was last too large, its length, and the limit.
@@ -314,6 +316,14 @@ impl Mesh {
     pub(crate) fn exposure(&self) -> Option<Exposure> {
         let joined = self.joined.load_full().filter(|joined| joined.is_connected())?;
         Some(joined.exposure(&self.settings))
+    }
+
+    /// Whether this host is connected to a NATS server.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.joined
+            .load()
+            .as_ref()
+            .is_some_and(|joined| joined.is_connected())
     }
 
     /// Whether this host has lost its connection to the lattice.

@@ -288,7 +288,10 @@ fn on_event(role: Role, replies: &Replies, counters: &Counters, event: &Event) {
         Event::Disconnected | Event::Closed => {
             count(&counters.disconnects);
             replies.connection_lost();
-            warn!(role = role.as_str(), "lost the connection to the lattice");
+            // The client reconnects without a limit, so only its owner closes it.
+            if *event != Event::Closed {
+                warn!(role = role.as_str(), "lost the connection to the lattice");
+            }
         }
         Event::SlowConsumer(_) => {
             count(&counters.slow_consumers);

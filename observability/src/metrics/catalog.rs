@@ -165,7 +165,7 @@ catalog! {
         MOVE_KEYS: Gauge, count("{key}"), "weft.move.keys", [],
             "Keys, rows and objects that the migrations in progress have read. On the controller only.";
         PROVIDER_PROCESS_UP: Gauge, count("{process}"), "weft.provider.process.up", [WEFT_PROVIDER],
-            "1 while the process of an external provider is running. Reported by the hosts that start the process. At \
+            "1 while the process of an external provider is running and healthy. Reported by the hosts that start the process. At \
              most 1,024 providers have series.";
         PROVIDER_PROCESS_ENDS: Counter, count("{process}"), "weft.provider.process.ends", [WEFT_PROVIDER],
             "Times that the process of an external provider ended since it was assigned to this host.";

@@ -37,6 +37,10 @@ class Lattice:
     name: str
     provider: str
     stopping: asyncio.Event = field(default_factory=asyncio.Event)
+    # Is set by a failed call, and starts the next health check early.
+    call_failed: asyncio.Event = field(default_factory=asyncio.Event)
+    # The event loop in which `client` runs.
+    loop: asyncio.AbstractEventLoop | None = None
     # The calls and subscriptions for which a stopping process waits.
     work: set["asyncio.Future[Any]"] = field(default_factory=set)
 
@@ -84,6 +88,10 @@ class Actor:
     timeout: float | None
 
     async def _call(self, function: Function, *args: Any) -> Any:
+        loop = self._context._lattice.loop
+        if loop and loop is not asyncio.get_running_loop():
+            # A plain method has called `asyncio.run` in its thread.
+            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self._call(function, *args), loop))
         encoded = cbor2.dumps(function.parameters.write(args))
         deadline = time.monotonic() + (TIMEOUT_S if self.timeout is None else self.timeout)
         if self.timeout is None:

@@ -1,4 +1,4 @@
-"""Passes the calls of hosts to a provider's functions, and rejects new work while the process stops."""
+"""Passes the calls of hosts to a provider's functions, and rejects new work while the process stops or is unhealthy."""
 
 import asyncio
 import heapq
@@ -27,6 +27,8 @@ IDS_MAX = 1 << 20
 ID_KEPT_S = 60
 # The part of a NATS message that is reserved for the envelope of a reply.
 ENVELOPE_MAX = 9 << 10
+# What hosts are told about a failed health check. The real reason can quote secrets.
+UNHEALTHY = "the health check of the process fails"
 
 log = logging.getLogger("weft_provider")
 
@@ -35,7 +37,15 @@ async def invoke(threads: ThreadPoolExecutor, function: Callable[..., Any], *arg
     """Awaits an `async` function, or runs a plain function in a thread."""
     if inspect.iscoroutinefunction(function):
         return await function(*args)
-    result = await asyncio.get_running_loop().run_in_executor(threads, function, *args)
+
+    def call() -> Any:
+        try:
+            return function(*args)
+        except StopIteration as error:
+            # A future cannot hold this exception, and would never complete.
+            raise RuntimeError("the function raised StopIteration") from error
+
+    result = await asyncio.get_running_loop().run_in_executor(threads, call)
     return await result if inspect.isawaitable(result) else result
 
 
@@ -45,6 +55,7 @@ class Dispatcher:
         self.functions: dict[tuple[str, str], tuple[Function, Callable[..., Any]]] = {}
         # When the last request was accepted that gave a host a lease.
         self.leased = float("-inf")
+        self.is_serving = False
         self._threads = ThreadPoolExecutor(THREADS_MAX)
         self._running = 0
         self._ids: set[bytes] = set()
@@ -89,6 +100,8 @@ class Dispatcher:
         if key not in CONTINUING:
             if self.lattice.stopping.is_set():
                 raise CallError("unavailable", "the provider's process is stopping")
+            if not self.is_serving and key != (PROCESS, "check"):
+                raise CallError("unavailable", UNHEALTHY)
             self.leased = time.monotonic()
         if key not in self.functions:
             raise CallError("not-found", f"the running program does not serve `{name}` of {interface}")
@@ -125,6 +138,7 @@ class Dispatcher:
                 value = error
             return function.write_result(value)
         except Exception:
+            self.lattice.call_failed.set()
             # The reason can quote secrets, which the host removes only from the output of the process.
             log.exception("`%s` failed", function.name)
             detail = f"`{function.name}` failed; the output of the process has the reason"

@@ -18,16 +18,19 @@ from nats.aio.subscription import Subscription
 
 from . import wit
 from ._context import Context, Lattice
-from ._dispatch import PROCESS, Dispatcher, invoke, log
+from ._dispatch import PROCESS, UNHEALTHY, Dispatcher, invoke, log
 
 # How long a stopping process waits for its calls and for its tasks. A host kills the process after 35 s.
 DRAIN_WAIT_S = 32
 TASK_WAIT_S = 5
 # A host uses a process for 2 s after its last accepted request, and the last request may be in transit for a second.
 LINGER_S = 3
-# The time limit of a health check, and the pause between the checks of a process that has never been healthy.
+# The time limit of a health check.
 CHECK_WAIT_S = 4
-CHECK_PAUSE_S = 0.5
+# The pause after a check that passed, after a check that failed, and the shortest pause however many calls fail.
+HEALTHY_PAUSE_S = 5
+UNHEALTHY_PAUSE_S = 0.5
+PAUSE_MIN_S = 0.1
 CONNECT_WAIT_S = 10
 
 Task = Callable[[Context], Coroutine[Any, Any, None]]
@@ -37,8 +40,8 @@ Check = Callable[[], Any]
 def run(*handlers: wit.Exports, check: Check | None = None, tasks: Sequence[Task] = ()) -> None:
     """Serves the interfaces of `handlers` until SIGTERM or Ctrl-C, and then finishes the calls in progress.
 
-    `check` raises an exception or returns False if the provider's backend is unavailable. The process gets no calls
-    until the check has passed once. Each of `tasks` then runs beside the calls. If a task fails, the process exits.
+    `check` raises an exception or returns False if the provider's backend is unavailable. The process gets calls only
+    while the check passes. Each of `tasks` starts when the check has passed once. If a task fails, the process exits.
     """
     for handler in handlers:
         if not isinstance(handler, wit.Exports):
@@ -85,13 +88,14 @@ class Process(wit.Exports):
         pass
 
     async def check(self, _: Context) -> list[tuple[str, str, str]]:
-        if not (self._shared and await self._is_healthy()):
-            raise wit.Err("the health check of the process fails, and its output has the reason")
+        if not self._dispatcher.is_serving:
+            raise wit.Err(UNHEALTHY)
         return [(*key, function.signature) for key, (function, _) in self._dispatcher.functions.items()]
 
     async def run(self, handlers: Sequence[wit.Exports], tasks: Sequence[Task]) -> None:
         for handler in (self, *handlers):
             self._dispatcher.add(handler)
+        self._lattice.loop = asyncio.get_running_loop()
         await self._connect()
         for number in (signal.SIGINT, signal.SIGTERM):
             asyncio.get_running_loop().add_signal_handler(number, self._lattice.stopping.set)
@@ -146,12 +150,30 @@ class Process(wit.Exports):
     async def _start(self, tasks: Sequence[Task]) -> None:
         client = self._lattice.client
         await client.subscribe(f"{self._subject}.{self._run}", "weft", self._dispatcher.receive)
-        while not await self._is_healthy():
-            await asyncio.sleep(CHECK_PAUSE_S)
-        self._shared = await client.subscribe(self._subject, "weft", self._dispatcher.receive)
+        await self._join_when_healthy()
         for task in tasks:
             self._tasks.append(asyncio.create_task(task(Context(self._lattice))))
             self._tasks[-1].add_done_callback(self._task_ended)
+        while True:
+            await asyncio.sleep(PAUSE_MIN_S)
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(self._lattice.call_failed.wait(), HEALTHY_PAUSE_S)
+            self._lattice.call_failed.clear()
+            if not await self._is_healthy():
+                await self._leave()
+                await self._join_when_healthy()
+
+    async def _join_when_healthy(self) -> None:
+        while not await self._is_healthy():
+            await asyncio.sleep(UNHEALTHY_PAUSE_S)
+        self._shared = await self._lattice.client.subscribe(self._subject, "weft", self._dispatcher.receive)
+        self._dispatcher.is_serving = True
+
+    async def _leave(self) -> None:
+        self._dispatcher.is_serving = False
+        if self._shared:
+            with contextlib.suppress(nats.errors.Error):
+                await self._shared.unsubscribe()
 
     def _task_ended(self, task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and (error := task.exception()):
@@ -171,9 +193,7 @@ class Process(wit.Exports):
         return reason is None
 
     async def _drain(self) -> None:
-        if self._shared:
-            with contextlib.suppress(nats.errors.Error):
-                await self._shared.unsubscribe()
+        await self._leave()
         if self._tasks:
             for task in (await asyncio.wait(self._tasks, timeout=TASK_WAIT_S))[1]:
                 task.cancel()

@@ -78,6 +78,9 @@ class Subscription:
         self._size = 0
         self._lost = 0
         self._polled = time.monotonic()
+        # The number of the last poll, and its result, which the host may not have received.
+        self._number = 0
+        self._last = _Polled([], 0, leaving=False, ended=False)
         # The error for the host, which is set when the broker's function has returned.
         self._end: str | None = None
         self._ready = asyncio.Event()
@@ -98,21 +101,24 @@ class Subscription:
             self._messages.append(message)
         self._arrived.set()
 
-    async def _next(self, context: Context) -> _Polled:
+    async def _next(self, context: Context, number: int) -> _Polled:
         self._polled = time.monotonic()
-        if not (self._messages or self._end):
+        if number > self._number and not (self._messages or self._end):
             self._arrived.clear()
             await _wait_briefly(self._arrived)
+        if number <= self._number:
+            return self._last
         batch: list[Message] = []
         room = self._reply_max
         while self._messages and len(batch) < _BATCH_MAX and self._messages[0]._size <= room:
             batch.append(self._messages.popleft())
             room -= batch[-1]._size
             self._size -= batch[-1]._size
-        if self._end and not self._messages:
+        if self._end and not batch:
             self._drained.set()
         lost, self._lost = self._lost, 0
-        return _Polled(batch, lost, context.stopping.is_set(), self._drained.is_set())
+        self._number, self._last = number, _Polled(batch, lost, context.stopping.is_set(), self._drained.is_set())
+        return self._last
 
     async def _serve(self, broker: "Broker") -> None:
         try:
@@ -160,7 +166,7 @@ class Broker(wit.Exports, ABC):
             wit.result_of(wit.U64, wit.STRING),
             raises=True,
         ),
-        "_weft_next": wit.Function(MESSAGING, "next", wit.tuple_of(wit.U64), _POLLED),
+        "_weft_next": wit.Function(MESSAGING, "next", wit.tuple_of(wit.U64, wit.U64), _POLLED),
         "_weft_unsubscribe": wit.Function(MESSAGING, "unsubscribe", wit.tuple_of(wit.U64), None),
     }
 
@@ -179,10 +185,11 @@ class Broker(wit.Exports, ABC):
     def _weft_open(self) -> dict[int, Subscription]:
         return {}
 
-    async def _weft_publish(self, _: Context, message: Message) -> bool:
+    async def _weft_publish(self, context: Context, message: Message) -> bool:
         try:
             return await self.publish(message) is not False
         except Exception as error:
+            context._lattice.call_failed.set()
             raise wit.Err(_logged("publishing", error)) from None
 
     async def _weft_subscribe(self, context: Context, pattern: str, group: str) -> int:
@@ -199,9 +206,9 @@ class Broker(wit.Exports, ABC):
             raise wit.Err(subscription._end)
         return number
 
-    async def _weft_next(self, context: Context, number: int) -> _Polled:
+    async def _weft_next(self, context: Context, number: int, poll: int) -> _Polled:
         subscription = self._weft_open.get(number)
-        return await subscription._next(context) if subscription else _Polled([], 0, leaving=False, ended=True)
+        return await subscription._next(context, poll) if subscription else _Polled([], 0, leaving=False, ended=True)
 
     async def _weft_unsubscribe(self, _: Context, number: int) -> None:
         if subscription := self._weft_open.get(number):

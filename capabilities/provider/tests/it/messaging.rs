@@ -3,25 +3,33 @@
 use std::cell::RefCell;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::process::Command;
+use tokio::time::{sleep, timeout};
+use weft_capabilities::messaging::{Listen, Message, Scope};
 use weft_capabilities::{Messaging, conformance};
-use weft_provider::Auth;
 use weft_remote::{External, ExternalMessaging};
 use weft_servers::{Mosquitto, Nats, eventually, free_port};
 
 use crate::Host;
 
-/// Runs the conformance suite. `program` returns the command of a provider with an unused broker.
+/// A provider may reply only to requests that it has received since the server's last reload.
+const USERS: &str = r#"authorization { users: [
+    { user: host, password: x },
+    { user: provider, password: x, permissions: { publish: ["_INBOX_weft_provider.>"], allow_responses: true } }
+] }"#;
+
+/// Runs the conformance suite, and then loses a reply. `program` returns the command of a provider with an unused broker.
 async fn conforms(program: impl Fn() -> Command) {
-    let nats = Nats::start("");
-    let host = Host::join_as(&nats, Auth::None).await;
+    let nats = Nats::start(USERS);
+    let host = Host::join(&nats).await;
     let processes = RefCell::new(Vec::new());
-    conformance::messaging(async || {
+    let start = async || {
         let name = format!("p{}", processes.borrow().len());
         let mut command = program();
         command
-            .env("WEFT_NATS", nats.url())
+            .env("WEFT_NATS", nats.url().replace("://", "://provider:x@"))
             .env("WEFT_LATTICE", "one")
             .env("WEFT_PROVIDER", format!("default/test/{name}"));
         processes
@@ -38,8 +46,23 @@ async fn conforms(program: impl Fn() -> Command) {
         };
         eventually("the provider is healthy", async || client().check().await.is_ok()).await;
         (client(), client())
-    })
-    .await;
+    };
+    conformance::messaging(&start).await;
+
+    let ((client, _), scope) = (start().await, Scope::shared());
+    let mut subscription = client.subscribe(&scope, Listen::to("orders")).await.unwrap();
+    // The server reloads while a poll is waiting, so the reply with the first message is lost.
+    sleep(Duration::from_millis(100)).await;
+    nats.reload();
+    sleep(Duration::from_millis(500)).await;
+    for body in ["first", "second"] {
+        client
+            .publish(&scope, Message::new("orders", body))
+            .await
+            .unwrap();
+        let delivery = timeout(Duration::from_secs(20), subscription.next()).await;
+        assert_eq!(delivery.unwrap().unwrap().message.body, body);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

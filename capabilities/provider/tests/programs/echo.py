@@ -23,13 +23,13 @@ class Echo(echo.Handler):
         return first + sum(rest) + (more or 0)
 
     def nothing(self, _: Context) -> None:
-        pass
+        check()
 
     def refuse(self, _: Context, reason: str) -> echo.Point:
         raise Err(echo.Shape_Named(reason))
 
     def trap(self, _: Context) -> None:
-        raise RuntimeError("the provider was asked to fail")
+        raise StopIteration("the provider was asked to fail")
 
     async def burn(self, _: Context) -> None:
         await asyncio.Event().wait()
@@ -43,8 +43,8 @@ class Echo(echo.Handler):
         time.sleep(milliseconds / 1000)
         return milliseconds
 
-    async def deep(self, context: Context, n: int) -> int:
-        return await echo.deep(context.actor("callee"), n)
+    def deep(self, context: Context, n: int) -> int:
+        return asyncio.run(echo.deep(context.actor("callee"), n))
 
     def repeat(self, _: Context, n: int, length: int) -> list[int]:
         raise RuntimeError("only actors measure calls")
@@ -56,6 +56,7 @@ class Echo(echo.Handler):
 
 def check() -> None:
     assert os.environ["VERSION"] != "unhealthy", "this version is unhealthy"
+    assert not os.path.exists("broken"), "the backend is broken"
 
 
-run(Echo(), check=check)
+run(*([] if os.environ["VERSION"] == "empty" else [Echo()]), check=check)

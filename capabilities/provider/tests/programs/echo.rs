@@ -1,6 +1,7 @@
 //! Serves the interface of the test actor `callee` as a provider. `echo.py` does the same in Python.
 //!
 //! `text` appends `$VERSION`, `deep` calls the actor `callee`, `hoard` exits, and each `wait` adds a line to `$CALLS`.
+//! While the file `broken` exists, `nothing` and the health check fail.
 
 mod bindings;
 
@@ -31,7 +32,7 @@ impl echo::Handler for Echo {
     }
 
     async fn nothing(&self, _: Context) -> Outcome<()> {
-        Ok(())
+        check()
     }
 
     async fn refuse(&self, _: Context, reason: String) -> Outcome<Result<Point, Shape>> {
@@ -73,13 +74,18 @@ impl echo::Handler for Echo {
     }
 }
 
+fn check() -> Outcome<()> {
+    anyhow::ensure!(var("VERSION")? != "unhealthy", "this version is unhealthy");
+    anyhow::ensure!(!std::fs::exists("broken")?, "the backend is broken");
+    Ok(())
+}
+
 #[tokio::main]
 async fn main() -> Outcome<()> {
     let mut provider = Provider::from_env().await?;
-    echo::serve(&mut provider, Echo);
-    provider.health_check(async || {
-        anyhow::ensure!(var("VERSION")? != "unhealthy", "this version is unhealthy");
-        Ok(())
-    });
+    if var("VERSION")? != "empty" {
+        echo::serve(&mut provider, Echo);
+    }
+    provider.health_check(async || check());
     provider.run().await
 }

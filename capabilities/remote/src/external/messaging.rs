@@ -3,6 +3,7 @@
 //! The provider only publishes and subscribes. This module adds scopes, limits and requests with replies. One task for
 //! each subscription polls the run that holds it. When that run is stopping, the task subscribes at another run before it
 //! unsubscribes. Both subscriptions belong to one group, so no message is lost or delivered twice meanwhile.
+//! Polls are numbered, and the provider repeats its reply to a repeated poll, so a lost reply loses no message either.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use weft_capabilities::Backoff;
 use weft_capabilities::messaging::{
@@ -30,7 +31,9 @@ use crate::cbor::{Read, Reader, Unreadable, encode, record};
 /// The time limit of `publish` and `subscribe`, which includes the wait for a process.
 const OPERATION_WAIT: Duration = Duration::from_secs(8);
 /// The time limit of `next` and `unsubscribe`. A provider answers `next` after one second at the latest.
-const POLL_WAIT: Duration = Duration::from_secs(4);
+const POLL_WAIT: Duration = Duration::from_secs(2);
+/// How long a failed poll is repeated. A provider ends a subscription after 6 s without a poll.
+const REPEAT_WAIT: Duration = Duration::from_secs(5);
 /// How long an ended subscription may take to hand over its last messages.
 const DRAIN_WAIT: Duration = Duration::from_secs(10);
 /// The pauses between attempts to renew a subscription.
@@ -264,23 +267,37 @@ impl Poller {
 
     /// Polls a session until it has ended. Returns its successor, if the session was handed over to another run.
     async fn follow(&self, session: &Session) -> Option<Session> {
-        let leaving = CancellationToken::new();
+        let (leaving, absent) = (CancellationToken::new(), CancellationToken::new());
         let polls = async {
-            while let Some(polled) = self.poll(session).await.filter(|polled| !polled.ended) {
-                if polled.leaving {
-                    leaving.cancel();
+            for number in 1.. {
+                match self.poll(session, number, &absent).await {
+                    None | Some(Polled { ended: true, .. }) => break,
+                    Some(Polled { leaving: true, .. }) => leaving.cancel(),
+                    Some(_) => {}
                 }
             }
         };
         let mut successor = None;
         let hand_over = async {
-            if self.end.run_until_cancelled(leaving.cancelled()).await.is_some() {
+            successor = tokio::select! {
+                biased;
+                () = self.end.cancelled() => None,
                 // The wait is short, because the run does not exit while it holds subscriptions.
-                successor = self.subscribe(Instant::now() + ANSWER_WAIT).await.ok();
-            }
-            // If this call fails, the provider ends the subscription when it is idle.
-            let _ = self.send(session, "unsubscribe").await;
-            sleep(DRAIN_WAIT).await;
+                () = leaving.cancelled() => self.subscribe(Instant::now() + ANSWER_WAIT).await.ok(),
+                // The run may have crashed, so the group needs another member before the polls give up.
+                () = absent.cancelled() => self.renew().await,
+            };
+            let drained = async {
+                while self
+                    .send(session, "unsubscribe", encode(&(session.id,)))
+                    .await
+                    .is_err()
+                {
+                    sleep(RENEW_PAUSE_MIN).await;
+                }
+                std::future::pending::<()>().await;
+            };
+            let _ = timeout(DRAIN_WAIT, drained).await;
         };
         tokio::select! {
             () = polls => {}
@@ -316,9 +333,22 @@ impl Poller {
         })
     }
 
-    /// Fetches and delivers the next messages. Returns `None` if the run does not answer.
-    async fn poll(&self, session: &Session) -> Option<Polled> {
-        let (mut polled,): (Polled,) = crate::cbor::decode(&self.send(session, "next").await.ok()?).ok()?;
+    /// Fetches and delivers the next messages. Returns `None` if the run does not answer for several seconds. Cancels
+    /// `absent` as soon as a poll does not reach the run.
+    async fn poll(&self, session: &Session, number: u64, absent: &CancellationToken) -> Option<Polled> {
+        let next = || async {
+            let reply = self.send(session, "next", encode(&(session.id, number))).await;
+            if reply.as_ref().is_err_and(|failure| !failure.may_have_started) {
+                absent.cancel();
+            }
+            reply.ok()
+        };
+        let (mut reply, until) = (next().await, Instant::now() + REPEAT_WAIT);
+        while reply.is_none() && Instant::now() < until {
+            sleep(RENEW_PAUSE_MIN).await;
+            reply = timeout_at(until, next()).await.ok()?;
+        }
+        let (mut polled,): (Polled,) = crate::cbor::decode(&reply?).ok()?;
         self.subscriber.count_lost(polled.lost);
         for message in polled.messages.drain(..) {
             match within(&self.scope, message).filter(|message| message.check().is_ok()) {
@@ -329,10 +359,10 @@ impl Poller {
         Some(polled)
     }
 
-    async fn send(&self, session: &Session, function: &str) -> Result<Bytes, Failure> {
+    async fn send(&self, session: &Session, function: &str, args: Vec<u8>) -> Result<Bytes, Failure> {
         let call = self
             .external
-            .own_call(MESSAGING, function, encode(&(session.id,)).into(), POLL_WAIT);
+            .own_call(MESSAGING, function, args.into(), POLL_WAIT);
         self.external.send(&session.run.targets, &call).await
     }
 }

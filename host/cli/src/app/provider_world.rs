@@ -44,11 +44,13 @@ impl ProviderWorld {
                 }
             });
         let world = world.map_err(|error| {
-            format!(
-                "failed to read the WIT in {}: {}",
-                wit.value,
-                resolve.render_error(&error)
-            )
+            let reason = resolve.render_error(&error);
+            let remedy = if reason.contains("valid UTF-8") {
+                ": save the file as UTF-8"
+            } else {
+                ""
+            };
+            format!("failed to read the WIT in {}: {reason}{remedy}", wit.value)
         })?;
         let world = &resolve.worlds[world];
         let exported = interfaces(&resolve, world.exports.values())?;
@@ -60,8 +62,8 @@ impl ProviderWorld {
                 let signature = signature(&resolve, function);
                 if signature.types().is_none() {
                     return Err(format!(
-                        "`{name}` of {interface} uses a type that cannot be sent to another process, such as a resource or \
-                         a stream: use plain values, for example a string as an id"
+                        "`{name}` of {interface} uses a type that cannot be sent to another process, such as a resource, \
+                         a stream or a map: use plain values, for example a string as an id, or a list of tuples"
                     ));
                 }
                 if exported.contains(id) {

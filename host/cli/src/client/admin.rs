@@ -242,6 +242,14 @@ impl AdminClient {
         Self::of(Endpoint::Socket(admin_socket(data)))
     }
 
+    /// The namespace that `--namespace` restricts this client to.
+    pub(crate) fn namespace(&self) -> Option<&str> {
+        match &self.endpoint {
+            Endpoint::Lattice(_, namespace) => namespace.as_deref(),
+            _ => None,
+        }
+    }
+
     fn of(endpoint: Endpoint) -> Result<Self, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -63,8 +63,8 @@ impl Custom {
                     None => "does not serve",
                 };
                 let detail = format!(
-                    "the running program {problem} `{function}` of {interface}: run a program that was built from the \
-                     deployed WIT"
+                    "the running program {problem} `{function}` of {interface}: build the program from the deployed WIT, \
+                     and pass a handler for each interface to `run` or `serve`"
                 );
                 return Err(Failure::not_started(FailureKind::NotFound, detail));
             }

@@ -533,11 +533,12 @@ impl Health {
             }
             (Err((reason, denied)), before) => {
                 let reason = cut(reason);
-                tracing::warn!(
-                    provider,
-                    reason,
-                    "the provider does not answer: calls fail immediately until the provider recovers"
-                );
+                let effect = if denied {
+                    "calls are still sent to it"
+                } else {
+                    "calls fail immediately until the provider recovers"
+                };
+                tracing::warn!(provider, reason, "the provider does not answer: {effect}");
                 self.downs.fetch_add(1, Relaxed);
                 *before = HealthState::Down {
                     reason,

@@ -10,7 +10,7 @@ use axum::response::Response;
 use futures::stream::{self, StreamExt as _};
 use tokio::sync::broadcast::error::RecvError;
 use weft_api::LogQuery;
-use weft_compose::{ActorName, HostName};
+use weft_compose::{ActorName, HostName, ProviderName};
 
 use super::access::Sender;
 use super::lines::{Lines, Remote, line, respond, warning, with_keep_alive};
@@ -35,6 +35,11 @@ pub(super) async fn read(
             .as_ref()
             .map(|actor| actor_of(&admin, &scope, actor))
             .transpose()?,
+        provider: query
+            .provider
+            .as_ref()
+            .map(|name| provider_of(&admin, &scope, name))
+            .transpose()?,
         tail: query.tail,
         since: parsed(
             query.since.as_deref(),
@@ -55,6 +60,7 @@ pub(super) async fn read(
     };
     let forwarded = LogQuery {
         actor: wanted.actor.as_ref().map(ToString::to_string),
+        provider: wanted.provider.as_ref().map(ToString::to_string),
         hosts: false,
         ..query.clone()
     };
@@ -106,6 +112,7 @@ fn parsed<T: std::str::FromStr>(text: Option<&str>, expected: &str) -> Result<Op
 struct LogFilter {
     follow: bool,
     actor: Option<ActorName>,
+    provider: Option<ProviderName>,
     tail: Option<usize>,
     since: Option<jiff::Timestamp>,
     level: Option<tracing::Level>,
@@ -116,9 +123,16 @@ struct LogFilter {
 impl LogFilter {
     fn has(&self, record: &LogRecord) -> bool {
         let actor = record.actor.as_deref();
+        let provider = record.provider.as_deref();
         let of = self.actor.as_ref();
         of.is_none_or(|of| actor == Some(of.as_str()))
-            && self.scope.can_see_actor(actor)
+            && self
+                .provider
+                .as_ref()
+                .is_none_or(|of| provider == Some(of.as_str()))
+            && self
+                .scope
+                .can_see_actor(actor.or(provider.filter(|_| record.is_about_process)))
             && self.since.is_none_or(|since| record.at >= since)
             && self.level.is_none_or(|level| record.level <= level)
             && self.id.is_none_or(|id| {
@@ -137,6 +151,14 @@ pub(super) fn actor_of(admin: &Admin, scope: &Scope, name: &str) -> Result<Actor
             Ok(actor)
         }
         _ => scope.complete("actor", name, admin.progress(scope).desired.actors.keys()),
+    }
+}
+
+/// Like [`actor_of`], for a provider.
+fn provider_of(admin: &Admin, scope: &Scope, name: &str) -> Result<ProviderName, Problem> {
+    match name.parse::<ProviderName>() {
+        Ok(provider) if name.split('/').count() == 3 => scope.allows(provider.namespace()).map(|()| provider),
+        _ => scope.complete("provider", name, admin.progress(scope).desired.providers.keys()),
     }
 }
 

@@ -22,7 +22,7 @@ const HOSTS_AT_ONCE: usize = 16;
 const RESPONSE_LEN_MAX: usize = 16 << 20;
 
 /// Timeout for a query that a host answers from memory.
-const FROM_MEMORY: Duration = Duration::from_secs(2);
+pub(super) const FROM_MEMORY: Duration = Duration::from_secs(2);
 
 /// A path with the fields of `query` that are set.
 pub fn with_query(path: &str, query: &impl Serialize) -> String {

@@ -2,7 +2,7 @@
 //!
 //! All data in a response is consistent: it comes from the records that the reconciler applied last.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use axum::Json;
@@ -18,9 +18,10 @@ use weft_runtime::link::{Linked, linked};
 use weft_runtime::provider::health::HealthState;
 use weft_runtime::snapshot::{ActorState, Snapshot};
 
-use super::Admin;
+use super::access::Sender;
 use super::problem::{Checked, Problem};
 use super::scope::Scope;
+use super::{Admin, other_hosts};
 use crate::mesh::Member;
 use crate::migration::Report;
 use crate::progress::Progress;
@@ -237,7 +238,8 @@ pub(super) async fn actors(
 pub(super) async fn providers(
     State(admin): State<Admin>,
     scope: Scope,
-    Checked(Query(filter)): NameFilter,
+    sender: Sender,
+    Checked(Query(filter)): Checked<Query<api::ProviderQuery>>,
 ) -> Answer<api::Providers> {
     let progress = admin.progress(&scope);
     let desired = &progress.desired;
@@ -292,6 +294,7 @@ pub(super) async fn providers(
             allow_from: texts(record.allow_from.iter()),
             command: record.command.clone().map(CommandRecord::without_secrets),
             process: commands.and_then(|commands| commands.process(name)),
+            served_on: Vec::new(),
             config: config.collect(),
             open: !progress
                 .conditions
@@ -319,9 +322,41 @@ pub(super) async fn providers(
                 .map(|record| migration(record, admin.services.migrator.migrations.report(name))),
         }
     });
+    let mut providers: Vec<_> = providers.collect();
+    let has_commands = providers.iter().any(|provider| provider.command.is_some());
+    if let Some(mesh) = admin
+        .status
+        .mesh
+        .as_ref()
+        .filter(|_| filter.hosts && has_commands)
+    {
+        let served = |providers: &[api::Provider]| -> HashSet<String> {
+            let served = providers
+                .iter()
+                .filter(|provider| provider.process.as_ref().is_some_and(api::Process::serves));
+            served.map(|provider| provider.name.clone()).collect()
+        };
+        let others = other_hosts::ask::<api::Providers>(
+            mesh,
+            (&scope, sender.as_str()),
+            "/v1/providers",
+            other_hosts::FROM_MEMORY,
+        )
+        .await;
+        let others = others
+            .into_iter()
+            .filter_map(|(host, answer)| Some((host, served(&answer?.providers))));
+        let by_host: BTreeMap<_, _> = others
+            .chain([(mesh.name.to_string(), served(&providers))])
+            .collect();
+        for provider in &mut providers {
+            let hosts = by_host.iter().filter(|(_, names)| names.contains(&provider.name));
+            provider.served_on = hosts.map(|(host, _)| host.clone()).collect();
+        }
+    }
     Ok(Json(api::Providers {
         index: desired.index.of_store().0,
-        providers: providers.collect(),
+        providers,
     }))
 }
 

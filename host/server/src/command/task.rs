@@ -11,16 +11,18 @@ use arc_swap::ArcSwap;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Child;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use weft_capabilities::{Backoff, error_chain};
 use weft_compose::ProviderName;
-use weft_compose::record::CommandRecord;
+use weft_compose::record::{CommandRecord, ProviderRecord};
+use weft_remote::ServedFunctions;
 use weft_runtime::provider::SecretValues;
 use weft_runtime::provider::health::BackendError as _;
 
 use super::child::{DRAIN_WAIT, RUN_VARIABLE, STOP_WAIT};
 use super::secrets::{self, Records};
-use super::{ProcessStatus, ProviderProcesses, SECRET_RENEWED, STABLE_AFTER, STOP_MARGIN, Serving, lines};
+use super::serving::{CheckError, Run, Serving};
+use super::{ProcessStatus, ProviderProcesses, SECRET_RENEWED, STABLE_AFTER, STOP_MARGIN, lines};
 use crate::secret::opened::FILE_CHECK_INTERVAL;
 
 /// The pause before an ended process is restarted. It doubles up to the maximum, and varies by half, so that the
@@ -33,14 +35,17 @@ const LAST_OUTPUT_WAIT: Duration = Duration::from_millis(200);
 /// The pause between two checks of a process that has just started, and of any other process.
 const CHECK_PAUSE_MIN: Duration = Duration::from_millis(50);
 const CHECK_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A process that has failed its checks for this long is reported as a condition.
-const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
+/// A new process that is not ready after this long is reported as a condition.
+const READY_WAIT: Duration = Duration::from_secs(10);
+/// The length limit for a reason that a process supplies, in characters.
+const REASON_LEN_MAX: usize = 300;
 
 /// Keeps one process running.
 pub(super) struct ProcessTask {
     pub(super) commands: Arc<ProviderProcesses>,
     pub(super) name: ProviderName,
     pub(super) command: CommandRecord,
+    pub(super) record: Arc<ArcSwap<ProviderRecord>>,
     pub(super) secrets: Arc<ArcSwap<Records>>,
     pub(super) status: Arc<ProcessStatus>,
     pub(super) stop: CancellationToken,
@@ -51,14 +56,68 @@ pub(super) struct ProcessTask {
 enum End {
     /// The process exited, as the string describes.
     Exited(String),
-    /// A file with one of its secrets has changed.
-    Renewed,
+    /// The process must be replaced, for the reason that the string gives.
+    Outdated(&'static str),
+    /// The process was stopped, because it cannot replace its predecessor.
+    Rejected(String),
     /// The command was changed or removed, or the host is stopping.
     Unwanted,
 }
 
 impl ProcessTask {
     pub(super) async fn run(self) {
+        let work = async {
+            if self.commands.starts(&self.command) {
+                self.keep_running().await;
+            } else {
+                self.stop.run_until_cancelled(self.hand_over()).await;
+            }
+        };
+        tokio::select! {
+            () = work => {}
+            never = self.observe_serving() => match never {},
+        }
+    }
+
+    /// Keeps the serving process until it exits, or until a process is ready on one of the provider's new hosts.
+    async fn hand_over(&self) {
+        let began = Instant::now();
+        while self
+            .serving
+            .as_ref()
+            .is_some_and(|serving| serving.run().is_some())
+            && !self.is_ready_elsewhere().await
+        {
+            if began.elapsed() >= READY_WAIT {
+                self.status
+                    .set_not_ready("no process is ready on the provider's new hosts".to_owned());
+            }
+            sleep(CHECK_PAUSE_MAX).await;
+        }
+        self.commands.forget(&self.status);
+    }
+
+    async fn is_ready_elsewhere(&self) -> bool {
+        let Some(mesh) = self.commands.mesh.upgrade() else {
+            return false;
+        };
+        let path = format!("/v1/providers?name={}", self.name);
+        for (host, member) in mesh.serving_hosts().unwrap_or_default() {
+            if self.command.is_for(&host, &member.details.labels)
+                && let Some(weft_api::Providers { providers, .. }) = mesh.peers().ask(&host, &path).await
+                && providers.iter().any(|provider| {
+                    // A host that has an older record may itself be about to hand over.
+                    provider.revision >= self.record.load().revision
+                        && provider.process.as_ref().is_some_and(weft_api::Process::serves)
+                })
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn keep_running(&self) {
         let mut backoff = Backoff::new(RESTART_PAUSE_MIN, RESTART_PAUSE_MAX);
         loop {
             let started = Instant::now();
@@ -66,11 +125,16 @@ impl ProcessTask {
             match self.start(&run).await {
                 Ok((child, secrets)) => match self.watch(child, &secrets, &run).await {
                     End::Unwanted => return,
-                    End::Renewed => {
-                        // Files are checked every few seconds, so this is no busy loop.
-                        self.status.renewed();
-                        tracing::info!(provider = %self.name, "{SECRET_RENEWED}");
+                    End::Outdated(reason) => {
+                        // A process runs for some seconds before it can be outdated, so this is no busy loop.
+                        self.status.stopped();
+                        tracing::info!(provider = %self.name, "{reason}");
                         continue;
+                    }
+                    End::Rejected(reason) => {
+                        tracing::warn!(provider = %self.name, "{reason}");
+                        self.status.stopped();
+                        self.status.set_not_ready(reason);
                     }
                     End::Exited(exit) => {
                         self.status.ended(&exit, Instant::now());
@@ -155,31 +219,44 @@ impl ProcessTask {
 
     /// Watches a process until it exits or must be replaced.
     async fn watch(&self, child: Child, secrets: &SecretValues, run: &str) -> End {
-        let stop = CancellationToken::new();
+        let run = Run::new(run.to_owned(), child.id());
         let stop_wait = if self.serving.is_some() {
             DRAIN_WAIT
         } else {
             STOP_WAIT
         };
-        let owner = wait_for_exit(self.name.clone(), child, secrets.clone(), stop.clone(), stop_wait);
+        let owner = wait_for_exit(
+            self.name.clone(),
+            child,
+            secrets.clone(),
+            run.ended.clone(),
+            stop_wait,
+        );
         let mut exited = self.commands.tasks.spawn(owner);
         let stable = async {
             sleep(STABLE_AFTER).await;
             self.status.mark_stable();
+            std::future::pending().await
         };
-        // Dropping the guard stops the process. It moves to `serving` when the process is healthy.
-        let mut starting = Some(stop.drop_guard());
-        let observed = async { tokio::join!(self.observe(run, &mut starting), stable).0 };
+        // The run moves to `serving` when its process is ready.
+        let mut starting = Some(run);
         let end = tokio::select! {
-            exit = &mut exited => return End::Exited(exit.unwrap_or_else(|error| error_chain(&error))),
+            exit = &mut exited => End::Exited(exit.unwrap_or_else(|error| error_chain(&error))),
             () = self.stop.cancelled() => End::Unwanted,
-            () = self.renewed(secrets) => End::Renewed,
-            never = observed => match never {},
+            () = self.renewed(secrets) => End::Outdated(SECRET_RENEWED),
+            end = self.observe_own(&mut starting) => end,
+            never = stable => never,
         };
-        if starting.is_some() {
-            // The process may have become healthy since its last check, and then callers already rely on it.
-            let _ = timeout(CHECK_PAUSE_MAX, self.check(run, &mut starting)).await;
+        if let End::Exited(exit) = &end {
+            if starting.is_some() && self.serving.is_some() {
+                self.status.set_not_ready(format!(
+                    "the provider's new process ended with {exit} before it was ready"
+                ));
+            }
+            return end;
         }
+        // The process may have become healthy since its last check, and then callers already rely on it.
+        let _ = timeout(CHECK_PAUSE_MAX, self.take_over(&mut starting)).await;
         drop(starting);
         if self.serving.is_none() {
             // This fails only if the task panicked, which was logged then.
@@ -188,68 +265,72 @@ impl ProcessTask {
         end
     }
 
-    /// Checks the process for as long as it is polled, and reports a condition if the checks keep failing.
-    async fn observe(&self, run: &str, starting: &mut Option<DropGuard>) -> std::convert::Infallible {
-        if self.serving.is_none() {
+    /// Lets this task's process serve when it is ready. Returns when the process is rejected or hangs.
+    async fn observe_own(&self, starting: &mut Option<Run>) -> End {
+        let Some(serving) = &self.serving else {
             return std::future::pending().await;
-        }
-        let mut answered = Instant::now();
-        loop {
-            let is_awaited = starting.is_some() && answered.elapsed() < UNRESPONSIVE_AFTER;
-            sleep(if is_awaited {
-                CHECK_PAUSE_MIN
+        };
+        let began = Instant::now();
+        while let Err(reason) = self.take_over(starting).await {
+            if starting.is_none() {
+                return End::Rejected(reason);
+            }
+            if began.elapsed() < READY_WAIT {
+                sleep(CHECK_PAUSE_MIN).await;
             } else {
-                CHECK_PAUSE_MAX
-            })
-            .await;
-            match self.check(run, starting).await {
-                Ok(()) => {
-                    answered = Instant::now();
-                    self.status.set_unresponsive(None);
-                }
-                Err(reason) if answered.elapsed() >= UNRESPONSIVE_AFTER => {
-                    let problem = match starting {
-                        Some(_) => {
-                            "the provider's new process is not ready, so any previous process keeps serving"
-                        }
-                        None => "the provider's process runs, but does not answer over NATS",
-                    };
-                    self.status.set_unresponsive(Some(format!(
-                        "{problem} ({reason}); `weft logs` shows its output"
-                    )));
-                }
-                Err(_) => {}
+                self.status.set_not_ready(reason);
+                sleep(CHECK_PAUSE_MAX).await;
+            }
+        }
+        while !serving.is_hung() {
+            sleep(CHECK_PAUSE_MAX).await;
+        }
+        End::Outdated("the process of a provider does not answer: replacing it")
+    }
+
+    /// Takes a healthy run out of `starting`, and lets it replace its predecessor if it can.
+    async fn take_over(&self, starting: &mut Option<Run>) -> Result<(), String> {
+        let (Some(serving), Some(run)) = (&self.serving, &starting) else {
+            return Ok(());
+        };
+        let checked = self.check(&run.name).await;
+        let functions =
+            checked.map_err(|error| format!("the provider's new process is not ready: {error}"))?;
+        if let Some(run) = starting.take() {
+            serving.replace(run, functions, &self.record.load())?;
+            self.status.mark_ready();
+            tracing::info!(provider = %self.name, "the process of a provider is ready");
+        }
+        Ok(())
+    }
+
+    /// Checks the serving process for as long as this is polled. An earlier task may have started that process.
+    async fn observe_serving(&self) -> std::convert::Infallible {
+        let Some(serving) = &self.serving else {
+            return std::future::pending().await;
+        };
+        loop {
+            sleep(CHECK_PAUSE_MAX).await;
+            if let Some(run) = serving.run() {
+                serving.checked(&run, self.check(&run).await.err());
             }
         }
     }
 
-    /// Checks that the process answers. A starting process must also be healthy, and then takes over from its predecessor.
-    async fn check(&self, run: &str, starting: &mut Option<DropGuard>) -> Result<(), String> {
-        let Some(serving) = &self.serving else {
-            return Ok(());
-        };
-        let external = self
-            .commands
-            .mesh
-            .upgrade()
-            .ok_or("this host is stopping")?
-            .providers()
-            .external(&self.name)?;
-        if starting.is_none() {
-            return external.ping(run).await.map_err(|failure| failure.reason());
+    async fn check(&self, run: &str) -> Result<ServedFunctions, CheckError> {
+        let mesh = self.commands.mesh.upgrade().filter(|mesh| mesh.is_connected());
+        let external = mesh.and_then(|mesh| mesh.providers().external(&self.name).ok());
+        match external.ok_or(CheckError::Disconnected)?.check_run(run).await {
+            Ok(checked) => checked.map_err(|reason| {
+                CheckError::Unhealthy(weft_compose::text::one_line(&reason, REASON_LEN_MAX))
+            }),
+            Err(failure) => Err(CheckError::Silent(failure.reason())),
         }
-        external
-            .check_run(run)
-            .await
-            .map_err(|failure| failure.reason())?;
-        tracing::info!(provider = %self.name, "the process of a provider is ready");
-        *serving.lock() = starting.take();
-        Ok(())
     }
 }
 
 /// Logs the output of a process until it exits, and returns a description of the exit. After `stop`, the process has
-/// `stop_wait` to exit.
+/// `stop_wait` to exit. Its exit cancels `stop`.
 async fn wait_for_exit(
     name: ProviderName,
     mut child: Child,
@@ -291,6 +372,7 @@ async fn wait_for_exit(
     if stop.is_cancelled() {
         tracing::info!(provider = %name, pid = group, "stopped the child process of an external provider");
     }
+    stop.cancel();
     match status {
         Ok(status) => describe_exit(status),
         Err(error) => format!("failed to get the exit status: {error}"),

@@ -3,12 +3,12 @@
 //! A provider with an embedded backend is called at its home ([`super::homes`]). An external provider is called on its
 //! NATS subject. Locations are updated whenever the member list changes. This module must not know what a backend does.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use weft_compose::record::ProviderRecord;
+use weft_compose::record::{CommandRecord, ProviderRecord};
 use weft_compose::{ActorName, FaultKind, HostName, ProviderName};
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::subject::Address;
@@ -17,7 +17,10 @@ use weft_runtime::bindings::operation::current_trace;
 use weft_runtime::provider::RemoteUse;
 
 use super::Mesh;
+use crate::desired::Desired;
 
+/// The reason of the condition and the warning for a provider that no host starts.
+pub(crate) const NO_HOST_FOR_COMMAND: &str = "no running host matches the provider's `host` or `hostLabels`: start such a host with --allow-commands, or change the manifest";
 /// Longest message in bytes, if the limit is not known: the default of NATS servers.
 const MESSAGE_LEN_MAX: usize = 1 << 20;
 
@@ -79,6 +82,30 @@ pub struct SharedProviders<'a> {
 }
 
 impl SharedProviders<'_> {
+    /// Whether this host knows that no running host would start `command`.
+    pub(crate) fn has_no_host(self, command: &CommandRecord) -> bool {
+        let hosts = self.mesh.serving_hosts();
+        hosts.is_some_and(|hosts| {
+            !hosts
+                .iter()
+                .any(|(name, member)| command.is_for(name, &member.details.labels))
+        })
+    }
+
+    /// The providers that no running host starts, each with the Unix time at which that was first seen.
+    pub(crate) fn without_host(self, desired: &Desired) -> BTreeMap<ProviderName, u64> {
+        let unstarted = desired.providers.values().filter(|record| {
+            record
+                .command
+                .as_ref()
+                .is_some_and(|command| self.has_no_host(command))
+        });
+        self.mesh
+            .faults
+            .unstarted
+            .update(unstarted.map(|record| record.name.clone()))
+    }
+
     /// Connects to a remote provider or, with `is_target`, to the target store of the provider's migration.
     ///
     /// # Errors

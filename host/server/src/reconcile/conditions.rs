@@ -98,11 +98,14 @@ impl ConditionSource for LiveConditions {
                 attempts: None,
             }));
         }
-        let processes = self.commands.iter().flat_map(|commands| commands.conditions());
-        conditions.extend(processes.map(|(name, reason, since)| Condition {
+        conditions.extend(self.commands.iter().flat_map(|commands| commands.conditions()));
+        let unstarted = mesh
+            .iter()
+            .flat_map(|mesh| mesh.providers().without_host(&progress.desired));
+        conditions.extend(unstarted.map(|(name, since)| Condition {
             app: Some(name.app_name()),
-            subject: format!("provider {name}"),
-            reason,
+            subject: format!("process of {name}"),
+            reason: crate::mesh::NO_HOST_FOR_COMMAND.to_owned(),
             since,
             attempts: None,
         }));

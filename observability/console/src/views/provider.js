@@ -8,7 +8,7 @@ import { health } from "./apps.js";
 
 /** @type {View} */
 export async function provider(reader, params) {
-  const [own] = (await reader.get("/v1/providers", { name: params.name })).providers;
+  const [own] = (await reader.get("/v1/providers", { name: params.name, hosts: true })).providers;
   const [{ name }, app] = [own, appOf(own.name)];
   const [problems, history, stats, { conditions }, changes] = await Promise.all([
     problemsOf(reader, name),
@@ -27,6 +27,7 @@ export async function provider(reader, params) {
       ["Backend", own.backend],
       ["Interfaces", own.exports && Object.keys(own.exports).join(", ")],
       ["Program", Array.isArray(own.command?.args) ? String(own.command.args[0]) : undefined],
+      ["Healthy processes on", own.served_on?.join(", ")],
       ["Data on host", own.host && named("host", own.host)],
     ]),
     charts(history, changes?.events ?? [], "Operations"),

@@ -187,7 +187,7 @@ pub(crate) fn store(
     by: Option<&str>,
 ) -> Result<Answer<weft_api::Changed>, Failure> {
     let known: Secrets = client.get("/v1/secrets")?;
-    let (name, version) = next(name, &known)?;
+    let (name, version) = next(name, client.namespace().unwrap_or(DEFAULT_NAMESPACE), &known)?;
     let recipient = match recipient {
         Some(recipient) => recipient.clone(),
         None => host_recipient(&known)?,
@@ -239,12 +239,12 @@ fn read(put: &Put) -> Result<Secret, Failure> {
 }
 
 /// The full name of the secret that `text` names, and its next version.
-fn next(text: &str, known: &Secrets) -> Result<(SecretName, u64), Failure> {
+fn next(text: &str, own_namespace: &str, known: &Secrets) -> Result<(SecretName, u64), Failure> {
     let name_of = |secret: &weft_api::Secret| secret.name.parse::<SecretName>().ok();
     let refused = |error: weft_compose::NameError| Failure::new(Exit::Input, &error);
     let name: SecretName = match text.split('/').collect::<Vec<_>>()[..] {
         [namespace, app, name] => SecretName::new(namespace, app, name).map_err(refused)?,
-        [app, name] => SecretName::new(DEFAULT_NAMESPACE, app, name).map_err(refused)?,
+        [app, name] => SecretName::new(own_namespace, app, name).map_err(refused)?,
         _ => {
             let mut fitting = known
                 .secrets
@@ -334,7 +334,7 @@ mod tests {
                 secret("default/blog/key", 2),
             ],
         };
-        let next = next(text, &known).map(|(name, version)| (name.to_string(), version));
+        let next = next(text, DEFAULT_NAMESPACE, &known).map(|(name, version)| (name.to_string(), version));
         next.map_err(|failure| failure.message)
     }
 

@@ -353,7 +353,10 @@ fn list<L: DeserializeOwned, T>(
     items: impl FnOnce(L) -> Vec<T>,
 ) -> Result<(), Failure> {
     let mut query = Vec::new();
-    let of_hosts = matches!(get.kind, Kind::Artifacts | Kind::Conditions | Kind::Rollouts);
+    let of_hosts = matches!(
+        get.kind,
+        Kind::Artifacts | Kind::Conditions | Kind::Providers | Kind::Rollouts
+    );
     query.extend(of_hosts.then(|| "hosts=true".to_owned()));
     query.extend(get.target.map(|target| format!("target={target}")));
     query.extend(
@@ -420,7 +423,10 @@ const PROVIDERS: &[Column<Provider>] = &[
     ("STATE", state),
     ("LINKED BY", |provider| joined(&provider.linked_by)),
     ("MOVE", migration),
-    ("HOST", |provider| or_dash(provider.host.as_ref())),
+    ("HOST", |provider| match &provider.served_on[..] {
+        [] => or_dash(provider.host.as_ref()),
+        hosts => joined(hosts),
+    }),
     ("BACKUP", |provider| {
         or_dash(provider.backup.as_ref().map(last_backup))
     }),

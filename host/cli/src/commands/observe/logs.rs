@@ -20,8 +20,9 @@ use crate::output::{Output, print, print_stderr};
 #[command(
     after_help = "Examples:\n  weft logs -f\n  weft logs --invocation 5d0c3c1a9f0e\n  weft logs --tail 20 --actor default/hello/hello --output json\n  weft logs -f --actor catalog --nats nats://10.0.0.1:4222      on all hosts\n  weft logs --host eu-2 --nats nats://10.0.0.1:4222\n\n\
         With --nats, the command prints the lines of all hosts, each with its host's name. The lines\n\
-        are sorted by time. With --namespace, it prints only the lines of that namespace's actors. If\n\
-        the output is read too slowly, lines are dropped and a message reports how many."
+        are sorted by time. With --namespace, it prints only the lines of that namespace's actors and\n\
+        provider processes. If the output is read too slowly, lines are dropped and a message reports\n\
+        how many."
 )]
 pub(crate) struct Logs {
     /// Print new lines as they arrive. If the host restarts, the command reconnects, and it fails if the host does not
@@ -31,6 +32,9 @@ pub(crate) struct Logs {
     /// Print only the lines of this actor. A short name is enough if it is unique.
     #[arg(long, value_name = "NAME")]
     actor: Option<String>,
+    /// Print only the lines about this provider, including the output of its processes on all hosts.
+    #[arg(long, value_name = "NAME")]
+    provider: Option<String>,
     /// Invocation id from an error or a log line. Prints that request's calls, the cause of any failure, and its log
     /// lines from all hosts.
     #[arg(long, value_name = "ID")]
@@ -55,12 +59,14 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
     let query = LogQuery {
         follow: args.follow,
         actor: args.actor.clone(),
+        provider: args.provider.clone(),
         invocation: args.invocation.clone(),
         since: args.since.map(|since| since.to_string()),
         level: args.level.map(|level| level.to_string()),
         tail: args.tail,
         host: args.host.clone(),
-        hosts: args.host.is_none() && (args.asked.is_over_nats() || args.invocation.is_some()),
+        hosts: args.host.is_none()
+            && (args.asked.is_over_nats() || args.invocation.is_some() || args.provider.is_some()),
     };
     let (client, path, is_terminal) = (
         args.asked.client()?,
@@ -152,7 +158,9 @@ fn readable(line: &str) -> String {
     let timestamp = timestamp
         .parse::<Timestamp>()
         .map_or(timestamp, |time| format!("{time:.6}"));
-    let from = if actor.is_empty() {
+    let from = if target == "weft_host::command::lines" {
+        format!("{} {}", take("provider"), take("stream"))
+    } else if actor.is_empty() {
         target
     } else {
         format!("{actor} {source}")

@@ -367,7 +367,7 @@ fn wait_until_it_runs(client: &AdminClient, actor: &str) -> Result<(), Failure> 
 /// no `--move-data`, or if only this host runs an external provider.
 fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<Vec<Provider>, Failure> {
     let own = drain.name.as_str();
-    let Providers { providers, .. } = client.get("/v1/providers")?;
+    let Providers { providers, .. } = client.get("/v1/providers?hosts=true")?;
     for provider in &providers {
         let started_by = provider
             .command
@@ -376,6 +376,12 @@ fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<
         if started_by == Some(&drain.name) {
             drained.reasons.push(format!(
                 "only this host runs the external provider {}: set another `host` in the manifest",
+                provider.name
+            ));
+        } else if provider.served_on == [own] {
+            drained.reasons.push(format!(
+                "only this host has a healthy process of the external provider {}: start another host that the provider's \
+                 `host` or `hostLabels` selects, and check `weft get conditions`",
                 provider.name
             ));
         }

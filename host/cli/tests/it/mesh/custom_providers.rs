@@ -174,6 +174,17 @@ async fn is_replaced_under_load(language: Language) {
             app.deploy_version(first, "unhealthy").await;
             first.wait_for_log("this version is unhealthy").await;
             assert_eq!(first.send("POST", "/text", "").await.text(), "one\n");
+            app.deploy_version(first, "empty").await;
+            first
+                .cli_until(
+                    &["get", "conditions", "--output", "json"],
+                    "`serve`; the previous process keeps serving",
+                )
+                .await;
+            assert_has(
+                get(first.monitor, "/metrics").await.text(),
+                "weft_provider_process_up{weft_provider=\"default/calls/echo\"} 1",
+            );
             app.deploy_version(first, "two").await;
             wait_for_version(first, "two").await;
             eventually("the earlier processes have exited", async || {
@@ -197,6 +208,101 @@ async fn provider_in_rust_is_replaced_under_load_and_only_by_a_healthy_process()
 #[tokio::test]
 async fn provider_in_python_is_replaced_under_load_and_only_by_a_healthy_process() {
     is_replaced_under_load(Language::Python).await;
+}
+
+async fn leaves_its_calls_to_a_healthy_process(language: Language) {
+    let app = EchoApp::new(language);
+    app.run("mkdir second; ln -s ../build/providers/echo second/; sed -i 's/host: h1/hostLabels: { echo: here }/' *.yaml");
+    let (programs, second) = (app.programs(), app.0.path().with_file_name("second"));
+    let [first_flags, second_flags] = [&programs, &second]
+        .map(|folder| ["--label=echo=here", "--allow-commands", folder.to_str().unwrap()]);
+    let mut lattice = Lattice::of_with(1, "", &first_flags).await;
+    lattice.hosts.push(Weft::host_with(
+        &lattice.nats.url(),
+        "h2",
+        &second_flags,
+        &[],
+        tempfile::tempdir().unwrap().into(),
+    ));
+    lattice.wait_for_members(2).await;
+    lattice.deploy(&app.0).await;
+    let host = &lattice.hosts[0];
+    wait_for_processes(&lattice, &["h1", "h2"]).await;
+
+    app.run("touch build/providers/broken");
+    wait_for_processes(&lattice, &["h2"]).await;
+    let reports = async {
+        host.cli_until(
+            &["get", "conditions", "--output", "json"],
+            "the provider's process gets no calls",
+        )
+        .await;
+        let log = lattice.cli(&["logs", "--namespace", "default", "--provider", "echo"]);
+        assert_has(&log, "the backend is broken");
+        assert!(
+            log.lines().all(|line| line.contains("default/calls/echo")),
+            "{log}"
+        );
+        assert!(!lattice.cli(&["logs", "--namespace", "other"]).contains("echo"));
+        assert_has(
+            &String::from_utf8_lossy(&host.try_cli(&["drain", "h2"]).await.stderr),
+            "only this host has a healthy process",
+        );
+    };
+    assert_all_ok(&under_requests(&lattice.hosts, "/nothing", reports).await.1);
+    app.run("rm build/providers/broken");
+    wait_for_processes(&lattice, &["h1", "h2"]).await;
+}
+
+async fn wait_for_processes(lattice: &Lattice, hosts: &[&str]) {
+    eventually("these hosts have healthy processes", async || {
+        let listed = lattice.hosts[0]
+            .try_cli(&["get", "providers", "--output", "json"])
+            .await
+            .stdout;
+        when(
+            serde_json::from_slice::<serde_json::Value>(&listed).unwrap(),
+            |listed| listed["providers"][0]["served_on"] == serde_json::json!(hosts),
+        )
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn unhealthy_process_in_rust_leaves_its_calls_to_a_healthy_process() {
+    leaves_its_calls_to_a_healthy_process(Language::Rust).await;
+}
+
+#[tokio::test]
+async fn unhealthy_process_in_python_leaves_its_calls_to_a_healthy_process() {
+    leaves_its_calls_to_a_healthy_process(Language::Python).await;
+}
+
+#[tokio::test]
+async fn process_keeps_serving_until_its_new_host_has_a_healthy_process() {
+    let app = EchoApp::new(Language::Rust);
+    let lattice = app.serve(2).await;
+    let host = &lattice.hosts[0];
+    let moves = async {
+        let deployed = host
+            .try_cli(&["deploy", &app.0.arg(), "--set", "providers.echo.host=missing"])
+            .await;
+        assert_has(
+            &String::from_utf8_lossy(&deployed.stderr),
+            "no running host matches",
+        );
+        host.cli_until(
+            &["get", "conditions", "--output", "json"],
+            "no running host matches",
+        )
+        .await;
+        wait_for_processes(&lattice, &["h1"]).await;
+        host.cli(&["deploy", &app.0.arg(), "--set", "providers.echo.host=h2"])
+            .await;
+        host.wait_for_log("stopped the child process").await;
+        wait_for_processes(&lattice, &["h2"]).await;
+    };
+    assert_all_ok(&under_requests(&lattice.hosts, "/wait?ms=5", moves).await.1);
 }
 
 #[tokio::test]

@@ -75,7 +75,7 @@ subscriptions: [{{ provider: mqtt, subject: orders.*, actor: reader }}]
     second
         .cli_until(
             &["get", "conditions", "--output", "json"],
-            "the health check of the process fails",
+            "passes its health check",
         )
         .await;
     let _broker = Mosquitto::start(port);

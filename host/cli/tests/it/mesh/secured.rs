@@ -186,6 +186,13 @@ async fn members_have_only_their_own_permissions_until_they_are_revoked() {
     lattice
         .run("teams/shop", &["deploy", &app("shop").arg()])
         .unwrap();
+    let value = lattice.path("value");
+    std::fs::write(&value, "x").unwrap();
+    let put = lattice.run(
+        "teams/shop",
+        &["secret", "put", "web/key", "--from-file", value.to_str().unwrap()],
+    );
+    assert!(put.unwrap().contains("shop/web/key"));
     let apps = lattice.run("readers/shop", &["get", "apps"]).unwrap();
     assert!(apps.contains("shop/web") && !apps.contains("bank"), "{apps}");
     for (member, args) in [

@@ -82,6 +82,38 @@ fn a_project_with_a_provider_can_store_secrets() {
     );
 }
 
+#[test]
+fn build_in_python_follows_nested_requirements_and_restores_its_folder() {
+    let project = Folder::of(guests::HELLO);
+    project
+        .run("weft add run --provider --lang python; mkdir run/venv; touch run/venv/pyvenv.cfg run/more.txt");
+    project.run("echo '-r more.txt' > run/requirements.txt; weft build; rm -r build/providers/run.d");
+    project.run("weft test true; test ! -e build/providers/run.d/app/venv");
+    assert_has(
+        &project.fails("echo ./missing > run/more.txt; weft build"),
+        "./missing",
+    );
+    assert_has(
+        &project.fails("echo '-e .' > run/requirements.txt; weft build"),
+        "remove `-e`",
+    );
+    project.run("sed -i 's/^interface run {/& variant v { a-b1, a-b-1 }/' wit/run.wit");
+    assert_has(&project.fails("weft build"), "`a-b1` and `a-b-1`");
+}
+
+#[test]
+fn an_actor_that_only_a_provider_calls_can_be_faked() {
+    let project = Folder::of(guests::HELLO);
+    project.run("weft add greeter --provider --lang python; sed -i 's/export greeter;/& import greeter;/' wit/greeter.wit");
+    project.write("more.yaml", "actors: { called: { component: missing.wasm } }");
+    project.write("called.wave", "greet(..) -> \"faked\"");
+    project.write("check", r#"weft call called app:actors/greeter.greet '"you"'"#);
+    assert_has(
+        &project.run("weft test --overlay more.yaml --fake called=called.wave sh check"),
+        "faked",
+    );
+}
+
 /// An interface whose names are keywords or built-in names of Rust and Python.
 const AWKWARD: &str = "package app:actors;
 interface base { record %option { %from: list<byte>, self: option<option<f32>>, %list: bool } type byte = u8; type outcome = result<%option>; }

@@ -16,6 +16,8 @@ use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 use wit_parser::decoding::{DecodedWasm, decode};
 use wit_parser::{Function, InterfaceId, Resolve, WorldKey};
 
+use crate::app::provider_world::ProviderWorld;
+
 /// The interfaces that a fake exports.
 #[derive(Default)]
 pub(super) struct Interfaces {
@@ -47,7 +49,7 @@ impl Interfaces {
         component: &[u8],
         wanted: impl Fn(&str) -> bool,
     ) -> Result<(), String> {
-        let DecodedWasm::Component(mut resolve, world) = decode(component).map_err(text)? else {
+        let DecodedWasm::Component(resolve, world) = decode(component).map_err(text)? else {
             return Ok(());
         };
         let imports = resolve.worlds[world].imports.keys().filter_map(|key| match key {
@@ -55,13 +57,38 @@ impl Interfaces {
             WorldKey::Name(_) => None,
         });
         let imports: Vec<_> = imports.filter(|(name, _)| wanted(name)).collect();
+        self.merge(resolve, imports)
+    }
+
+    /// Adds the interfaces whose functions a provider calls.
+    pub(super) fn add_provider(
+        &mut self,
+        ProviderWorld {
+            resolve, imported, ..
+        }: ProviderWorld,
+    ) -> Result<(), String> {
+        let called = imported
+            .into_iter()
+            .filter(|id| !resolve.interfaces[*id].functions.is_empty());
+        let called = called.filter_map(|id| Some((resolve.id_of(id)?, id))).collect();
+        self.merge(resolve, called)
+    }
+
+    /// Whether no interface has been added.
+    pub(super) fn is_empty(&self) -> bool {
+        self.ids.is_empty()
+    }
+
+    fn merge(&mut self, mut resolve: Resolve, imports: Vec<(String, InterfaceId)>) -> Result<(), String> {
         if imports.is_empty() {
             return Ok(());
         }
-        // Empty the world, because the worlds of all components have the same name and can be merged only if they are
+        // Empty the worlds, because the worlds of all components have the same name and can be merged only if they are
         // equal.
-        resolve.worlds[world].imports.clear();
-        resolve.worlds[world].exports.clear();
+        for (_, world) in &mut resolve.worlds {
+            world.imports.clear();
+            world.exports.clear();
+        }
         let moved = self.resolve.merge(resolve).map_err(text)?;
         self.ids.extend(
             imports

@@ -107,9 +107,15 @@ pub(super) fn build_all(
             inputs_digest(project, target, scanner)?,
         );
         let stamp = |scanner: &mut Scanner<'_>| {
+            // A provider in Python also needs its folder.
+            let folder = if component.with_added_extension("d").is_dir() {
+                " with its folder"
+            } else {
+                ""
+            };
             scanner
                 .digest(&component)
-                .map(|built| format!("{inputs}{sdk} {built}\n"))
+                .map(|built| format!("{inputs}{sdk} {built}{folder}\n"))
         };
         if !force && fs::read_to_string(&stamp_file).is_ok_and(|last| Some(last) == stamp(scanner)) {
             continue;

@@ -313,6 +313,8 @@ impl Watcher<'_> {
         let Apps { apps, .. } = self.host.client.get("/v1/apps")?;
         let state = if apps.is_empty() {
             "nothing is served yet".to_owned()
+        } else if message.starts_with(super::host::PROVIDER_FAILED) {
+            format!("{url} serves the new build of the actors")
         } else {
             format!("{url} still serves the old build")
         };

@@ -20,6 +20,7 @@ use weft_runtime::digest::Digest;
 use super::{Project, answers};
 use crate::app::files;
 use crate::app::generate::embedded_provider;
+use crate::app::provider_world::ProviderWorld;
 use crate::app::source::RegistryArgs;
 use crate::client::admin::AdminClient;
 use crate::failure::{Exit, Failure};
@@ -157,7 +158,7 @@ impl Fakes {
         fakes.sort_by_key(|(_, file)| !files::is_component(file));
         for (name, file) in fakes {
             if deployment.manifest.actors.contains_key(name) {
-                replace_actor(&mut deployment, name, file)?;
+                replace_actor(project, &mut deployment, name, file)?;
             } else if let Some(database) = deployment
                 .manifest
                 .providers
@@ -267,7 +268,12 @@ fn adopt(manifest: &mut Manifest) -> Result<Vec<ActorName>, NameError> {
     Ok(adopted.into_keys().collect())
 }
 
-fn replace_actor(deployment: &mut Deployment, name: &str, file: &Path) -> Result<(), Failure> {
+fn replace_actor(
+    project: &Project,
+    deployment: &mut Deployment,
+    name: &str,
+    file: &Path,
+) -> Result<(), Failure> {
     let Deployment { manifest, files, .. } = deployment;
     let has_answers = !files::is_component(file);
     let component = if has_answers {
@@ -286,6 +292,13 @@ fn replace_actor(deployment: &mut Deployment, name: &str, file: &Path) -> Result
             interfaces
                 .add_imports(&component.bytes, is_linked)
                 .map_err(refused)?;
+        }
+        if interfaces.is_empty() {
+            // No actor calls this actor, but a provider may.
+            for provider in files::parsed(&project.manifest)?.0.providers.values() {
+                let world = ProviderWorld::read(&project.path("."), provider).map_err(refused)?;
+                interfaces.add_provider(world).map_err(refused)?;
+            }
         }
         let bytes = interfaces
             .component(&files::text_of("the fake", file)?)

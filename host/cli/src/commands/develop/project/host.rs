@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use heck::ToShoutySnakeCase as _;
 use http::Method;
-use weft_api::{Apps, Changed, DeleteSecret, Deploy, Providers, Secrets};
+use weft_api::{Apps, Changed, Conditions, DeleteSecret, Deploy, Providers, Secrets};
 use weft_compose::secret::Template;
 use weft_compose::{Manifest, SecretSource};
 use weft_host::config::Deployment;
@@ -26,6 +26,8 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_stderr};
 
 pub(super) const ENV_FILE: &str = ".env";
+/// The start of the message for a deploy that succeeded, except for the process of a provider.
+pub(super) const PROVIDER_FAILED: &str = "failed to start the provider";
 /// The author that the host records for changes.
 const BY: &str = "weft dev";
 /// How long the process of a provider may take to pass its health check.
@@ -197,21 +199,30 @@ impl LocalHost {
             let starting = providers.iter().find_map(|provider| {
                 let process = provider.process.as_ref()?;
                 (process.ready == Some(false) || provider.state.as_deref() == Some("down"))
-                    .then_some((provider, process))
+                    .then_some(provider)
             });
-            match starting {
-                None => break,
-                Some((provider, process))
-                    if process.ends > 0 && process.pid.is_none() || began.elapsed() > PROVIDER_WAIT =>
-                {
-                    let text = format!(
-                        "the process of the provider {} is not ready: see its output above",
-                        provider.name
-                    );
-                    return Err(Failure::text(Exit::Failed, text));
-                }
-                Some(_) => thread::sleep(PROVIDER_POLL_INTERVAL),
+            let Some(provider) = starting else { break };
+            let Conditions { conditions, .. } = self.client.get("/v1/conditions")?;
+            let subject = format!("process of {}", provider.name);
+            let own = conditions
+                .into_iter()
+                .find(|condition| condition.subject == subject);
+            let late = || {
+                provider
+                    .reason
+                    .clone()
+                    .unwrap_or_else(|| "its process is not ready".to_owned())
+            };
+            if let Some(reason) = own
+                .map(|own| own.reason)
+                .or_else(|| (began.elapsed() > PROVIDER_WAIT).then(late))
+            {
+                return Err(Failure::text(
+                    Exit::Failed,
+                    format!("{PROVIDER_FAILED} {}: {reason}", provider.name),
+                ));
             }
+            thread::sleep(PROVIDER_POLL_INTERVAL);
         }
         Ok(())
     }

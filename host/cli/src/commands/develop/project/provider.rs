@@ -24,7 +24,8 @@ use crate::failure::{Exit, Failure};
 pub(super) const PROGRAMS: &str = "build/providers";
 /// Starts a provider in Python. Its code and its packages are in a folder that is named after this script.
 const PYTHON_STARTER: &str = r#"#!/bin/sh
-PYTHONPATH="$0.d/sdk:$0.d/packages" exec python3 -u "$0.d/app/main.py" "$@"
+folder="$(readlink -f -- "$0").d"
+PYTHONPATH="$folder/sdk:$folder/packages" exec python3 -u "$folder/app/main.py" "$@"
 "#;
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -95,6 +96,7 @@ pub(super) fn build(
     })?;
     let invalid = |reason| Failure::text(Exit::Input, reason);
     let world = ProviderWorld::read(&project.path("."), provider).map_err(invalid)?;
+    bindings::check_names(&world).map_err(invalid)?;
     let (folder, generated) = match language {
         Source::Rust => ("src/bindings", bindings::rust::generate(&world)),
         Source::Python => ("bindings", bindings::python::generate(&world)),
@@ -197,19 +199,38 @@ fn build_python(
         Language::Python,
         Command::new("python3").args(["-c", check, &format!("{name}/main.py")]),
     )?;
+    let sources = std::path::absolute(project.path(name)).map_err(Failure::io("find", Path::new(name)))?;
     let mut lists = vec![
-        format!("{}/provider/requirements.txt", sdk::FOLDER),
-        format!("{name}/requirements.txt"),
+        sources
+            .with_file_name(sdk::FOLDER)
+            .join("provider/requirements.txt"),
+        sources.join("requirements.txt"),
     ];
-    lists.retain(|list| project.path(list).exists());
+    lists.retain(|list| list.exists());
     let mut wanted = format!("{version}{flags:?}\n");
     for list in &lists {
-        wanted += &files::text_of("the file", &project.path(list))?;
+        wanted += &(files::text_of("the file", list)? + "\n");
     }
+    let has_line = |starts: &[&str]| {
+        wanted
+            .lines()
+            .any(|line| starts.iter().any(|start| line.trim_start().starts_with(start)))
+    };
+    if has_line(&["-e", "--editable"]) {
+        let text = format!(
+            "{name}/requirements.txt has an editable package, which would be missing on other machines: remove `-e`"
+        );
+        return Err(Failure::text(Exit::Input, text));
+    }
+    // Only pip knows what other lists and local packages contain, so they are installed by each build.
+    let has_local_files = has_line(&["-r", "--requirement", "-c", "--constraint", "."])
+        || wanted
+            .split_whitespace()
+            .any(|word| word.contains("file:") || word.contains('/') && !word.contains("://"));
     // A list can contain the password of a package index, so only its digest is shipped.
     let wanted = weft_runtime::digest::Digest::of(wanted.as_bytes()).to_hex();
     let (packages, stamp) = (folder.join("packages"), folder.join("packages/.stamp"));
-    if !fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
+    if has_local_files || !fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
         // The previous packages stay usable if the installation fails.
         let new = std::path::absolute(folder.join("packages.new")).map_err(Failure::io("find", folder))?;
         remove(&new)?;
@@ -222,7 +243,8 @@ fn build_python(
             "--target",
         ])
         .arg(&new);
-        pip.args(lists.iter().flat_map(|list| ["--requirement", list]))
+        pip.args(lists.iter().flat_map(|list| [Path::new("--requirement"), list]))
+            .current_dir(&sources)
             .args(flags);
         run(
             project,
@@ -255,10 +277,13 @@ fn pip(project: &Project) -> Result<Command, Failure> {
     Ok(pip)
 }
 
-/// Runs a tool in the project's folder, and returns its stdout.
+/// Runs a tool, by default in the project's folder, and returns its stdout.
 fn run(project: &Project, language: Language, tool: &mut Command) -> Result<String, Failure> {
     let folder = project.path(".");
-    let ran = tool.current_dir(&folder).stderr(Stdio::inherit()).output();
+    if tool.get_current_dir().is_none() {
+        tool.current_dir(&folder);
+    }
+    let ran = tool.stderr(Stdio::inherit()).output();
     let program = Path::new(tool.get_program());
     match ran {
         Ok(ran) if ran.status.success() => Ok(String::from_utf8_lossy(&ran.stdout).into_owned()),
@@ -281,11 +306,14 @@ fn remove(folder: &Path) -> Result<(), Failure> {
 }
 
 /// Replaces `to` with a copy of `from`. Hidden files are left out, because a file such as `.env` contains secrets.
+/// Virtual environments are left out too.
 fn copy_folder(from: &Path, to: &Path) -> Result<(), Failure> {
     remove(to)?;
     let is_wanted = |entry: &walkdir::DirEntry| {
         entry.depth() == 0
-            || entry.file_name() != "__pycache__" && !entry.file_name().as_encoded_bytes().starts_with(b".")
+            || entry.file_name() != "__pycache__"
+                && !entry.file_name().as_encoded_bytes().starts_with(b".")
+                && !entry.path().join("pyvenv.cfg").exists()
     };
     for entry in walkdir::WalkDir::new(from)
         .follow_links(true)

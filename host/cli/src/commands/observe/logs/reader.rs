@@ -34,6 +34,7 @@ pub(super) struct Reader<'a> {
 struct Line {
     host: String,
     at: Timestamp,
+    provider: String,
     level: Option<Level>,
     /// Whether it reports missing lines, instead of being part of a host's log.
     is_notice: bool,
@@ -45,6 +46,7 @@ impl Line {
         let text = |name: &str| fields[name].as_str().unwrap_or_default();
         Self {
             host: text("logged_by").to_owned(),
+            provider: text("provider").to_owned(),
             at: text("timestamp").parse().unwrap_or_else(|_| Timestamp::now()),
             level: text("level").parse().ok(),
             is_notice: text("target") == "weft",
@@ -76,6 +78,11 @@ impl<'a> Reader<'a> {
         *newest = line.at.max(*newest);
         self.since.is_none_or(|since| line.at >= since)
             && self.level.is_none_or(|level| line.level <= Some(level))
+            && self
+                .query
+                .provider
+                .as_ref()
+                .is_none_or(|name| format!("/{}", line.provider).ends_with(&format!("/{name}")))
     }
 
     /// The past lines of all hosts, oldest first.

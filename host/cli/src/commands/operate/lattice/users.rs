@@ -227,7 +227,10 @@ impl User {
             Kind::Host | Kind::Pool => {
                 "Copy the folder to the host's machine, and run `weft host --config host.yaml` in it."
             }
-            Kind::Provider => "Run `source env.sh` in the folder before you start the provider.",
+            Kind::Provider => {
+                "If hosts start the provider, copy nats.creds into their --allow-commands folder, and name the copy \
+                 NAMESPACE.APP.NAME.creds after the provider. Otherwise, run `source env.sh` in the folder before you start it."
+            }
             _ => "Run `source env.sh` in the folder. `weft` commands then use the lattice.",
         }
     }

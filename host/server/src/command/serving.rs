@@ -1,0 +1,183 @@
+//! The process that serves a custom or messaging provider on this host. It keeps serving until a successor is ready.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use weft_compose::exports::is_same_type;
+use weft_compose::record::ProviderRecord;
+use weft_remote::{MESSAGING, ServedFunctions};
+
+use crate::mesh::seconds_now;
+
+/// A process that has not answered for this long is replaced.
+const HUNG_AFTER: Duration = Duration::from_secs(20);
+
+/// Why a process has not passed a check.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CheckError {
+    #[error("{0}")]
+    Unhealthy(String),
+    #[error("it does not answer over NATS ({0})")]
+    Silent(String),
+    #[error("this host is not connected to NATS")]
+    Disconnected,
+}
+
+/// One process. Dropping this value stops the process.
+pub(super) struct Run {
+    pub(super) name: String,
+    pid: Option<u32>,
+    /// Cancelled when the process must stop or has exited.
+    pub(super) ended: CancellationToken,
+    _stop: DropGuard,
+}
+
+impl Run {
+    pub(super) fn new(name: String, pid: Option<u32>) -> Self {
+        let ended = CancellationToken::new();
+        Self {
+            name,
+            pid,
+            _stop: ended.clone().drop_guard(),
+            ended,
+        }
+    }
+}
+
+struct Current {
+    run: Run,
+    functions: ServedFunctions,
+    answered: Instant,
+    /// Why the last check failed, and since when the checks fail, in seconds since 1970.
+    failure: Option<(String, u64)>,
+}
+
+/// Holds the last process that became ready.
+#[derive(Default)]
+pub(super) struct Serving(Mutex<Option<Current>>);
+
+impl Serving {
+    fn with<T>(&self, read: impl FnOnce(&mut Current) -> T) -> Option<T> {
+        self.0
+            .lock()
+            .as_mut()
+            .filter(|current| !current.run.ended.is_cancelled())
+            .map(read)
+    }
+
+    /// The name of the run, unless its process has exited.
+    pub(super) fn run(&self) -> Option<String> {
+        self.with(|current| current.run.name.clone())
+    }
+
+    pub(super) fn pid(&self) -> Option<u32> {
+        self.with(|current| current.run.pid)?
+    }
+
+    pub(super) fn failure(&self) -> Option<(String, u64)> {
+        self.with(|current| current.failure.clone())?
+    }
+
+    pub(super) fn is_healthy(&self) -> bool {
+        self.with(|current| current.failure.is_none()) == Some(true)
+    }
+
+    pub(super) fn is_hung(&self) -> bool {
+        self.with(|current| current.failure.is_some() && current.answered.elapsed() >= HUNG_AFTER)
+            == Some(true)
+    }
+
+    /// Records the result of a check, unless the run was replaced during the check.
+    pub(super) fn checked(&self, run: &str, error: Option<CheckError>) {
+        self.with(|current| {
+            if current.run.name != run {
+                return;
+            }
+            if !matches!(error, Some(CheckError::Silent(_))) {
+                current.answered = Instant::now();
+            }
+            let since = current
+                .failure
+                .take()
+                .map_or_else(seconds_now, |(_, since)| since);
+            current.failure = error.map(|error| (error.to_string(), since));
+        });
+    }
+
+    /// Lets `run` serve, and stops its predecessor.
+    ///
+    /// # Errors
+    /// The predecessor serves a deployed function that `run` does not serve. `run` is then stopped instead.
+    pub(super) fn replace(
+        &self,
+        run: Run,
+        functions: ServedFunctions,
+        record: &ProviderRecord,
+    ) -> Result<(), String> {
+        let lost = self.with(|current| {
+            let kept: Vec<_> = deployed(&functions, record).collect();
+            let (interface, name) = deployed(&current.functions, record).find(|function| !kept.contains(function))?;
+            Some(format!(
+                "the provider's new program does not serve `{name}` of {interface} with the deployed type: build the \
+                 program from the deployed WIT, and pass a handler for each interface to `run` or `serve`"
+            ))
+        });
+        if let Some(reason) = lost.flatten() {
+            return Err(reason);
+        }
+        *self.0.lock() = Some(Current {
+            run,
+            functions,
+            answered: Instant::now(),
+            failure: None,
+        });
+        Ok(())
+    }
+}
+
+/// The interface and name of each of the `functions` that the provider's record declares with the same type.
+fn deployed<'f>(
+    functions: &'f ServedFunctions,
+    record: &ProviderRecord,
+) -> impl Iterator<Item = (&'f str, &'f str)> {
+    let found = functions.iter().filter(|(interface, name, signature)| {
+        let declared = record
+            .exports
+            .interfaces()
+            .find(|(declared, _)| *declared == interface);
+        let declared = declared.and_then(|(_, functions)| functions.get(name));
+        declared.is_some_and(|declared| is_same_type(signature, declared))
+            || record.exports.is_empty() && interface == MESSAGING
+    });
+    found.map(|(interface, name, _)| (interface.as_str(), name.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_process_that_stays_silent_counts_as_hung() {
+        for (error, is_hung) in [
+            (None, false),
+            (Some(CheckError::Unhealthy(String::new())), false),
+            (Some(CheckError::Disconnected), false),
+            (Some(CheckError::Silent(String::new())), true),
+        ] {
+            let run = Run::new("run".to_owned(), None);
+            let serving = Serving(Mutex::new(Some(Current {
+                run,
+                functions: Vec::new(),
+                answered: Instant::now(),
+                failure: None,
+            })));
+            serving.checked("run", Some(CheckError::Silent(String::new())));
+            assert!(!serving.is_hung() && !serving.is_healthy());
+            tokio::time::sleep(HUNG_AFTER).await;
+            serving.checked("run", error);
+            assert_eq!(serving.is_hung(), is_hung);
+        }
+    }
+}
