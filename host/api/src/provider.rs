@@ -85,6 +85,9 @@ pub struct Process {
     /// process is not ready, this field and `pid` describe the previous process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy: Option<bool>,
+    /// How many of the deployed functions the serving process lacks.
+    #[serde(default)]
+    pub missing_functions: usize,
 }
 
 impl Process {

@@ -98,6 +98,7 @@ impl Process {
             ends: details.ends,
             ready: serving.map(|_| details.pid.is_some() && details.is_ready),
             healthy: serving.map(Serving::is_healthy),
+            missing_functions: serving.map_or(0, |serving| serving.missing(&self.record.load())),
         }
     }
 }
@@ -357,8 +358,12 @@ impl ProviderProcesses {
                     since,
                 ))
             })?;
-            if !details.is_ready && serving.is_some_and(Serving::is_healthy) {
-                reason += "; the previous process keeps serving";
+            if serving.is_some_and(Serving::is_healthy) {
+                reason += if details.is_ready {
+                    "; the process is healthy now, and this condition ends when it has run for a minute"
+                } else {
+                    "; the previous process keeps serving"
+                };
             }
             if details.pid.is_some() || details.ends > 0 {
                 reason += &format!("; `weft logs --provider {name}` shows its output");

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import logging
 import os
 import secrets
 import signal
@@ -46,6 +47,8 @@ def run(*handlers: wit.Exports, check: Check | None = None, tasks: Sequence[Task
     for handler in handlers:
         if not isinstance(handler, wit.Exports):
             raise TypeError(f"expected an instance of a subclass of a generated Handler, but found {handler!r}")
+    # The NATS client causes this harmless warning whenever a connection with TLS is closed.
+    logging.getLogger("asyncio").addFilter(lambda record: "eof_received()" not in record.getMessage())
     asyncio.run(Process(check).run(handlers, tasks))
 
 

@@ -73,10 +73,15 @@ pub(super) async fn call<S: SerializableStep>(
                 Err(error)
             }
         };
-        let verdict = result
+        let mut verdict = result
             .as_ref()
             .err()
             .map_or(Verdict::Works, |error| verdict(error, is_idempotent));
+        if let (Verdict::Fails { cause, .. }, Some(_), Err(error)) = (&mut verdict, provider, &result)
+            && *cause == error.kind.to_string()
+        {
+            *cause = format!("the call of the provider failed ({})", error.kind.as_str());
+        }
         match (attempts.should_retry(verdict, Some(deadline)), result) {
             (Some(pause), _) => tokio::time::sleep(pause).await,
             (None, Ok(output)) => return Ok(output),

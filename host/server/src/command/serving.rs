@@ -5,6 +5,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use weft_compose::Capability;
 use weft_compose::exports::is_same_type;
 use weft_compose::record::ProviderRecord;
 use weft_remote::{MESSAGING, ServedFunctions};
@@ -84,6 +85,12 @@ impl Serving {
         self.with(|current| current.failure.is_none()) == Some(true)
     }
 
+    /// The number of deployed functions that the process does not serve.
+    pub(super) fn missing(&self, record: &ProviderRecord) -> usize {
+        self.with(|current| missing(&current.functions, record).len())
+            .unwrap_or_default()
+    }
+
     pub(super) fn is_hung(&self) -> bool {
         self.with(|current| current.failure.is_some() && current.answered.elapsed() >= HUNG_AFTER)
             == Some(true)
@@ -117,12 +124,11 @@ impl Serving {
         record: &ProviderRecord,
     ) -> Result<(), String> {
         let lost = self.with(|current| {
-            let kept: Vec<_> = deployed(&functions, record).collect();
-            let (interface, name) = deployed(&current.functions, record).find(|function| !kept.contains(function))?;
-            Some(format!(
-                "the provider's new program does not serve `{name}` of {interface} with the deployed type: build the \
-                 program from the deployed WIT, and pass a handler for each interface to `run` or `serve`"
-            ))
+            let before = missing(&current.functions, record);
+            let (interface, name) = missing(&functions, record)
+                .into_iter()
+                .find(|function| !before.contains(function))?;
+            Some(lacks(interface, name))
         });
         if let Some(reason) = lost.flatten() {
             return Err(reason);
@@ -137,21 +143,35 @@ impl Serving {
     }
 }
 
-/// The interface and name of each of the `functions` that the provider's record declares with the same type.
-fn deployed<'f>(
-    functions: &'f ServedFunctions,
-    record: &ProviderRecord,
-) -> impl Iterator<Item = (&'f str, &'f str)> {
-    let found = functions.iter().filter(|(interface, name, signature)| {
-        let declared = record
-            .exports
-            .interfaces()
-            .find(|(declared, _)| *declared == interface);
-        let declared = declared.and_then(|(_, functions)| functions.get(name));
-        declared.is_some_and(|declared| is_same_type(signature, declared))
-            || record.exports.is_empty() && interface == MESSAGING
-    });
-    found.map(|(interface, name, _)| (interface.as_str(), name.as_str()))
+/// The interface and name of each deployed function that `served` lacks, or has with another type.
+pub(super) fn missing<'r>(served: &ServedFunctions, record: &'r ProviderRecord) -> Vec<(&'r str, &'r str)> {
+    let mut missing = Vec::new();
+    if record.capability == Capability::Messaging
+        && served.iter().all(|(interface, ..)| interface != MESSAGING)
+    {
+        missing.push((MESSAGING, "publish"));
+    }
+    for (interface, functions) in record.exports.interfaces() {
+        for (name, deployed) in functions {
+            if !served.iter().any(|(of, function, signature)| {
+                of == interface && function == name && is_same_type(signature, deployed)
+            }) {
+                missing.push((interface.as_str(), name.as_str()));
+            }
+        }
+    }
+    missing
+}
+
+/// Explains why a program without this function was rejected.
+pub(super) fn lacks(interface: &str, name: &str) -> String {
+    if interface == MESSAGING {
+        return "the provider's new program does not serve messaging: pass a broker to `run` or `messaging::serve`".to_owned();
+    }
+    format!(
+        "the provider's new program does not serve `{name}` of {interface} with the deployed type: build the program \
+         from the deployed WIT, and pass a handler for each interface to `run` or `serve`"
+    )
 }
 
 #[cfg(test)]

@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures::StreamExt as _;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Child;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
+use weft_api::{Process, Providers};
 use weft_capabilities::{Backoff, error_chain};
 use weft_compose::ProviderName;
 use weft_compose::record::{CommandRecord, ProviderRecord};
@@ -21,7 +23,7 @@ use weft_runtime::provider::health::BackendError as _;
 
 use super::child::{DRAIN_WAIT, RUN_VARIABLE, STOP_WAIT};
 use super::secrets::{self, Records};
-use super::serving::{CheckError, Run, Serving};
+use super::serving::{CheckError, Run, Serving, lacks, missing};
 use super::{ProcessStatus, ProviderProcesses, SECRET_RENEWED, STABLE_AFTER, STOP_MARGIN, lines};
 use crate::secret::opened::FILE_CHECK_INTERVAL;
 
@@ -37,6 +39,8 @@ const CHECK_PAUSE_MIN: Duration = Duration::from_millis(50);
 const CHECK_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A new process that is not ready after this long is reported as a condition.
 const READY_WAIT: Duration = Duration::from_secs(10);
+/// How many other hosts are asked for their processes at once.
+const HOSTS_AT_ONCE: usize = 16;
 /// The length limit for a reason that a process supplies, in characters.
 const REASON_LEN_MAX: usize = 300;
 
@@ -82,12 +86,15 @@ impl ProcessTask {
     /// Keeps the serving process until it exits, or until a process is ready on one of the provider's new hosts.
     async fn hand_over(&self) {
         let began = Instant::now();
-        while self
-            .serving
-            .as_ref()
-            .is_some_and(|serving| serving.run().is_some())
-            && !self.is_ready_elsewhere().await
-        {
+        while let Some(serving) = self.serving.as_ref().filter(|serving| serving.run().is_some()) {
+            let record = self.record.load_full();
+            let own = serving.missing(&record);
+            // A host that has an older record may itself be about to hand over.
+            let is_successor =
+                |revision, process: &Process| revision >= record.revision && process.missing_functions <= own;
+            if self.serves_elsewhere(Some(&self.command), is_successor).await {
+                break;
+            }
             if began.elapsed() >= READY_WAIT {
                 self.status
                     .set_not_ready("no process is ready on the provider's new hosts".to_owned());
@@ -97,20 +104,38 @@ impl ProcessTask {
         self.commands.forget(&self.status);
     }
 
-    async fn is_ready_elsewhere(&self) -> bool {
+    /// Whether another host has a healthy process for which `fits` returns true. `fits` also gets the provider's revision
+    /// on that host. With a `command`, only the hosts of that command are asked.
+    async fn serves_elsewhere(
+        &self,
+        command: Option<&CommandRecord>,
+        fits: impl Fn(u64, &Process) -> bool,
+    ) -> bool {
         let Some(mesh) = self.commands.mesh.upgrade() else {
             return false;
         };
-        let path = format!("/v1/providers?name={}", self.name);
-        for (host, member) in mesh.serving_hosts().unwrap_or_default() {
-            if self.command.is_for(&host, &member.details.labels)
-                && let Some(weft_api::Providers { providers, .. }) = mesh.peers().ask(&host, &path).await
-                && providers.iter().any(|provider| {
-                    // A host that has an older record may itself be about to hand over.
-                    provider.revision >= self.record.load().revision
-                        && provider.process.as_ref().is_some_and(weft_api::Process::serves)
-                })
-            {
+        let (mesh, path) = (&mesh, &format!("/v1/providers?name={}", self.name));
+        // A host that has just joined does not know all other hosts yet.
+        let known = async {
+            while mesh.serving_hosts().is_none() {
+                sleep(CHECK_PAUSE_MIN).await;
+            }
+        };
+        let _ = timeout(READY_WAIT, known).await;
+        let mut hosts = mesh.serving_hosts().unwrap_or_default();
+        hosts.retain(|host, member| {
+            *host != mesh.name && command.is_none_or(|command| command.is_for(host, &member.details.labels))
+        });
+        let asked = futures::stream::iter(hosts.into_keys())
+            .map(|host| async move { mesh.peers().ask::<Providers>(&host, path).await });
+        let mut answers = asked.buffer_unordered(HOSTS_AT_ONCE);
+        while let Some(answer) = answers.next().await {
+            let mut providers = answer.into_iter().flat_map(|answer| answer.providers);
+            if providers.any(|provider| {
+                provider
+                    .process
+                    .is_some_and(|process| process.serves() && fits(provider.revision, &process))
+            }) {
                 return true;
             }
         }
@@ -285,6 +310,8 @@ impl ProcessTask {
         while !serving.is_hung() {
             sleep(CHECK_PAUSE_MAX).await;
         }
+        // The process cannot finish its calls, and it may hold a port that it shares with its successor.
+        kill_group(serving.pid());
         End::Outdated("the process of a provider does not answer: replacing it")
     }
 
@@ -296,8 +323,20 @@ impl ProcessTask {
         let checked = self.check(&run.name).await;
         let functions =
             checked.map_err(|error| format!("the provider's new process is not ready: {error}"))?;
+        let record = self.record.load_full();
+        let missing = missing(&functions, &record);
+        // An incomplete program is better than no program, but it must not take calls from a better program.
+        if let Some((interface, name)) = missing.first()
+            && serving.run().is_none()
+            && self
+                .serves_elsewhere(None, |_, other| other.missing_functions < missing.len())
+                .await
+        {
+            *starting = None;
+            return Err(lacks(interface, name));
+        }
         if let Some(run) = starting.take() {
-            serving.replace(run, functions, &self.record.load())?;
+            serving.replace(run, functions, &record)?;
             self.status.mark_ready();
             tracing::info!(provider = %self.name, "the process of a provider is ready");
         }

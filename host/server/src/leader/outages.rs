@@ -107,6 +107,7 @@ struct Outage {
 
 fn is_outage(Condition { subject, reason, .. }: &Condition) -> bool {
     subject.starts_with("provider ")
+        || subject.starts_with("process of ")
         || subject.starts_with("actor ") && reason.contains("runs nowhere")
         || subject == "lattice" && reason.contains("connection to NATS")
 }

@@ -296,6 +296,20 @@ async fn process_keeps_serving_until_its_new_host_has_a_healthy_process() {
             "no running host matches",
         )
         .await;
+        host.cli(&[
+            "deploy",
+            &app.0.arg(),
+            "--set",
+            "providers.echo.host=h2",
+            "--set",
+            "providers.echo.env.VERSION=empty",
+        ])
+        .await;
+        host.cli_until(
+            &["get", "conditions", "--output", "json"],
+            "the provider's new program does not serve",
+        )
+        .await;
         wait_for_processes(&lattice, &["h1"]).await;
         host.cli(&["deploy", &app.0.arg(), "--set", "providers.echo.host=h2"])
             .await;

@@ -125,7 +125,12 @@ impl Watcher<'_> {
         while !is_stopping() {
             let served = self.update();
             let (changed, is_stale) = (self.changed()?, std::mem::take(&mut self.is_stale));
-            is_old.store(served.is_err(), Relaxed);
+            is_old.store(
+                served
+                    .as_ref()
+                    .is_err_and(|failure| !failure.message.starts_with(super::host::PROVIDER_FAILED)),
+                Relaxed,
+            );
             match served {
                 Err(_) if is_stopping() => break,
                 Err(failure) => self.report_failure(&failure)?,
