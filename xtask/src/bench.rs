@@ -19,6 +19,7 @@ mod instructions;
 mod interpreters;
 mod jobs;
 mod lattice;
+mod peers;
 mod placement;
 mod postgres;
 mod probe;
@@ -59,7 +60,7 @@ pub(crate) struct Args {
     /// Use the programs in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Another build's `weft`, which the parts `http`, `commits` and `telemetry` measure beside this one
+    /// Another build's `weft`, which the parts `http`, `peers`, `commits` and `telemetry` measure beside this one
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
 }
@@ -81,6 +82,8 @@ enum Part {
     /// HTTP hello of WASI 0.3, with restored, reused and shared instances
     #[value(name = "wasi-0.3")]
     Wasi0_3,
+    /// HTTP hello against the newest wasmtime, also with reused instances, and the p99 at half the capacity
+    Peers,
     /// A handler with JSON, key-value reads and a call of another actor
     Handler,
     /// The templates for JavaScript and Python against workerd, Node and uvicorn, and the time from a save to its answer
@@ -228,6 +231,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Objects => in_process::objects(&subjects, &mut rows),
             Part::Http => http::measure(&subjects, &mut rows),
             Part::Wasi0_3 => wasi_0_3::measure(&subjects, &mut rows),
+            Part::Peers => peers::measure(&subjects, &mut rows),
             Part::Handler => handler::measure(&subjects, &mut rows),
             Part::Interpreters => interpreters::measure(project, &subjects, &mut rows),
             Part::Jobs => jobs::measure(project, &subjects, &mut rows),
@@ -273,7 +277,10 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
         };
         let tools = Tools {
             wasmtime: tool(beside_wasmtime, setup::bench::wasmtime)?,
-            newest_wasmtime: tool(parts.contains(&Part::Http), setup::bench::newest_wasmtime)?,
+            newest_wasmtime: tool(
+                parts.contains(&Part::Http) || parts.contains(&Part::Peers),
+                setup::bench::newest_wasmtime,
+            )?,
             wac: tool(parts.contains(&Part::Handler), setup::bench::wac)?,
             valgrind: tool(parts.contains(&Part::Instructions), setup::bench::valgrind)?,
         };
@@ -331,7 +338,7 @@ fn build(project: &Project, profile: Profile, parts: &[Part]) -> anyhow::Result<
     let mut programs = vec!["weft"];
     if parts
         .iter()
-        .any(|part| matches!(part, Part::Http | Part::Process))
+        .any(|part| matches!(part, Part::Http | Part::Peers | Part::Process))
     {
         programs.push("native-hello");
     }
@@ -340,6 +347,9 @@ fn build(project: &Project, profile: Profile, parts: &[Part]) -> anyhow::Result<
         .any(|part| part.in_process() || matches!(part, Part::Density | Part::Placement))
     {
         programs.push("weft-bench");
+    }
+    if parts.contains(&Part::Peers) {
+        programs.push("weft-load");
     }
     if parts.contains(&Part::Lattice) {
         programs.push("lattice-calls");

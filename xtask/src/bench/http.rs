@@ -189,7 +189,7 @@ fn row(connections: u32, kind: Kind, baseline: &[Load], ours: Kind, weft: &[Load
         (MAIN_CONNECTIONS, Kind::WasmtimeTuned | Kind::WasmtimeNewest, Kind::Weft) => {
             ("at least 3 times", Some(3.0))
         }
-        (MAIN_CONNECTIONS, Kind::Native, Kind::Weft) => ("at least 0.5 times", Some(0.5)),
+        (MAIN_CONNECTIONS, Kind::Native, Kind::Weft) => ("at least 0.55 times", Some(0.55)),
         (MAIN_CONNECTIONS, Kind::Native, Kind::WeftReuse) => ("at least 0.4 times", Some(0.4)),
         _ => ("", None),
     };
