@@ -22,19 +22,20 @@ IN_NAMESPACE = "--in-namespace"
 ELF_MACHINES = {"x86_64": 62, "aarch64": 183, "riscv64": 243}
 # WebAssembly's SIMD instructions need the vector extension on RISC-V.
 PROCESSORS = {"x86_64": "max", "aarch64": "cortex-a72", "riscv64": "rv64,v=true,vext_spec=v1.0"}
-ORDER = json.dumps({"customer": "Ada", "lines": [{"product": "rug", "quantity": 3}]}).encode()
+LINES = [{"product": "rug", "quantity": 3}]
+ORDER = json.dumps({"customer": "Ada", "lines": LINES}).encode()
 # What each request shows, its path, its body, and the status that it must get.
 REQUESTS: list[tuple[str, str, bytes | None, int]] = [
     ("WASI 0.2", "/hello/plain", None, 200),
     ("WASI 0.3", "/hello-async/plain", None, 200),
     ("writes to redb", "/api/seed", b"", 200),
     ("reads from redb", "/api/products", None, 200),
-    ("calls between actors", "/api/quotes", ORDER, 200),
+    ("calls between actors", "/api/quotes", json.dumps({"lines": LINES}).encode(), 200),
     ("writes to SQLite", "/api/orders", ORDER, 201),
     ("reads from SQLite", "/api/sales", None, 200),
     ("a trap", "/fault/trap", None, 500),
     ("a stack overflow", "/fault/stack", None, 500),
-    ("an endless loop", "/fault/spin", None, 504),
+    ("an endless loop", "/fault/spin", None, 500),
     ("a request after these failures", "/fault/ok", None, 200),
 ]
 

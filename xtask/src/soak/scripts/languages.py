@@ -16,7 +16,7 @@ from measure import cpu_seconds, fetch, host, pss_kib, report, run
 
 ROOT, SCRATCH = map(Path, sys.argv[1:])
 ROUNDS = 7
-SENTENCE = "A host runs many small actors, and each of them answers one request at a time."
+SENTENCE = "A host runs many actors, and each of them answers one request at a time."
 
 
 def example(name: str) -> Path:
