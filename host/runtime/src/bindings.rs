@@ -25,6 +25,8 @@ pub(crate) mod spin;
 pub mod sql;
 pub(crate) mod stdio;
 
+use std::borrow::Cow;
+
 use wasmtime::component::{HasData, Linker, Resource, ResourceTable, types};
 use wasmtime_wasi::p2::bindings::io;
 
@@ -71,9 +73,9 @@ pub(crate) fn async_linker(engine: &Engine) -> wasmtime::Result<Linker<InstanceS
 }
 
 /// Adds the less common interfaces that a component imports, in the imported versions. Adding them on demand keeps
-/// other components fast to load.
+/// other components fast to load, because those need no copy of the linker.
 pub(crate) fn add_imported(
-    linker: &mut Linker<InstanceState>,
+    linker: &mut Cow<'_, Linker<InstanceState>>,
     component: &types::Component,
     abi: Abi,
 ) -> wasmtime::Result<()> {
@@ -86,27 +88,29 @@ pub(crate) fn add_imported(
         let (package, interface) = interface.split_once('/').unwrap_or_default();
         match package {
             _ if import.implements == Some(LABELLED_SECRET) => {
-                secrets::add_labelled(&mut linker.instance(name)?, name)?
+                secrets::add_labelled(&mut linker.to_mut().instance(name)?, name)?
             }
             _ if matches!(provision(name), Provision::Actor | Provision::Missing) => {}
-            "wasi:keyvalue" if interface == "batch" => key_value::add_batch_of_spin(linker, name, ty)?,
-            "wasi:otel" => otel::add(&mut linker.instance(name)?, interface)?,
-            "weft:calls" if interface == "jobs" => jobs::add(&mut linker.instance(name)?)?,
-            "weft:keyvalue" => key_value::expiry::add(&mut linker.instance(name)?)?,
-            "weft:passwords" => passwords::add(&mut linker.instance(name)?)?,
-            "wasmcloud:secrets" => secrets::add(&mut linker.instance(name)?, interface, version)?,
+            "wasi:keyvalue" if interface == "batch" => {
+                key_value::add_batch_of_spin(linker.to_mut(), name, ty)?
+            }
+            "wasi:otel" => otel::add(&mut linker.to_mut().instance(name)?, interface)?,
+            "weft:calls" if interface == "jobs" => jobs::add(&mut linker.to_mut().instance(name)?)?,
+            "weft:keyvalue" => key_value::expiry::add(&mut linker.to_mut().instance(name)?)?,
+            "weft:passwords" => passwords::add(&mut linker.to_mut().instance(name)?)?,
+            "wasmcloud:secrets" => secrets::add(&mut linker.to_mut().instance(name)?, interface, version)?,
             "wasmcloud:messaging" if version == "0.3.0" => {
-                messaging::add(&mut linker.instance(name)?, interface)?
+                messaging::add(&mut linker.to_mut().instance(name)?, interface)?
             }
             _ if weft_compose::platform::is_for_spin(package) => {
                 if spin::is_refused(interface) {
                     spin::add_refused(
-                        &mut linker.instance(name)?,
+                        &mut linker.to_mut().instance(name)?,
                         name,
                         ty.exports(&engine).map(|(name, item)| (name, item.ty)),
                     )?
                 } else {
-                    spin::add(&mut linker.instance(name)?, interface, version, abi)?
+                    spin::add(&mut linker.to_mut().instance(name)?, interface, version, abi)?
                 }
             }
             _ => {}

@@ -45,6 +45,8 @@ pub struct LiveInstance {
     component: u64,
     instance: Option<Instance>,
     http: Option<Proxy>,
+    /// The handler for WASI 0.3, once its type has been checked.
+    pub(crate) service: Option<crate::service::Handler>,
     restorer: Option<Restorer>,
     /// The number of earlier invocations that the instance served, if it is reused.
     pub(crate) served: u32,
@@ -86,6 +88,7 @@ impl LiveInstance {
             component: component.id,
             instance: None,
             http: None,
+            service: None,
             restorer: None,
             served: 0,
             slot: None,

@@ -1,5 +1,6 @@
 //! Loads a component: gets its machine code, and links its imports, so that it can be instantiated.
 
+use std::borrow::Cow;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -271,11 +272,11 @@ impl Loader {
             path: path.to_owned(),
             source,
         };
-        let mut linker = target.linker.clone();
+        let mut linker = Cow::Borrowed(&target.linker);
         let types = component.component_type();
         bindings::add_imported(&mut linker, &types, abi).map_err(refused)?;
         for (number, import) in imports.iter().enumerate() {
-            call::add_to_linker(&mut linker, number, import, &types).map_err(refused)?;
+            call::add_to_linker(linker.to_mut(), number, import, &types).map_err(refused)?;
         }
         let pre = linker.instantiate_pre(&component).map_err(refused)?;
         let (functions, signatures) = exported_interfaces(&component)

@@ -7,13 +7,13 @@ pub mod shared;
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http::header::HOST;
 use http::uri::{Authority, Scheme};
-use http_body::{Body, Frame};
+use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use tokio::sync::{mpsc, oneshot};
 use wasmtime::component::{Accessor, Resource, TypedFunc};
@@ -29,7 +29,7 @@ use crate::store::InstanceState;
 /// Frames of a body that wait for the client. A small response fits, so that its guest ends without waiting.
 const FRAMES_MAX: usize = 4;
 
-type Handler = TypedFunc<(Resource<p3::Request>,), (Result<Resource<p3::Response>, ErrorCode>,)>;
+pub(crate) type Handler = TypedFunc<(Resource<p3::Request>,), (Result<Resource<p3::Response>, ErrorCode>,)>;
 
 /// A response, or the error that the guest gave instead.
 pub type Answer = Result<http::Response<WasiBody>, ErrorCode>;
@@ -60,10 +60,15 @@ pub async fn serve(
 
 async fn handler(live: &mut LiveInstance, component: ComponentGuard) -> wasmtime::Result<Handler> {
     let instance = live.instantiate(&component).await?;
+    if let Some(handler) = live.service {
+        return Ok(handler);
+    }
     let export = component
         .service
         .ok_or_else(|| wasmtime::format_err!("{} exports no HTTP handler", component.digest))?;
-    instance.get_typed_func(&mut live.store, export)
+    Ok(*live
+        .service
+        .insert(instance.get_typed_func(&mut live.store, export)?))
 }
 
 /// Calls the handler, and passes on its response up to the end of the body.
@@ -110,12 +115,21 @@ async fn exchange(
     let (head, mut body) = response.into_parts();
     let (frames, received) = mpsc::channel(FRAMES_MAX);
     let mut unfinished = FailOnDrop(Some(call));
-    respond(Ok(http::Response::from_parts(
-        head,
-        Transferred(Some(received)).boxed_unsync(),
-    )));
+    let len = Arc::<OnceLock<u64>>::default();
+    let transferred = Transferred {
+        frames: Some(received),
+        len: len.clone(),
+        read: 0,
+    };
+    respond(Ok(http::Response::from_parts(head, transferred.boxed_unsync())));
+    // A body with trailers gets no length, because HTTP/1.1 sends trailers only after chunks.
+    let mut written = Some(0);
     loop {
         let frame = body.frame().await;
+        match (&frame, written) {
+            (None, Some(written)) => drop(len.set(written)),
+            _ => written = written.zip(data_len(&frame)).map(|(before, more)| before + more),
+        }
         let (is_last, is_error) = (frame.is_none(), matches!(frame, Some(Err(_))));
         // The reader drops a body with a `content-length` without reading its end marker.
         let is_read = frames.send(frame).await.is_ok();
@@ -146,20 +160,36 @@ impl Drop for FailOnDrop<'_> {
 type Polled = Option<Result<Frame<Bytes>, Error>>;
 
 /// A response's body outside its instance. It ends with an error unless it receives an explicit end marker.
-struct Transferred(Option<mpsc::Receiver<Polled>>);
+struct Transferred {
+    frames: Option<mpsc::Receiver<Polled>>,
+    /// The length of the whole body, which is set when the guest has completed it.
+    len: Arc<OnceLock<u64>>,
+    read: u64,
+}
+
+fn data_len(frame: &Polled) -> Option<u64> {
+    Some(frame.as_ref()?.as_ref().ok()?.data_ref()?.len() as u64)
+}
 
 impl Body for Transferred {
     type Data = Bytes;
     type Error = Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Polled> {
-        let Some(frames) = &mut self.0 else {
+        let Some(frames) = &mut self.frames else {
             return Poll::Ready(None);
         };
         let frame = ready!(frames.poll_recv(cx)).unwrap_or(Some(Err(Error::HttpProtocolError)));
         if frame.is_none() {
-            self.0 = None;
+            self.frames = None;
         }
+        self.read += data_len(&frame).unwrap_or_default();
         Poll::Ready(frame)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.len
+            .get()
+            .map_or_else(SizeHint::new, |len| SizeHint::with_exact(len - self.read))
     }
 }

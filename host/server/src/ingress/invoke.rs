@@ -28,7 +28,7 @@ use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _};
 use weft_runtime::admission::Permit;
 use weft_runtime::artifact::lazy::ComponentGuard;
-use weft_runtime::engine::EPOCH_TICK;
+use weft_runtime::engine::{Abi, EPOCH_TICK};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::instance::{LiveInstance, watch_threads};
 use weft_runtime::invocation::{COMPUTED_LONG, Invocation, Metered};
@@ -126,6 +126,10 @@ impl GuestTasks {
 
 /// `None` if the guest gave an error instead.
 type GuestResponse = Option<Response<HyperOutgoingBody>>;
+
+/// How often a WASI 0.3 guest is polled again after its response's head, before the response counts as a stream. Its
+/// event loop yields between the head and the body, even if the body is ready.
+const EXTRA_POLLS: usize = 3;
 
 /// Longest error of a guest that is logged, in characters.
 const REFUSAL_LEN_MAX: usize = 1_024;
@@ -232,6 +236,14 @@ impl Guest {
     fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Head> {
         if let Poll::Ready(ended) = self.future.as_mut().poll(cx) {
             return Poll::Ready(Head::Ended(ended));
+        }
+        let is_async = self.call.target().actor.component.description.abi == Abi::Async;
+        if is_async && !self.in_turn && self.cell.is_answered() {
+            for _ in (0..EXTRA_POLLS).take_while(|_| !COMPUTED_LONG.get()) {
+                if let Poll::Ready(ended) = self.future.as_mut().poll(cx) {
+                    return Poll::Ready(Head::Ended(ended));
+                }
+            }
         }
         if let Some(response) = self.cell.take() {
             return Poll::Ready(Head::Streams(response));

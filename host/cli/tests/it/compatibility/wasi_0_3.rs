@@ -37,6 +37,18 @@ async fn last_release_candidate_is_served() {
 }
 
 #[tokio::test]
+async fn a_body_that_is_ready_with_its_head_is_sent_with_its_length() {
+    let weft = Weft::start(&[crate::support::guests::HELLO_ASYNC], &[]);
+    // On a busy machine, a single request may run long enough to be treated as a stream.
+    weft_servers::eventually("a response has a length", async || {
+        let reply = weft.get("/").await;
+        assert_eq!(reply.text(), "Hello from Weft\n");
+        reply.headers.get("content-length").is_some_and(|len| len == "16")
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn bodies_stream_both_ways_and_a_trap_cuts_the_response() {
     for limits in ["", "limits: { reuse: 9, instanceConcurrency: 4 }"] {
         let weft = serve(&service(limits, ""));
