@@ -23,6 +23,8 @@ pub const ACTORS: &str = "actor/";
 pub const PROVIDERS: &str = "provider/";
 /// The prefix of the keys of links.
 pub const LINKS: &str = "link/";
+/// The prefix of the keys of all routes.
+pub const ROUTES: &str = <crate::trigger::route::RouteRecord as crate::trigger::TriggerRecord>::PREFIX;
 /// The prefix of the keys of placements.
 pub(crate) const PLACEMENTS: &str = "placement/";
 /// The prefix of the keys of secrets.

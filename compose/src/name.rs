@@ -6,6 +6,7 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::str::FromStr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +28,8 @@ macro_rules! full_name {
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
         pub struct $Name {
-            text: String,
+            // Shared, because each snapshot of a host copies the names of all actors several times.
+            text: Arc<str>,
             app_at: usize,
             name_at: usize,
         }
@@ -42,7 +44,7 @@ macro_rules! full_name {
                 let app_at = namespace.len() + 1;
                 let name_at = app_at + app.len() + 1;
                 Ok(Self {
-                    text: format!("{namespace}/{app}/{name}"),
+                    text: format!("{namespace}/{app}/{name}").into(),
                     app_at,
                     name_at,
                 })
@@ -65,7 +67,7 @@ macro_rules! full_name {
 
             /// The full name of the app that it belongs to.
             pub fn app_name(&self) -> AppName {
-                AppName(self.text[..self.name_at - 1].to_owned(), self.app_at)
+                AppName(self.text[..self.name_at - 1].into(), self.app_at)
             }
 
             /// Its own name within its app.
@@ -114,7 +116,7 @@ macro_rules! full_name {
 
         impl From<$Name> for String {
             fn from(name: $Name) -> Self {
-                name.text
+                name.as_str().to_owned()
             }
         }
 
@@ -155,7 +157,7 @@ full_name! {
 /// The full name of an app, `namespace/app`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct AppName(String, usize);
+pub struct AppName(Arc<str>, usize);
 
 impl AppName {
     /// Joins two parts into a name.
@@ -164,7 +166,7 @@ impl AppName {
     /// [`NameError::Part`] for the first part that is not a DNS label.
     pub fn new(namespace: &str, app: &str) -> Result<Self, NameError> {
         check_labels(&[namespace, app])?;
-        Ok(Self(format!("{namespace}/{app}"), namespace.len() + 1))
+        Ok(Self(format!("{namespace}/{app}").into(), namespace.len() + 1))
     }
 
     /// The namespace, which scopes names, quotas and permissions.
@@ -204,7 +206,7 @@ impl TryFrom<String> for AppName {
 
 impl From<AppName> for String {
     fn from(name: AppName) -> Self {
-        name.0
+        name.as_str().to_owned()
     }
 }
 

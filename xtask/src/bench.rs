@@ -98,6 +98,8 @@ enum Part {
     Instructions,
     /// How the cost grows with ten times the body size, manifest size, routes, actors or hosts
     Growth,
+    /// One deploy beside 10,000 actors, against one deploy beside 500 actors
+    Deploy,
     /// HTTP hello without spans, with spans in memory, and with 1 % and all of them exported
     Telemetry,
     /// Startup time and memory
@@ -131,10 +133,7 @@ impl Part {
 
     /// Whether this part needs `wasmtime` as its baseline.
     fn beside_wasmtime(self) -> bool {
-        matches!(
-            self,
-            Self::Http | Self::Wasi0_3 | Self::Handler | Self::Compute | Self::Process | Self::Shop
-        )
+        matches!(self, Self::Http | Self::Wasi0_3 | Self::Process | Self::Shop)
     }
 }
 
@@ -239,6 +238,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Compute => compute::measure(project, &subjects, &mut rows),
             Part::Instructions => instructions::measure(&subjects, &mut rows),
             Part::Growth => growth::measure(&subjects, &mut rows),
+            Part::Deploy => growth::one_deploy(&subjects, &mut rows),
             Part::Telemetry => telemetry::measure(&subjects, &mut rows),
             Part::Process => process::measure(&subjects, &mut rows),
             Part::Shop => shop::measure(&subjects, &mut rows),
@@ -278,7 +278,15 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
         let tools = Tools {
             wasmtime: tool(beside_wasmtime, setup::bench::wasmtime)?,
             newest_wasmtime: tool(
-                parts.contains(&Part::Http) || parts.contains(&Part::Peers),
+                [
+                    Part::Http,
+                    Part::Peers,
+                    Part::Handler,
+                    Part::Compute,
+                    Part::Process,
+                ]
+                .iter()
+                .any(|part| parts.contains(part)),
                 setup::bench::newest_wasmtime,
             )?,
             wac: tool(parts.contains(&Part::Handler), setup::bench::wac)?,

@@ -31,15 +31,15 @@ use wasmtime::component::{HasData, Linker, Resource, ResourceTable, types};
 use wasmtime_wasi::p2::bindings::io;
 
 use crate::component::inspect::{LABELLED_SECRET, Provision, provision};
-use crate::engine::{Abi, Engine};
+use crate::engine::Abi;
 use crate::store::InstanceState;
 
 /// A linker with the interfaces that many components of WASI 0.2 import. [`add_imported`] adds others.
 ///
 /// # Errors
 /// Only if two interfaces claim the same name.
-pub fn linker(engine: &Engine) -> wasmtime::Result<Linker<InstanceState>> {
-    let mut linker = Linker::new(engine.wasmtime());
+pub fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<InstanceState>> {
+    let mut linker = Linker::new(engine);
     wasmtime_wasi::p2::add_to_linker_async(&mut linker)?;
     io_without_context(&mut linker)?;
     wasmtime_wasi_http::p2::add_only_http_to_linker_async(&mut linker)?;
@@ -60,7 +60,7 @@ pub fn linker(engine: &Engine) -> wasmtime::Result<Linker<InstanceState>> {
 }
 
 /// Like [`linker`], but also with the interfaces of WASI 0.3.
-pub(crate) fn async_linker(engine: &Engine) -> wasmtime::Result<Linker<InstanceState>> {
+pub(crate) fn async_linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<InstanceState>> {
     let mut linker = linker(engine)?;
     wasmtime_wasi::p3::add_to_linker(&mut linker)?;
     wasmtime_wasi_http::p3::add_to_linker(&mut linker)?;

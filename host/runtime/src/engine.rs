@@ -1,18 +1,23 @@
 //! The wasmtime engine: its profile, its pool of instance slots and its epoch ticker.
 //!
 //! WASI 0.3 components get a second engine, because its event loop makes each invocation about 1.3 times as expensive.
+//! The pools of a host start small (see [`growth`]).
 //!
 //! Every setting of [`wasmtime::Config`] is made here. This module must not know actors, HTTP or where artifacts are
 //! stored. See [`crate::component`] for loading, and [`crate::store`] for the data of an instance.
+
+mod growth;
 
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use wasmtime::{
     Config, Enabled, InstanceAllocationStrategy, OptLevel, PoolingAllocationConfig, WasmBacktraceDetails,
 };
 
+use self::growth::{Growth, START_SLOTS};
 use crate::memory::restored;
 use crate::settings::Thresholds;
 use crate::system::SystemFacts;
@@ -48,7 +53,7 @@ const CORE_INSTANCES_PER_SLOT: u32 = 7;
 /// The most core instances in one component.
 pub(crate) const CORE_INSTANCES_MAX: u32 = 30;
 /// The version of [`crate::component::rewrite`], which is part of the name under which machine code is cached.
-pub(crate) const REWRITE_VERSION: u32 = 2;
+pub(crate) const REWRITE_VERSION: u32 = 3;
 /// Tables of one component: the main module's and its shim's.
 const TABLES_PER_SLOT: u32 = 2;
 /// Elements of one table: enough for a JavaScript engine, and 312 KiB of address space.
@@ -142,7 +147,10 @@ pub struct EngineError(#[from] wasmtime::Error);
 
 /// The engine of a host, with its pool and its ticker.
 pub struct Engine {
-    wasmtime: wasmtime::Engine,
+    wasmtime: RwLock<wasmtime::Engine>,
+    /// `None` if the pool had its full size from the start.
+    growth: Option<Growth>,
+    abi: Abi,
     report: PoolReport,
     fingerprint: String,
     /// `vm.max_map_count`, which both pools share.
@@ -175,7 +183,19 @@ impl Engine {
         slots_wanted: Option<u32>,
         facts: &SystemFacts,
     ) -> Result<Arc<Self>, EngineError> {
-        Self::with_abi(Abi::Sync, profile, slots_wanted, facts)
+        Self::with_abi(Abi::Sync, profile, slots_wanted, facts, false)
+    }
+
+    /// Like [`Self::new`], but reserves most of the pool only when it is needed. The report has the planned size.
+    ///
+    /// # Errors
+    /// Only if wasmtime refuses the configuration itself.
+    pub fn growing(
+        profile: Profile,
+        slots_wanted: Option<u32>,
+        facts: &SystemFacts,
+    ) -> Result<Arc<Self>, EngineError> {
+        Self::with_abi(Abi::Sync, profile, slots_wanted, facts, true)
     }
 
     /// The engine for components with the asynchronous ABI, which the first call creates.
@@ -188,7 +208,13 @@ impl Engine {
             .report
             .slots
             .map(|slots| slots.min(profile.slots_max() / ASYNC_SLOTS_DIVISOR));
-        let engine = Self::with_abi(Abi::Async, profile, slots, &SystemFacts::read())?;
+        let engine = Self::with_abi(
+            Abi::Async,
+            profile,
+            slots,
+            &SystemFacts::read(),
+            self.growth.is_some(),
+        )?;
         Ok(self.for_async.get_or_init(|| engine))
     }
 
@@ -197,6 +223,7 @@ impl Engine {
         profile: Profile,
         slots_wanted: Option<u32>,
         facts: &SystemFacts,
+        may_grow: bool,
     ) -> Result<Arc<Self>, EngineError> {
         let mut report = PoolReport {
             profile,
@@ -205,7 +232,7 @@ impl Engine {
             advice: Vec::new(),
         };
         let granted = slots_granted(profile, facts, &mut report.advice);
-        let mut slots = slots_wanted.map_or(granted, |wanted| wanted.min(granted));
+        let slots = slots_wanted.map_or(granted, |wanted| wanted.min(granted));
         if slots_wanted.is_some_and(|wanted| wanted > granted) {
             tracing::warn!(
                 wanted = slots_wanted,
@@ -220,38 +247,12 @@ impl Engine {
                     .to_owned(),
             );
         }
-        let wasmtime = loop {
-            let mut config = base_config(profile, abi);
-            if slots < SLOTS_MIN && slots_wanted.is_none() {
-                tracing::warn!(
-                    "no instance pool could be reserved; each instance allocates its memory when it starts, which is \
-                     about ten times slower"
-                );
-                report.pagemap_scan = false;
-                break wasmtime::Engine::new(&config)?;
-            }
-            config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool_config(
-                profile,
-                abi,
-                slots,
-                report.pagemap_scan,
-            )));
-            match wasmtime::Engine::new(&config) {
-                Ok(engine) => {
-                    report.slots = Some(slots);
-                    break engine;
-                }
-                Err(error) if slots > 1 => {
-                    tracing::warn!(
-                        slots,
-                        error = format!("{error:#}"),
-                        "failed to reserve memory for the instance pool: retrying with half as many slots"
-                    );
-                    slots /= 2;
-                }
-                Err(error) => return Err(error.into()),
-            }
-        };
+        // With strict overcommit, the full pool may be refused, and the operator should learn that at the start.
+        let may_grow = may_grow && slots > 4 * START_SLOTS && facts.overcommit_memory != Some(2);
+        let small = may_grow.then(|| pooled(&report, abi, START_SLOTS).ok()).flatten();
+        let growth = small.as_ref().map(Growth::new);
+        report.slots = Some(slots);
+        let wasmtime = small.map_or_else(|| largest(&mut report, abi, slots_wanted.is_some()), Ok)?;
         platform::prepare_page_scan();
         spawn_epoch_ticker(&wasmtime, abi)?;
         // Restoring an instance provokes an error. With `RUST_BACKTRACE` set, capturing the host's stack for that error would
@@ -259,7 +260,9 @@ impl Engine {
         wasmtime::error::disable_backtrace();
         let fingerprint = fingerprint(&wasmtime);
         Ok(Arc::new(Self {
-            wasmtime,
+            wasmtime: RwLock::new(wasmtime),
+            growth,
+            abi,
             report,
             fingerprint,
             maps_max: facts.max_map_count,
@@ -267,14 +270,17 @@ impl Engine {
         }))
     }
 
-    /// wasmtime's own engine.
-    pub fn wasmtime(&self) -> &wasmtime::Engine {
-        &self.wasmtime
+    /// wasmtime's own engine, which is replaced when the pool grows.
+    pub fn wasmtime(&self) -> wasmtime::Engine {
+        self.wasmtime.read().clone()
     }
 
     /// The resources of the pool, and how to get more.
     pub fn report(&self) -> &PoolReport {
-        &self.report
+        self.growth
+            .as_ref()
+            .and_then(Growth::report)
+            .unwrap_or(&self.report)
     }
 
     /// Identifies all inputs of the machine code: wasmtime's version, the settings, the rewrite and the CPU's features.
@@ -284,24 +290,21 @@ impl Engine {
 
     /// Instances that can be live at once, in both pools together.
     pub fn slots(&self) -> u32 {
-        let own = self.report.slots.unwrap_or(SLOTS_FALLBACK);
+        let own = self.report().slots.unwrap_or(SLOTS_FALLBACK);
         match self
             .maps_max
-            .zip(self.for_async.get().and_then(|engine| engine.report.slots))
+            .zip(self.for_async.get().and_then(|engine| engine.report().slots))
         {
             Some((maps, others)) => shared_slots(maps, own, others),
             None => own,
         }
     }
 
-    /// wasmtime's engines: one, or two.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &wasmtime::Engine> {
-        std::iter::once(&self.wasmtime).chain(self.for_async.get().map(|engine| &engine.wasmtime))
-    }
-
-    /// Returns the combined usage of both pools.
+    /// Returns the combined usage of all pools.
     pub fn usage(&self) -> PoolUsage {
-        let pools = self.all().filter_map(wasmtime::Engine::pooling_allocator_metrics);
+        let both = [self].into_iter().chain(self.for_async.get().map(Arc::as_ref));
+        let engines = both.flat_map(|engine| [engine.wasmtime()].into_iter().chain(engine.replaced()));
+        let pools = engines.filter_map(|engine| engine.pooling_allocator_metrics());
         let all = pools.fold(PoolUsage::default(), |sum, pool| PoolUsage {
             live: sum.live + pool.component_instances(),
             warm_memories: sum.warm_memories + u64::from(pool.unused_warm_memories()),
@@ -315,6 +318,36 @@ impl Engine {
             ..all
         }
     }
+}
+
+fn pooled(report: &PoolReport, abi: Abi, slots: u32) -> wasmtime::Result<wasmtime::Engine> {
+    let pool = pool_config(report.profile, abi, slots, report.pagemap_scan);
+    wasmtime::Engine::new(
+        base_config(report.profile, abi).allocation_strategy(InstanceAllocationStrategy::Pooling(pool)),
+    )
+}
+
+/// Creates an engine with the slots of `report`, or with as many as the kernel grants, and corrects the report.
+fn largest(report: &mut PoolReport, abi: Abi, needs_pool: bool) -> wasmtime::Result<wasmtime::Engine> {
+    while let Some(slots) = report.slots.filter(|slots| *slots >= SLOTS_MIN || needs_pool) {
+        match pooled(report, abi, slots) {
+            Err(error) if slots > 1 => {
+                tracing::warn!(
+                    slots,
+                    error = format!("{error:#}"),
+                    "failed to reserve memory for the instance pool: retrying with half as many slots"
+                );
+                report.slots = Some(slots / 2);
+            }
+            engine => return engine,
+        }
+    }
+    tracing::warn!(
+        "no instance pool could be reserved; each instance allocates its memory when it starts, which is \
+         about ten times slower"
+    );
+    (report.slots, report.pagemap_scan) = (None, false);
+    wasmtime::Engine::new(&base_config(report.profile, abi))
 }
 
 /// The engine of the compile process: it generates the same machine code, and has no pool. An initial memory of up to

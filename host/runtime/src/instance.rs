@@ -122,6 +122,9 @@ impl LiveInstance {
     }
 
     async fn create(&mut self, component: &LoadedComponent) -> wasmtime::Result<Instance> {
+        if let Some(engine) = &component.growing {
+            engine.check_small_pool();
+        }
         let mut evictions = 0;
         let instance = loop {
             match component.pre.instantiate_async(&mut self.store).await {

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 
 use parking_lot::Mutex;
 use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker};
@@ -21,7 +21,7 @@ use crate::component::{ComponentBytes, ComponentError, inspect};
 use crate::digest::Digest;
 use crate::engine::{Abi, Engine, EngineError};
 use crate::restore::Restorable;
-use crate::store::InstanceState;
+use crate::store::{InstanceState, Reserve};
 use crate::value::wire::LazySignature;
 use crate::{bindings, call};
 
@@ -31,6 +31,8 @@ pub struct LoadedComponent {
     pub digest: Digest,
     /// An ID that is unique to this load, even if the same bytes are loaded again.
     pub(crate) id: u64,
+    /// The engine, if the component was loaded into the small pool with which that engine started.
+    pub(crate) growing: Option<Arc<Engine>>,
     /// How its instances are restored, if they can be.
     pub(crate) restorable: Option<Arc<Restorable>>,
     /// The handles that its initialization left open, if there are any.
@@ -64,10 +66,16 @@ impl LoadedComponent {
     }
 
     /// The bytes that were added to its memory, so that instances can be restored.
-    pub(crate) fn reserve(&self) -> u64 {
+    pub(crate) fn reserve(&self) -> Reserve {
         self.restorable
             .as_ref()
-            .map_or(0, |restorable| restorable.reserve)
+            .map_or(Reserve::Single(0), |restorable| restorable.reserve())
+    }
+
+    /// Whether the component has to be loaded again, because its pool is being replaced by a larger pool.
+    #[inline]
+    pub(crate) fn is_outgrown(&self) -> bool {
+        self.growing.as_ref().is_some_and(|engine| engine.is_outgrown())
     }
 
     fn serves_http(&self) -> bool {
@@ -108,17 +116,32 @@ pub struct Loader {
 /// An engine and its linker, into which components are loaded.
 struct Target {
     engine: Arc<Engine>,
-    linker: Linker<InstanceState>,
+    linker: Mutex<Arc<Linker<InstanceState>>>,
     for_async: Mutex<Option<Arc<Target>>>,
+    /// Limits admission to the size that the pool has reached, in case the kernel has refused the planned size.
+    shrunk: Once,
 }
 
 impl Target {
     fn new(engine: Arc<Engine>, linker: Linker<InstanceState>) -> Arc<Self> {
         Arc::new(Self {
             engine,
-            linker,
+            linker: Mutex::new(Arc::new(linker)),
             for_async: Mutex::default(),
+            shrunk: Once::new(),
         })
+    }
+
+    /// The linker for the components of `engine`. It is created again after the pool has grown.
+    fn linker(&self, engine: &wasmtime::Engine, abi: Abi) -> wasmtime::Result<Arc<Linker<InstanceState>>> {
+        let mut linker = self.linker.lock();
+        if !wasmtime::Engine::same(linker.engine(), engine) {
+            *linker = Arc::new(match abi {
+                Abi::Sync => bindings::linker(engine)?,
+                Abi::Async => bindings::async_linker(engine)?,
+            });
+        }
+        Ok(linker.clone())
     }
 }
 
@@ -146,8 +169,22 @@ impl Loader {
         }
     }
 
-    /// Returns the engine and linker for components of `abi`. Creating the second engine takes a few milliseconds.
+    /// Returns the engine and linker for components of `abi`. Creating the second engine takes a few milliseconds, and
+    /// growing a pool takes tens of milliseconds.
     fn target(&self, abi: Abi) -> Result<Arc<Target>, ComponentError> {
+        let target = self.find_or_create_target(abi)?;
+        if target.engine.is_outgrown() {
+            target.engine.grow();
+            if let Some(slots) = &self.slots {
+                target
+                    .shrunk
+                    .call_once(|| slots.shrink_to(self.target.engine.slots()));
+            }
+        }
+        Ok(target)
+    }
+
+    fn find_or_create_target(&self, abi: Abi) -> Result<Arc<Target>, ComponentError> {
         let first = self.target.clone();
         if abi == Abi::Sync {
             return Ok(first);
@@ -157,7 +194,7 @@ impl Loader {
             return Ok(second.clone());
         }
         let engine = first.engine.for_async()?;
-        let linker = bindings::async_linker(engine).map_err(EngineError::from)?;
+        let linker = bindings::async_linker(&engine.wasmtime()).map_err(EngineError::from)?;
         if let Some(slots) = &self.slots {
             slots.shrink_to(first.engine.slots());
         }
@@ -227,7 +264,7 @@ impl Loader {
     ///
     /// # Errors
     /// If it does not match `description`, or can't be linked.
-    pub(crate) fn load_cached(
+    pub fn load_cached(
         &self,
         digest: Digest,
         key: Digest,
@@ -272,7 +309,8 @@ impl Loader {
             path: path.to_owned(),
             source,
         };
-        let mut linker = Cow::Borrowed(&target.linker);
+        let common = target.linker(component.engine(), abi).map_err(refused)?;
+        let mut linker = Cow::Borrowed(&*common);
         let types = component.component_type();
         bindings::add_imported(&mut linker, &types, abi).map_err(refused)?;
         for (number, import) in imports.iter().enumerate() {
@@ -296,6 +334,10 @@ impl Loader {
         static LOADS: AtomicU64 = AtomicU64::new(0);
         Ok(LoadedComponent {
             id: LOADS.fetch_add(1, Ordering::Relaxed),
+            growing: target
+                .engine
+                .will_outgrow(component.engine())
+                .then(|| target.engine.clone()),
             restorable: Restorable::of(&component),
             kept_handles: KeptHandles::of(&component),
             service,

@@ -20,6 +20,9 @@
 //!    (see [`image`]) and replaces every handle table with a new table.
 //! 3. The added function runs, and resets the globals and the memory size that the guest sees.
 //!
+//! A composed component has one more such function for each inner component with a memory. These functions are called first,
+//! and leave the handle tables to the last call.
+//!
 //! The caller then drops the host's resources with [`InstanceState::clear`]. WebAssembly tables and segments need no
 //! reset, because a component that can modify them is not rewritten. If a step fails, the instance is dropped and the
 //! [`DiscardReason`] is counted in a metric.
@@ -58,9 +61,9 @@ use wasmtime::component::__internal::{CanonicalAbiInfo, InstanceType, InterfaceT
 use wasmtime::component::{Component, ComponentExportIndex, ComponentType, Instance, Lower, TypedFunc};
 use weft_observability::metrics::DiscardReason;
 
-use crate::component::rewrite::{EXPORT_PREFIX, PAGE_LEN};
+use crate::component::rewrite::{EXPORT_PREFIX, EXPORT_WITHOUT_MEMORY, PAGE_LEN, PART_INFIX};
 use crate::settings::Thresholds;
-use crate::store::{HANDLES_MAX, InstanceState};
+use crate::store::{HANDLES_MAX, InstanceState, Reserve};
 use faults::InvocationThread;
 use image::{DirtyPages, Image};
 use parking_lot::Mutex;
@@ -78,24 +81,51 @@ const NO_DEADLINE: u64 = u32::MAX as u64;
 /// The data that all instances of a rewritten component share.
 pub(crate) struct Restorable {
     export: ComponentExportIndex,
-    /// The size of the reserve that the rewrite added to the memory, in bytes.
-    pub(crate) reserve: u64,
+    /// The size of the reserve that the rewrite added to the memory, in bytes. `None` if only `parts` have memories.
+    reserve: Option<u64>,
     /// The initial memory, recorded from the first instance.
     image: OnceLock<Result<Image, DiscardReason>>,
+    /// The inner components that have memories.
+    parts: Vec<Arc<Self>>,
 }
 
 impl Restorable {
-    /// Finds the export that the rewrite added. Returns `None` if the component was not rewritten.
+    /// Finds the exports that the rewrite added. Returns `None` if the component was not rewritten.
     pub(crate) fn of(component: &Component) -> Option<Arc<Self>> {
-        let ty = component.component_type();
-        let mut names = ty.exports(component.engine()).map(|(name, _)| name);
-        let (name, pages) =
-            names.find_map(|name| Some((name, name.strip_prefix(EXPORT_PREFIX)?.parse::<u16>().ok()?)))?;
-        Some(Arc::new(Self {
-            export: component.get_export_index(None, name)?,
-            reserve: u64::from(pages) * PAGE_LEN,
-            image: OnceLock::new(),
-        }))
+        let (ty, mut outermost, mut parts) = (component.component_type(), None, Vec::new());
+        for (name, _) in ty.exports(component.engine()) {
+            let Some(rest) = name.strip_prefix(EXPORT_PREFIX) else {
+                continue;
+            };
+            let pages = rest.split(PART_INFIX).next()?.parse::<u16>().ok();
+            let found = Self {
+                export: component.get_export_index(None, name)?,
+                reserve: pages.map(|pages| u64::from(pages) * PAGE_LEN),
+                image: OnceLock::new(),
+                parts: Vec::new(),
+            };
+            if rest.contains(PART_INFIX) {
+                parts.push(pages.and(Some(Arc::new(found)))?);
+            } else if pages.is_some() || name == EXPORT_WITHOUT_MEMORY {
+                outermost = Some(found);
+            }
+        }
+        Some(Arc::new(Self { parts, ..outermost? }))
+    }
+
+    /// The bytes that the rewrite added to the memories.
+    pub(crate) fn reserve(&self) -> Reserve {
+        let len = self
+            .parts
+            .iter()
+            .filter_map(|part| part.reserve)
+            .chain(self.reserve)
+            .sum();
+        if self.parts.is_empty() {
+            Reserve::Single(len)
+        } else {
+            Reserve::Composed(len)
+        }
     }
 }
 
@@ -103,6 +133,7 @@ impl Restorable {
 pub(crate) struct Restorer {
     function: TypedFunc<(Argument,), (u32,)>,
     shared: Arc<Shared>,
+    parts: Box<[Self]>,
 }
 
 /// The state that a [`Restorer`] shares with the [`Argument`] of its reset call.
@@ -141,7 +172,12 @@ impl Restorer {
         if !is_wanted && withheld == 0 {
             return Ok(None);
         }
+        let parts = component
+            .parts
+            .iter()
+            .filter_map(|part| Self::new(part, store, instance, true).transpose());
         let this = Self {
+            parts: parts.collect::<Result<_, _>>()?,
             function: instance.get_typed_func(&mut *store, component.export)?,
             shared: Arc::new(Shared {
                 component: component.clone(),
@@ -156,7 +192,7 @@ impl Restorer {
                 }),
             }),
         };
-        if withheld > 0 || component.image.get().is_none() {
+        if withheld > 0 || component.reserve.is_some() && component.image.get().is_none() {
             this.call(store, None)?;
             store.set_epoch_deadline(1);
         }
@@ -184,6 +220,9 @@ impl Restorer {
         {
             return Err(DiscardReason::Tasks);
         }
+        for part in &self.parts {
+            part.restore(store, ran_on)?;
+        }
         let used = self
             .call(store, Some(ran_on))
             .map_err(|_| DiscardReason::Failed)?;
@@ -210,13 +249,15 @@ impl Restorer {
 }
 
 impl Shared {
-    fn restore<T>(
+    fn restore_memory<T>(
         &self,
         cx: &mut LowerContext<'_, T>,
-        resource: TypeResourceTableIndex,
         ran_on: InvocationThread,
         progress: &mut Progress,
     ) -> Result<(), DiscardReason> {
+        if self.component.reserve.is_none() {
+            return Ok(());
+        }
         let image = self.component.image.get().ok_or(DiscardReason::Failed)?;
         progress.written_len += image.as_ref().map_err(|reason| *reason)?.write_to(
             cx.as_slice_mut(),
@@ -230,6 +271,15 @@ impl Shared {
         {
             return Err(DiscardReason::Age);
         }
+        Ok(())
+    }
+
+    fn replace_handle_tables<T>(
+        &self,
+        cx: &mut LowerContext<'_, T>,
+        resource: TypeResourceTableIndex,
+        progress: &mut Progress,
+    ) -> Result<(), DiscardReason> {
         let least = progress.removed_handles + self.own_handles;
         let counted = count_handles(least, &mut progress.open_handles, |limit| {
             cx.store.set_max_component_handles(limit);
@@ -269,7 +319,7 @@ fn count_handles(
 /// The argument of the added function. Lowering it restores the memory and the handle tables as a side effect.
 ///
 /// Its declared type is an owned handle, which gives [`count_handles`] a resource type to work with. The value that the
-/// guest receives is not a handle, but the number of withheld pages.
+/// guest receives is not a handle, but the number of withheld pages. The function of an inner component declares a `u32`.
 struct Argument {
     shared: Arc<Shared>,
     /// The thread of the last invocation, or `None` if the instance has not run yet.
@@ -277,7 +327,7 @@ struct Argument {
 }
 
 // SAFETY: `ComponentType` requires that `Lower` is laid out as a sequence of `ValRaw`s, and that `Lower` and `ABI`
-// match the canonical ABI of every type that `typecheck` accepts. `typecheck` accepts only `own` handles. The canonical
+// match the canonical ABI of every type that `typecheck` accepts. `typecheck` accepts only `own` handles and `u32`. The canonical
 // ABI represents a handle exactly like a `u32` (one flat `i32`, or 4 bytes with an alignment of 4), and both items are
 // copied from wasmtime's implementation for `u32`. `MAY_REQUIRE_REALLOC` can be `false` because lowering never calls
 // the guest's `realloc`.
@@ -291,7 +341,10 @@ unsafe impl ComponentType for Argument {
     const MAY_REQUIRE_REALLOC: bool = false;
 
     fn typecheck(ty: &InterfaceType, _: &InstanceType<'_>) -> wasmtime::Result<()> {
-        wasmtime::ensure!(matches!(ty, InterfaceType::Own(_)), "expected a handle");
+        wasmtime::ensure!(
+            matches!(ty, InterfaceType::Own(_) | InterfaceType::U32),
+            "expected a handle or a number"
+        );
         Ok(())
     }
 }
@@ -315,12 +368,12 @@ unsafe impl Lower for Argument {
         destination: &mut MaybeUninit<Self::Lower>,
     ) -> wasmtime::Result<()> {
         let shared = &*self.shared;
-        let InterfaceType::Own(resource) = ty else {
-            wasmtime::bail!("expected a handle");
-        };
         if let Some(ran_on) = self.ran_on {
             let mut progress = shared.progress.lock();
-            progress.result = shared.restore(cx, resource, ran_on, &mut progress);
+            progress.result = shared.restore_memory(cx, ran_on, &mut progress);
+            if let (Ok(()), InterfaceType::Own(resource)) = (progress.result, ty) {
+                progress.result = shared.replace_handle_tables(cx, resource, &mut progress);
+            }
         } else {
             shared
                 .component

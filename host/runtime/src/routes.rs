@@ -126,6 +126,8 @@ impl PathTree {
                 node.fixed.entry(segment.to_owned()).or_default()
             };
         }
+        // Most paths have one route, and a `Vec` would reserve room for four.
+        node.routes.reserve_exact(usize::from(node.routes.is_empty()));
         node.routes.push(route);
     }
 

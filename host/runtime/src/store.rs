@@ -185,17 +185,30 @@ pub(crate) fn current_call(context: &mut StoreContextMut<'_, InstanceState>) -> 
     context.data().call().clone()
 }
 
-/// Creates a store for one invocation, with all limits set. `reserve` is the bytes that the rewrite added to the
-/// memory.
+/// The bytes that the [rewrite](crate::component::rewrite) added to the memories of a component.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Reserve {
+    /// The reserve of the only memory.
+    Single(u64),
+    /// The reserves of a composed component. They are added to the memory limit, because wasmtime does not say which
+    /// memory grows.
+    Composed(u64),
+}
+
+/// Creates a store for one invocation, with all limits set.
 pub(crate) fn new_store(
     engine: &wasmtime::Engine,
-    reserve: u64,
+    reserve: Reserve,
     call: Arc<Invocation>,
 ) -> Store<InstanceState> {
     let host_call_bytes =
         (call.actor.limits.memory_bytes / 2).clamp(*HOST_CALL_BYTES.start(), *HOST_CALL_BYTES.end());
     let host_call_bytes = usize::try_from(host_call_bytes).unwrap_or(usize::MAX);
-    let mut state = InstanceState::new(MemoryAccount::new(call.actor.limits.memory_bytes, reserve));
+    let max = call.actor.limits.memory_bytes;
+    let mut state = InstanceState::new(match reserve {
+        Reserve::Single(len) => MemoryAccount::new(max, len),
+        Reserve::Composed(len) => MemoryAccount::new(max.saturating_add(len), 0),
+    });
     state.begin(call);
     let mut store = Store::new(engine, state);
     store.limiter(|state| &mut state.memory);
@@ -283,7 +296,7 @@ impl MemoryAccount {
 
     /// Records that the invocation used `bytes` of the reserve.
     pub(crate) fn used_reserve(&mut self, bytes: u64) {
-        self.peak = self.used + bytes;
+        self.peak = self.used + bytes.min(self.reserve);
     }
 
     /// Whether a memory has grown since it was created.

@@ -9,6 +9,7 @@
 
 mod artifacts;
 pub mod check;
+mod current;
 mod faults;
 mod history;
 mod jobs;
@@ -322,7 +323,7 @@ impl Deployer {
         };
         if !options.migrations.is_empty() {
             // A deploy that would be refused must not change the schema.
-            planned(&*self.control, &app, &plan).await?;
+            self.planned(&app, &plan).await?;
         }
         let migrated = self.migrate_schemas(declared, &homes, &options, by).await?;
         let mut deployed = if options.dry_run {
@@ -334,7 +335,7 @@ impl Deployer {
                 };
                 Ok((change, planned))
             };
-            let ((change, planned), index) = planned(&*self.control, &app, &plan).await?;
+            let ((change, planned), index) = self.planned(&app, &plan).await?;
             Deployed {
                 planned: Some(planned),
                 ..Deployed::new(index, &change, Vec::new())
@@ -457,7 +458,7 @@ impl Deployer {
             let mut holders = claims.filter_map(|claim| foreign.get(&claim.key()).cloned());
             Ok(holders.next())
         };
-        Ok(planned(&*self.control, &manifest.app.value, nothing).await?.0)
+        Ok(self.planned(&manifest.app.value, nothing).await?.0)
     }
 
     /// Deletes an app's records in the control store of a host that does not run.
@@ -469,7 +470,7 @@ impl Deployer {
         app: &AppName,
         by: &str,
     ) -> Result<Vec<String>, DeployError> {
-        let (change, _) = planned(control, app, delete).await?;
+        let (change, _) = current::planned(control, app, delete).await?;
         control
             .commit(events::with_summary(
                 transaction(&change, by),
@@ -501,7 +502,7 @@ impl Deployer {
     ) -> Result<Deployed, DeployError> {
         let mut tries = 1;
         loop {
-            let (change, index) = planned(&*self.control, app, &plan).await?;
+            let (change, index) = self.planned(app, &plan).await?;
             if change.is_empty() {
                 return Ok(self.wait_until_applied(index, &change).await);
             }
@@ -565,7 +566,7 @@ impl Deployer {
             (progress.rounds > 0).then(|| progress.desired.clone())
         };
         match known.and_then(|known| known.follow(&*self.control)) {
-            Some(desired) => Ok(Arc::new(desired)),
+            Some(desired) => Ok(desired),
             None => Ok(Arc::new(Desired::read(&*self.control).await?)),
         }
     }
@@ -665,22 +666,6 @@ impl Deployer {
             None => Ok(None),
         }
     }
-}
-
-/// Runs `plan` on the store's current records of `app`, and all claims of routes.
-async fn planned<T>(
-    control: &dyn ControlStore,
-    app: &AppName,
-    plan: impl Fn(&CurrentApp, &deploy::Claims) -> Result<T, DeployError>,
-) -> Result<(T, Index), DeployError> {
-    let prefixes = CurrentApp::prefixes(app);
-    let prefixes: Vec<&str> = prefixes.iter().map(String::as_str).collect();
-    let (entries, index) = read_all(control, &prefixes).await?;
-    let entries = entries
-        .iter()
-        .map(|entry| (entry.key.as_str(), entry.modified.0, entry.value.as_ref()));
-    let (current, foreign) = CurrentApp::read(app.clone(), entries)?;
-    Ok((plan(&current, &foreign)?, index))
 }
 
 /// Rejects a deploy if a migration switched one of its providers to a new backend after the deploy was checked. The

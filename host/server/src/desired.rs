@@ -104,22 +104,22 @@ impl Desired {
         Ok(desired)
     }
 
-    /// Returns a copy of this state with all later changes applied, or `None` if the store's history does not reach
+    /// Returns this state with all later changes applied, or `None` if the store's history does not reach
     /// back that far.
-    pub(crate) fn follow(&self, control: &dyn ControlStore) -> Option<Self> {
+    pub(crate) fn follow(mut self: Arc<Self>, control: &dyn ControlStore) -> Option<Arc<Self>> {
         let mut watch = control.watch(self.index).ok()?;
-        let mut now = self.clone();
         loop {
             // Past changes are returned at once; the watch only waits for future ones.
             match watch.next().now_or_never() {
                 Some(Ok(event)) => {
+                    let now = Arc::make_mut(&mut self);
                     for change in &event.changes {
                         now.set(&change.key, change.value.as_deref());
                     }
                     now.index = event.index;
                 }
                 Some(Err(WatchError::Compacted { .. })) => return None,
-                Some(Err(WatchError::Closed)) | None => return Some(now),
+                Some(Err(WatchError::Closed)) | None => return Some(self),
             }
         }
     }
@@ -361,7 +361,7 @@ fn put<N: Ord, R: DeserializeOwned>(
 
 /// Whether records may have changed between two indexes. Journal commits are ignored, so that a burst of ticks cannot
 /// starve a read.
-fn has_changed(control: &dyn ControlStore, from: Index, to: Index) -> bool {
+pub(crate) fn has_changed(control: &dyn ControlStore, from: Index, to: Index) -> bool {
     let Ok(mut watch) = control.watch(from) else {
         return from != to;
     };

@@ -288,7 +288,7 @@ impl Reconciler {
 
     /// Runs one round, as part of the trace of the last change that it applies. `true` if it found no conditions.
     async fn reconcile(&mut self) -> Result<(Index, bool), ReadError> {
-        let desired = Arc::new(self.desired().await?);
+        let desired = self.desired().await?;
         let index = desired.index;
         let step = step!("reconcile", weft.control.index = %index);
         let applied = {
@@ -399,14 +399,14 @@ impl Reconciler {
     }
 
     /// The current desired state.
-    async fn desired(&self) -> Result<Desired, ReadError> {
+    async fn desired(&self) -> Result<Arc<Desired>, ReadError> {
         let known = {
             let progress = self.progress.borrow();
             (progress.rounds > 0).then(|| progress.desired.clone())
         };
         match known.and_then(|known| known.follow(&*self.control)) {
             Some(desired) => Ok(desired),
-            None => Desired::read(&*self.control).await,
+            None => Desired::read(&*self.control).await.map(Arc::new),
         }
     }
 

@@ -21,7 +21,7 @@ const SIZES: [(u32, u32); 4] = [(16, 100), (1 << 10, 100), (64 << 10, 20), (1 <<
 
 pub(crate) async fn measure(weft: &Weft, rounds: usize) -> Result<Value> {
     let loaded = weft.load(GUEST).await?;
-    let component = component(weft.engine.wasmtime(), &weft.compile_original(GUEST)?)?;
+    let component = component(&weft.engine.wasmtime(), &weft.compile_original(GUEST)?)?;
     let callee = Bare::new(&component, (INTERFACE, "bytes"), refuse)?;
     let bare = Bare::new(&component, (INTERFACE, "repeat"), |linker| {
         import(linker, Some(Arc::new(callee)))

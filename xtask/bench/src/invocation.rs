@@ -39,7 +39,7 @@ pub(crate) async fn measure(weft: &Weft, rounds: usize) -> Result<Value> {
     let loaded = weft.load("reply").await?;
     let machine_code = weft.compile_original("reply")?;
     let bare = || {
-        let component = component(weft.engine.wasmtime(), &machine_code)?;
+        let component = component(&weft.engine.wasmtime(), &machine_code)?;
         Bare::new(&component, FUNCTION, |_| Ok(()))
     };
     let ours = |loaded| {
@@ -47,7 +47,7 @@ pub(crate) async fn measure(weft: &Weft, rounds: usize) -> Result<Value> {
         Target::new(weft, &state, "reply", FUNCTION)
     };
 
-    let (bare_side, our_side) = (Arc::new(bare()?), Arc::new(ours(loaded)?));
+    let (bare_side, our_side) = (Arc::new(bare()?), Arc::new(ours(loaded.clone())?));
     let (mut one, mut two) = (Pairs::default(), Pairs::default());
     for _ in 0..rounds {
         one.add(time(1, &bare_side)?, time(1, &our_side)?);
@@ -61,7 +61,7 @@ pub(crate) async fn measure(weft: &Weft, rounds: usize) -> Result<Value> {
         cold_bare.push(started.elapsed().as_secs_f64() * 1e6);
 
         let started = Instant::now();
-        ours(weft.load("reply").await?)?.reply().await?;
+        ours(weft.reload(&loaded)?)?.reply().await?;
         cold_ours.push(started.elapsed().as_secs_f64() * 1e6);
     }
     Ok(json!({

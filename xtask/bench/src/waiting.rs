@@ -20,7 +20,7 @@ const WAIT: Duration = Duration::from_secs(600);
 const SETTLE: Duration = Duration::from_secs(1);
 
 pub(crate) async fn measure(weft: &Weft, instances: usize) -> Result<Value> {
-    let component = component(weft.engine.wasmtime(), &weft.compile_original(GUEST)?)?;
+    let component = component(&weft.engine.wasmtime(), &weft.compile_original(GUEST)?)?;
     let callee = Arc::new(Bare::new(&component, (INTERFACE, "wait"), refuse)?);
     callee.call::<_, u32>((1_u32,)).await?;
     let before = resident_kib()?;

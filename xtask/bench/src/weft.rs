@@ -72,7 +72,7 @@ impl Weft {
         let engine = Engine::new(Profile::Fast, None, &SystemFacts::read())?;
         let compiler = Compiler::new(weft, metrics.clone());
         let cache = AotCache::new(data.aot(), *data.host_key(), compiler, metrics.clone());
-        let linker = weft_runtime::bindings::linker(&engine)?;
+        let linker = weft_runtime::bindings::linker(&engine.wasmtime())?;
         Ok(Self {
             loader: Loader::new(engine.clone(), linker, cache, metrics.clone()),
             engine,
@@ -89,6 +89,17 @@ impl Weft {
         let loaded = self.loader.load(&component).await?;
         let description = loaded.describe(&component.bytes);
         Ok(LazyComponent::pinned(loaded, description))
+    }
+
+    /// Loads a deployed guest from its machine code, as a host does at the first call.
+    pub(crate) fn reload(&self, deployed: &LazyComponent) -> Result<Arc<LazyComponent>> {
+        let loaded = self
+            .loader
+            .load_cached(deployed.digest, deployed.digest, &deployed.description)?;
+        Ok(LazyComponent::pinned(
+            loaded.context("the machine code is missing")?,
+            deployed.description.clone(),
+        ))
     }
 
     /// Compiles a guest without the host's rewriting for restored instances. Returns the path of the machine code.

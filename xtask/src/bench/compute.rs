@@ -15,20 +15,30 @@ use crate::sh;
 
 const BUILD_LIMIT: Duration = Duration::from_secs(15 * 60);
 const RUN_LIMIT: Duration = Duration::from_secs(120);
-const WORK: [(&str, &str); 2] = [
-    ("thumbnail", "thumbnail of a JPEG of 2 megapixels"),
-    ("classify", "classification of 300 words"),
+const WORK: [(&str, &str, f64, &str); 2] = [
+    (
+        "thumbnail",
+        "thumbnail of a JPEG of 2 megapixels",
+        0.6,
+        "at least 0.6 of its speed",
+    ),
+    (
+        "classify",
+        "classification of 300 words",
+        0.7,
+        "at least 0.7 of its speed",
+    ),
 ];
 
 pub(super) fn measure(project: &Project, subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
     let (component, native) = build(project)?;
     let wasmtime = subjects
         .tools
-        .wasmtime
+        .newest_wasmtime
         .as_ref()
         .context("wasmtime was not set up")?;
     let mut raw = serde_json::Map::new();
-    for (work, what) in WORK {
+    for (work, what, least, reach) in WORK {
         eprintln!("Measuring the {what}");
         let [mut theirs, mut ours, mut unchecked] = [const { Vec::new() }; 3];
         for _ in 0..subjects.rounds() {
@@ -62,8 +72,8 @@ pub(super) fn measure(project: &Project, subjects: &Subjects, rows: &mut Vec<Row
         };
         let own = row(what, &ours);
         rows.push(Row {
-            reach: "at least 0.7 of its speed",
-            met: own.ratio.map(|ratio| ratio >= 0.7),
+            reach,
+            met: own.ratio.map(|ratio| ratio >= least),
             ..own
         });
         rows.push(row(

@@ -1,7 +1,7 @@
 //! Measures how time grows with the size of a job. The exponent is 1 for linear growth and 2 for quadratic growth.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -61,6 +61,56 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     Ok(raw.into())
 }
 
+/// Deploys small apps in turns to two hosts, which serve 500 and 10,000 actors with one route each.
+pub(super) fn one_deploy(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
+    eprintln!("Measuring one deploy beside 500 and 10,000 actors");
+    let mut hosts = Vec::new();
+    for actors in [500, 10_000] {
+        let (name, address) = (format!("deploy-{actors}"), free_address()?);
+        let data = subjects.scratch.join(&name);
+        cache::remove(&data)?;
+        let host = Server::run(
+            Kind::Weft,
+            &mut subjects.up(&subjects.guest("hello"), address, &name),
+            address,
+        )?;
+        for at in 0..actors / ACTORS_PER_APP {
+            deploy_to(
+                subjects,
+                &data,
+                &app(subjects, &format!("app{at}"), ACTORS_PER_APP, ACTORS_PER_APP)?,
+            )?;
+        }
+        hosts.push((host, data, Vec::new()));
+    }
+    for round in 0..3 * subjects.rounds() {
+        for (_, data, times) in &mut hosts {
+            times.push(deploy_to(
+                subjects,
+                data,
+                &app(subjects, &format!("one{round}"), 1, 1)?,
+            )?);
+            // A host drops its old snapshot after the deploy has returned, which must not slow the other host.
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+    let (small, large) = (&hosts[0].2, &hosts[1].2);
+    let ratio = median(
+        std::iter::zip(large, small)
+            .map(|(large, small)| large / small)
+            .collect(),
+    );
+    rows.push(Row {
+        what: "one deploy beside 10,000 actors".to_owned(),
+        weft: format!("{:.1} ms", median(large.clone())),
+        baseline: format!("beside 500 actors {:.1} ms", median(small.clone())),
+        ratio: Some(ratio),
+        reach: "at most 2 times",
+        met: Some(ratio <= 2.0),
+    });
+    Ok(json!({ "beside_500_ms": small, "beside_10000_ms": large }))
+}
+
 fn millis<T>(job: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<f64> {
     let started = Instant::now();
     let _done = job()?;
@@ -101,9 +151,20 @@ fn app(subjects: &Subjects, name: &str, actors: usize, routes: usize) -> anyhow:
 }
 
 fn deploy(subjects: &Subjects, name: &str, actors: usize, routes: usize) -> anyhow::Result<f64> {
-    let mut command = super::measured(&subjects.weft);
-    command.arg("deploy").arg(app(subjects, name, actors, routes)?);
-    millis(|| sh::read(LIMIT, command.arg("--data").arg(data(subjects))))
+    deploy_to(subjects, &data(subjects), &app(subjects, name, actors, routes)?)
+}
+
+fn deploy_to(subjects: &Subjects, data: &Path, manifest: &Path) -> anyhow::Result<f64> {
+    millis(|| {
+        sh::read(
+            LIMIT,
+            super::measured(&subjects.weft)
+                .arg("deploy")
+                .arg(manifest)
+                .arg("--data")
+                .arg(data),
+        )
+    })
 }
 
 fn body(subjects: &Subjects, kib: usize) -> anyhow::Result<f64> {

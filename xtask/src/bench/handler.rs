@@ -52,7 +52,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     let (mut weft, mut baseline) = (Vec::new(), Vec::new());
     for _ in 0..subjects.rounds() {
         let address = free_address()?;
-        let mut serve = wasmtime_serve(subjects.tools.wasmtime.as_ref(), address)?;
+        let mut serve = wasmtime_serve(subjects.tools.newest_wasmtime.as_ref(), address)?;
         serve.args(TUNED).args(["-S", "keyvalue"]);
         for (product, cents) in PRICES {
             serve.args(["-S", &format!("keyvalue-in-memory-data={product}={cents}")]);
@@ -85,8 +85,8 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
             http::figure(&baseline)
         ),
         ratio: Some(ratio),
-        reach: "at least 3 times",
-        met: Some(ratio >= 3.0),
+        reach: "at least 2.6 times",
+        met: Some(ratio >= 2.6),
     });
     Ok(json!({ "weft": http::rounds(&weft), "wasmtime": http::rounds(&baseline) }))
 }

@@ -44,7 +44,7 @@ pub(super) struct Request {
     pub(super) body: &'static str,
 }
 
-const HELLO: Request = Request {
+pub(super) const HELLO: Request = Request {
     path: "/plain",
     body: "",
 };
@@ -105,12 +105,22 @@ pub(super) fn load_with(
     connections: u32,
     request: Request,
 ) -> anyhow::Result<Load> {
+    load_at(subjects, server.address, connections, request, || server.cpu())
+}
+
+/// Like [`load_with`], for a service of several processes. `cpu` reads their time in user space and in the kernel.
+pub(super) fn load_at(
+    subjects: &Subjects,
+    address: SocketAddr,
+    connections: u32,
+    request: Request,
+    cpu: impl Fn() -> anyhow::Result<[Duration; 2]>,
+) -> anyhow::Result<Load> {
     let seconds = if subjects.quick { 1 } else { SECONDS };
-    wrk(subjects, server.address, request, connections, 1)?;
-    let before = server.cpu()?;
-    let (requests_per_s, p50_us, p99_us, requests) =
-        wrk(subjects, server.address, request, connections, seconds)?;
-    let after = server.cpu()?;
+    wrk(subjects, address, request, connections, 1)?;
+    let before = cpu()?;
+    let (requests_per_s, p50_us, p99_us, requests) = wrk(subjects, address, request, connections, seconds)?;
+    let after = cpu()?;
     let [user, kernel] = [0, 1].map(|at| after[at].saturating_sub(before[at]).as_secs_f64() * 1e6 / requests);
     Ok(Load {
         requests_per_s,
@@ -128,13 +138,6 @@ const SCRIPT: &str = "done = function(summary, latency, requests)\n\
     latency:percentile(50), latency:percentile(99),\n\
     errors.connect + errors.read + errors.write + errors.status + errors.timeout))\n\
 end\n";
-
-/// Requests per second at `address`, measured after a short warm-up.
-pub(super) fn rate(subjects: &Subjects, address: SocketAddr, connections: u32) -> anyhow::Result<f64> {
-    let seconds = if subjects.quick { 1 } else { SECONDS };
-    wrk(subjects, address, HELLO, connections, 1)?;
-    Ok(wrk(subjects, address, HELLO, connections, seconds)?.0)
-}
 
 fn wrk(
     subjects: &Subjects,

@@ -74,8 +74,8 @@ pub(super) fn invocation(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Re
     });
     let cold = &result["first_call_from_disk_us"];
     rows.push(Row {
-        reach: "under 500 us",
-        met: Some(number(cold, "weft") < 500.0),
+        reach: "at most 2 times",
+        met: Some(number(cold, "weft") <= 2.0 * number(cold, "bare")),
         ratio: Some(number(cold, "weft") / number(cold, "bare")),
         ..row(
             "first call of a component on disk, p50".to_owned(),

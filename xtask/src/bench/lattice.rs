@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 
-use super::process::{get, get_text, memory_kib};
+use super::process::{Server, get, get_text, memory_kib};
 use super::{Row, Subjects, http, median};
 use crate::hosts::free_address;
 use crate::sh;
@@ -45,7 +45,7 @@ struct Lattice {
     hosts: Vec<KillOnDrop>,
     http: Vec<SocketAddr>,
     url: String,
-    _nats: KillOnDrop,
+    nats_server: KillOnDrop,
 }
 
 impl Lattice {
@@ -86,7 +86,7 @@ impl Lattice {
             hosts,
             http,
             url,
-            _nats: nats,
+            nats_server: nats,
         })
     }
 
@@ -279,21 +279,27 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
 
     eprintln!("Measuring HTTP that is forwarded to the other host, {rounds} rounds");
     let (mut direct, mut forwarded) = (Vec::new(), Vec::new());
+    let cpu = || {
+        let mut processes = lattice.hosts.iter().chain([&lattice.nats_server]);
+        processes.try_fold([Duration::ZERO; 2], |sum, process| {
+            Server::cpu_of(process.0.id()).map(|own| [sum[0] + own[0], sum[1] + own[1]])
+        })
+    };
     for _ in 0..rounds {
-        for (address, rates) in [(lattice.http[1], &mut direct), (lattice.http[0], &mut forwarded)] {
-            rates.push(http::rate(subjects, address, 32)?);
+        for (address, loads) in [(lattice.http[1], &mut direct), (lattice.http[0], &mut forwarded)] {
+            loads.push(http::load_at(subjects, address, 32, http::HELLO, cpu)?);
         }
     }
-    let ratio = median(std::iter::zip(&forwarded, &direct).map(|(a, b)| a / b).collect());
-    let (direct, forwarded) = (median(direct), median(forwarded));
+    let ratio = http::ratio(&forwarded, &direct);
     rows.push(Row {
         what: "HTTP hello by way of another host, 32 connections".to_owned(),
-        weft: format!("{:.1}k/s", forwarded / 1e3),
-        baseline: format!("where it runs {:.1}k/s", direct / 1e3),
+        weft: http::figure(&forwarded),
+        baseline: format!("where it runs {}", http::figure(&direct)),
         ratio: Some(ratio),
-        reach: "",
-        met: None,
+        reach: "at least 0.5 times",
+        met: Some(ratio >= 0.5),
     });
+    let [direct, forwarded] = [direct, forwarded].map(|loads| http::rounds(&loads));
 
     eprintln!("Measuring a body of 200 MB up to the other host and back");
     let hosts = &lattice.hosts;

@@ -6,6 +6,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use futures::future::join_all;
 use serde_json::Value;
 use weft_servers::eventually;
@@ -198,4 +199,16 @@ async fn reservation_larger_than_the_pool_is_reduced_and_reported() {
     let told = told(&weft, "apps", "large");
     assert_eq!((&told["reserve"], &told["reserved"]), (&1_000.into(), &7.into()));
     assert_eq!(weft.get("/plain").await.status, 200);
+}
+
+#[tokio::test]
+async fn no_call_is_rejected_while_the_pool_grows() {
+    // Each request holds two instances, so these are more than the pool has at the start.
+    const REQUESTS: u64 = 200;
+    let limits = "concurrency: 1000, timeout: 60s";
+    let weft = Weft::app(&calls(limits, limits), &["--instances", "2000"]);
+    let all_run = wait_for(&weft, "callee", REQUESTS, 0).shared();
+    join_all((0..REQUESTS).map(|_| leave(&weft, "/wait?ms=60000", all_run.clone()))).await;
+    weft.wait_until_idle().await;
+    assert_eq!(weft.get("/wait?ms=1").await.status, 200);
 }

@@ -199,9 +199,50 @@ const ASYNC_ATTACKS: [Attack; 2] = [
     ),
 ];
 
+/// How an attack is built.
+#[derive(Clone, Copy)]
+struct Form {
+    is_async: bool,
+    is_composed: bool,
+}
+
+const PLAIN: Form = Form {
+    is_async: false,
+    is_composed: false,
+};
+
+/// Wraps a component twice. Its `visit` is reached through another inner component, which has state of its own.
+fn composed(inner: &str) -> String {
+    let import = r#"(import "test:state/probe" (instance $next (export "visit" (func (param "mark" u32) (result u64)))))"#;
+    let instance = r#"(instance $inner (instantiate 0 (with "test:state/probe" (instance $next))))
+        (alias export $inner "test:state/probe" (instance $probe))"#;
+    format!(
+        r#"(component {import}
+        (component {import} {inner} {instance} (export "test:state/probe" (instance $probe)))
+        {instance}
+        (component $front {import}
+            (core func $visit (canon lower (func $next "visit")))
+            (core module $m (import "" "visit" (func $visit (param i32) (result i64))) (memory 1)
+                (func (export "visit") (param i32) (result i64)
+                    (i64.add (i64.load (i32.const 0)) (call $visit (local.get 0)))
+                    (i32.store (i32.const 0) (local.get 0))))
+            (core instance $m (instantiate $m (with "" (instance (export "visit" (func $visit))))))
+            (func (export "visit") (param "mark" u32) (result u64) (canon lift (core func $m "visit"))))
+        (instance $front (instantiate $front (with "test:state/probe" (instance $probe))))
+        (instance $both (export "visit" (func $front "visit")) (export "repeat" (func $probe "repeat")))
+        (export "test:state/probe" (instance $both)))"#
+    )
+}
+
 /// A component with 8 pages. Its `repeat` calls its own `visit`, and counts the calls whose result differs from the
 /// first.
-fn component(attack: &Attack, is_async: bool) -> Vec<u8> {
+fn component(
+    attack: &Attack,
+    Form {
+        is_async,
+        is_composed,
+    }: Form,
+) -> Vec<u8> {
     let Attack { fields, visit, .. } = attack;
     let [built_ins, imports] = if is_async {
         [
@@ -279,17 +320,17 @@ fn component(attack: &Attack, is_async: bool) -> Vec<u8> {
         (instance $probe (export "visit" (func $visit)) (export "repeat" (func $repeat)))
         (export "test:state/probe" (instance $probe)))"#
     );
-    wat::parse_str(text).unwrap()
+    wat::parse_str(if is_composed { composed(&text) } else { text }).unwrap()
 }
 
 /// Starts a host with two actors per attack. One is named after the attack and has `limits`. The other reuses
 /// instances.
-fn serve(attacks: &[&Attack], is_async: bool, limits: &str, args: &[&str]) -> Weft {
+fn serve(attacks: &[&Attack], form: Form, limits: &str, args: &[&str]) -> Weft {
     let app = AppFile::new("");
     let mut manifest = "apiVersion: weft/v1\nname: app\nactors:\n".to_owned();
     for attack in attacks {
         let name = attack.name;
-        app.beside(&format!("{name}.wasm"), component(attack, is_async));
+        app.beside(&format!("{name}.wasm"), component(attack, form));
         for (actor, limits) in [
             (name.to_owned(), limits),
             (format!("{name}-reused"), "reuse: 1000"),
@@ -342,8 +383,8 @@ async fn discarded(weft: &Weft, actor: &str, reason: &str) -> u64 {
     .await
 }
 
-async fn assert_isolated(attacks: &[&Attack], is_async: bool) {
-    let weft = serve(attacks, is_async, "", &["--verify-restore"]);
+async fn assert_isolated(attacks: &[&Attack], form: Form) {
+    let weft = serve(attacks, form, "", &["--verify-restore"]);
     for &&Attack {
         name,
         discarded: reason,
@@ -374,12 +415,42 @@ async fn assert_isolated(attacks: &[&Attack], is_async: bool) {
 
 #[tokio::test]
 async fn no_invocation_sees_what_an_earlier_one_left() {
-    assert_isolated(&Vec::from_iter(&ATTACKS), false).await;
+    assert_isolated(&Vec::from_iter(&ATTACKS), PLAIN).await;
 }
 
 #[tokio::test]
 async fn no_invocation_in_an_event_loop_sees_what_an_earlier_one_left() {
-    assert_isolated(&Vec::from_iter(ATTACKS.iter().chain(&ASYNC_ATTACKS)), true).await;
+    assert_isolated(
+        &Vec::from_iter(ATTACKS.iter().chain(&ASYNC_ATTACKS)),
+        Form {
+            is_async: true,
+            ..PLAIN
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn no_invocation_of_a_composed_component_sees_what_an_earlier_one_left() {
+    // The start function of an inner component cannot run ahead of time.
+    let attacks = Vec::from_iter(ATTACKS.iter().filter(|attack| attack.name != "start"));
+    assert_isolated(
+        &attacks,
+        Form {
+            is_composed: true,
+            ..PLAIN
+        },
+    )
+    .await;
+    let attacks = Vec::from_iter(ASYNC_ATTACKS.iter().chain(["memory", "free-list"].map(named)));
+    assert_isolated(
+        &attacks,
+        Form {
+            is_async: true,
+            is_composed: true,
+        },
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -402,7 +473,7 @@ async fn handles_that_earlier_invocations_left_do_not_move_the_limit() {
         ),
     ] {
         let attacks = [&attack("within", within, VISIT), &attack("beyond", beyond, VISIT)];
-        let weft = serve(&attacks, is_async, "", &[]);
+        let weft = serve(&attacks, Form { is_async, ..PLAIN }, "", &[]);
         for (actor, result) in [("within", Some(0)), ("beyond", None)] {
             assert_eq!(call(&weft, actor, "visit", 9).await, result, "{actor}, new");
             assert_eq!(call(&weft, actor, "repeat", 9).await, result, "{actor}, restored");
@@ -420,7 +491,7 @@ async fn memory_grows_exactly_to_its_limit_within_and_beyond_the_reserve() {
          (local.set $seen (i64.extend_i32_u (memory.size)))",
     );
     for pages in [8, 13, 24, 25, 40] {
-        let weft = serve(&[&grow], false, &format!("memory: {}KiB", pages * 64), &[]);
+        let weft = serve(&[&grow], PLAIN, &format!("memory: {}KiB", pages * 64), &[]);
         assert_eq!(call(&weft, "grow", "visit", 1).await, Some(pages));
         assert_eq!(call(&weft, "grow", "repeat", 4).await, Some(0));
         assert_eq!(restored(&weft, "grow").await > 0, pages <= 24, "{pages}");
@@ -431,7 +502,7 @@ async fn memory_grows_exactly_to_its_limit_within_and_beyond_the_reserve() {
 async fn restored_instances_give_way_to_calls_of_other_actors() {
     // Each attack leaves two instances, which is half of the pool.
     let attacks = ["memory", "beyond-size", "grown"].map(named);
-    let weft = serve(&attacks, false, "", &["--instances", "4"]);
+    let weft = serve(&attacks, PLAIN, "", &["--instances", "4"]);
     for attack in attacks.iter().cycle().take(6) {
         assert_eq!(call(&weft, attack.name, "repeat", 4).await, Some(0));
     }
@@ -481,7 +552,7 @@ routes: [{{ actor: memo }}, {{ actor: echo, path: /sse }}]",
 #[tokio::test]
 async fn idle_instance_is_not_called_with_the_exports_of_a_component_that_was_loaded_again() {
     let attacks = ["globals", "other-module"].map(named);
-    let weft = serve(&attacks, false, "", &["--loaded-components", "1"]);
+    let weft = serve(&attacks, PLAIN, "", &["--loaded-components", "1"]);
     for suffix in ["", "-reused"] {
         for attack in attacks.repeat(3) {
             let actor = format!("{}{suffix}", attack.name);
@@ -506,7 +577,7 @@ async fn guests_of_all_languages_are_restored() {
 
 #[tokio::test]
 async fn no_instance_is_restored_if_the_host_is_told_so() {
-    let weft = serve(&[named("memory")], false, "", &["--no-instance-restore"]);
+    let weft = serve(&[named("memory")], PLAIN, "", &["--no-instance-restore"]);
     assert_eq!(call(&weft, "memory", "repeat", 4).await, Some(0));
     assert_eq!(restored(&weft, "memory").await, 0);
 }
@@ -519,7 +590,7 @@ async fn thresholds_of_the_host_decide_which_instances_are_restored_or_reused() 
         "--restore-growth=2MiB",
         "--reuse-memory=256KiB",
     ];
-    let weft = serve(&attacks, false, "", &flags);
+    let weft = serve(&attacks, PLAIN, "", &flags);
     for actor in ["memory", "grown-far", "memory-reused"] {
         assert_eq!(call(&weft, actor, "repeat", VISITS).await, Some(0), "{actor}");
     }
@@ -530,7 +601,7 @@ async fn thresholds_of_the_host_decide_which_instances_are_restored_or_reused() 
 #[test]
 fn inspect_says_why_instances_are_new() {
     let file = AppFile::new("");
-    let table = file.beside("table.wasm", component(named("table"), false));
+    let table = file.beside("table.wasm", component(named("table"), PLAIN));
     for (path, line) in [
         (
             table,

@@ -115,7 +115,7 @@ impl LazyComponent {
     /// The component, if it is loaded. This counts as a use.
     pub(crate) fn if_loaded(&self) -> Option<ComponentGuard> {
         let loaded = self.loaded.load();
-        loaded.as_ref()?;
+        loaded.as_ref().filter(|loaded| !loaded.is_outgrown())?;
         let now = self.clock.load(Ordering::Relaxed);
         // Write once per tick, because a write for each call would bounce the cache line between cores.
         if self.used.load(Ordering::Relaxed) != now {
@@ -133,6 +133,16 @@ impl LazyComponent {
         if let Some(loaded) = self.if_loaded() {
             return Ok(loaded);
         }
+        let loaded = self.wait_for_load().await?;
+        if !loaded.is_outgrown() {
+            return Ok(loaded);
+        }
+        // Other callers of the same load have filled the pool. A pool grows only once.
+        drop(loaded);
+        self.wait_for_load().await
+    }
+
+    async fn wait_for_load(self: &Arc<Self>) -> Result<ComponentGuard, LoadError> {
         let failed = |reason| LoadError {
             digest: self.digest,
             reason,
@@ -155,7 +165,7 @@ impl LazyComponent {
     fn join(self: &Arc<Self>) -> Result<watch::Receiver<Option<Loaded>>, Arc<str>> {
         let mut loading = self.lock();
         // Another caller's load may have ended since the check.
-        if let Some(loaded) = self.loaded.load_full() {
+        if let Some(loaded) = self.loaded.load_full().filter(|loaded| !loaded.is_outgrown()) {
             return Ok(watch::channel(Some(Ok(loaded))).1);
         }
         match &*loading {

@@ -235,7 +235,7 @@ impl AotCache {
         //
         // On a wasmtime upgrade, recheck the function's contract, and that it still rejects code of other versions and
         // settings with an error.
-        Ok(unsafe { Component::deserialize_file(engine.wasmtime(), same_file) })
+        Ok(unsafe { Component::deserialize_file(&engine.wasmtime(), same_file) })
     }
 
     /// Writes a file's authentication code, then moves the file into place. After a crash between the two steps, the

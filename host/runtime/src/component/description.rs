@@ -248,10 +248,16 @@ impl Description {
     pub fn export(&self, interface: &str, function: &str) -> Option<(usize, &Function)> {
         let exact = self.exports.iter().find(|export| export.interface == interface);
         let export = exact.or_else(|| {
-            let wanted: weft_compose::InterfacePattern = interface.parse().ok()?;
-            self.exports
+            // Comparing the names first avoids parsing them, which each snapshot would do for every actor.
+            let name = interface.split('@').next()?;
+            let mut named = self
+                .exports
                 .iter()
-                .find(|export| wanted.matches(&export.interface))
+                .filter(|export| export.interface.starts_with(name))
+                .peekable();
+            named.peek()?;
+            let wanted: weft_compose::InterfacePattern = interface.parse().ok()?;
+            named.find(|export| wanted.matches(&export.interface))
         })?;
         let found = export.functions.iter().find(|own| own.name == function)?;
         Some((self.position(&export.interface, function)?, found))

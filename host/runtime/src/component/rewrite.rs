@@ -14,12 +14,13 @@
 //!
 //! The export's name ends with the size of the reserve, as in `weft-restore-pages16`, so the host can read the size
 //! from the compiled component. All additions are appended, and existing indices stay valid. [`module`] edits the core
-//! modules. This module must not know about instances or actors.
+//! modules. Each inner component gets its own additions, which [`composed`] passes outwards. This module must not know about instances or actors.
 //!
 //! Increase [`REWRITE_VERSION`](crate::engine::REWRITE_VERSION) whenever the output changes, because compiled code is
 //! cached under that version.
 
 mod allowed;
+mod composed;
 mod module;
 
 use wasm_encoder::{
@@ -27,16 +28,28 @@ use wasm_encoder::{
     ComponentExportSection, ComponentSectionId, ComponentTypeSection, ComponentValType, ExportKind,
     InstanceSection, ModuleArg, PrimitiveValType, RawSection, ValType,
 };
-use wasmparser::types::TypesRef;
-use wasmparser::{BinaryReader, BinaryReaderError, Instance, Parser, Payload, Validator};
+use wasmparser::types::{Types, TypesRef};
+use wasmparser::{
+    BinaryReader, BinaryReaderError, ComponentCanonicalSectionReader, Instance, InstanceSectionReader,
+    Parser, Payload, ValidPayload, Validator,
+};
 
 use super::inspect::FEATURES;
 use crate::engine::CORE_INSTANCES_MAX;
 use crate::settings::Thresholds;
+use composed::Parts;
 use module::{Changes, Module};
 
 /// The start of the added export's name. The rest of the name is the number of pages in the reserve.
 pub(crate) const EXPORT_PREFIX: &str = "weft-restore-pages";
+/// The name of the added export if only inner components have memories.
+pub(crate) const EXPORT_WITHOUT_MEMORY: &str = "weft-restore-pages-none";
+/// Follows the number of pages in the name of an export that resets an inner component.
+pub(crate) const PART_INFIX: &str = "-part";
+/// The deepest nesting of components that is rewritten.
+const DEPTH_MAX: usize = 8;
+/// The core instances that are assumed for the adapters that wasmtime generates around one inner component.
+const ADAPTERS_PER_PART: usize = 3;
 /// The size of a WebAssembly page, in bytes.
 pub(crate) const PAGE_LEN: u64 = 64 << 10;
 /// By default, the reserve is a quarter of the initial memory, clamped to this range of pages. It is kept small because a guest can
@@ -51,8 +64,8 @@ pub enum NotRestorable {
     /// The component is not valid.
     #[error("the component is not valid")]
     Invalid,
-    /// An inner component contains code, or core modules are imported or exported.
-    #[error("the component is composed of several components")]
+    /// A core module, a component, or a whole instance of an inner component is imported or exported.
+    #[error("the component imports or exports modules or inner components, or nests them too deeply")]
     Composed,
     /// A core module has a start function, whose effects can differ between instances.
     #[error("the component has a start function that must run for each instance (see `preinitialize`)")]
@@ -94,39 +107,106 @@ fn exports(component: &[u8]) -> impl Iterator<Item = &str> {
 /// If a restore cannot be guaranteed to reset all state of the component's instances.
 pub fn rewrite(component: &[u8]) -> Result<Vec<u8>, NotRestorable> {
     // Validate before adding anything, so that no index or name in the original can refer to an addition.
-    let types = Validator::new_with_features(FEATURES).validate_all(component)?;
-    let outline = Outline::read(component, types.as_ref())?;
-    let (owner, reserve) = outline.memory()?;
+    Validator::new_with_features(FEATURES).validate_all(component)?;
+    let (mut validator, mut types) = (Validator::new_with_features(FEATURES), Vec::new());
+    for payload in Parser::new(0).parse_all(component) {
+        if let ValidPayload::End(ended) = validator.payload(&payload?)? {
+            types.push(ended);
+        }
+    }
+    Ok(rewrite_level(component, &mut types.into_iter(), 0)?.bytes)
+}
+
+/// A component with its additions.
+struct Rewritten {
+    bytes: Vec<u8>,
+    /// The pages in the reserve of each part that the component exports.
+    parts: Vec<u64>,
+    /// The number of its core instances, including the instances of inner components.
+    core_instances: usize,
+}
+
+/// Rewrites the outer component, whose `depth` is 0, or an inner component. `ended` yields the types of each module and
+/// component, in the order of their ends.
+fn rewrite_level(
+    component: &[u8],
+    ended: &mut dyn Iterator<Item = Types>,
+    depth: usize,
+) -> Result<Rewritten, NotRestorable> {
+    if depth > DEPTH_MAX {
+        return Err(NotRestorable::Composed);
+    }
+    let (sections, mut inner) = (sections(component)?, Vec::new());
+    for &(id, data) in &sections {
+        if id == ComponentSectionId::CoreModule as u8 {
+            ended.next();
+        } else if id == ComponentSectionId::Component as u8 {
+            inner.push(rewrite_level(data, ended, depth + 1)?);
+        }
+    }
+    let types = ended.next().ok_or(NotRestorable::Invalid)?;
+    let types = types.as_ref();
+    let (outline, mut parts) = (
+        Outline::read(&sections, types)?,
+        Parts::read(&sections, &inner, types)?,
+    );
+    let needs_memory = !outline.instances.is_empty() || depth == 0 && parts.len() == 0;
+    let (owner, reserve) = needs_memory.then(|| outline.memory()).transpose()?.unzip();
     // This check comes last, because the caller may remove the start function and try again.
     if outline.modules.iter().any(|module| module.has_start) {
         return Err(NotRestorable::Start);
     }
-    let grower = outline.only(|module| module.uses_size).filter(|_| reserve > 0);
-    let reserve = grower.map_or(0, |_| reserve);
+    let grower = outline
+        .only(|module| module.uses_size)
+        .filter(|_| reserve > Some(0));
+    let reserve = grower.and(reserve).unwrap_or_default();
 
     let mut output = wasm_encoder::Component::new();
-    let mut modules = outline.modules.iter().enumerate();
-    for (id, data) in sections(component)? {
-        if id != ComponentSectionId::CoreModule as u8 {
-            output.section(&RawSection { id, data });
-            continue;
-        }
-        let (index, module) = modules.next().ok_or(NotRestorable::Invalid)?;
-        let data = &module.rewrite(Changes {
-            added_pages: (index == owner.module).then_some(reserve),
-            reserve: grower.filter(|grower| grower.module == index).map(|_| reserve),
-        })?;
+    let (mut modules, mut inner) = (outline.modules.iter().enumerate(), inner.iter());
+    for (id, data) in sections {
+        let data = if id == ComponentSectionId::CoreModule as u8 {
+            let (index, module) = modules.next().ok_or(NotRestorable::Invalid)?;
+            &module.rewrite(Changes {
+                added_pages: owner.filter(|owner| owner.module == index).map(|_| reserve),
+                reserve: grower.filter(|grower| grower.module == index).map(|_| reserve),
+            })?
+        } else if id == ComponentSectionId::Component as u8 {
+            &inner.next().ok_or(NotRestorable::Invalid)?.bytes
+        } else {
+            data
+        };
         output.section(&RawSection { id, data });
     }
     let resets = outline.instances.iter().filter(|instance| {
         outline.modules[instance.module].has_mutable_globals() || grower == Some(**instance)
     });
     let resets: Vec<_> = resets.map(|instance| instance.index).collect();
-    if resets.len() != 1 && outline.instances.len() >= CORE_INSTANCES_MAX as usize {
+    let has_reset = depth == 0 || owner.is_some();
+    let core_instances =
+        parts.core_instances + outline.instances.len() + usize::from(has_reset && resets.len() != 1);
+    if core_instances + parts.len() * ADAPTERS_PER_PART > CORE_INSTANCES_MAX as usize {
         return Err(NotRestorable::CoreInstances);
     }
-    add_export(&mut output, types.as_ref(), owner.index, &resets, reserve);
-    Ok(output.finish())
+    let function = parts.export(&mut output, types.component_function_count());
+    if has_reset {
+        let name = match owner {
+            _ if depth > 0 => parts.add(reserve),
+            Some(_) => format!("{EXPORT_PREFIX}{reserve}"),
+            None => EXPORT_WITHOUT_MEMORY.to_owned(),
+        };
+        lift_reset(&mut output, types, owner, &resets, depth == 0);
+        output.section(ComponentExportSection::new().export(
+            name.as_str(),
+            ComponentExportKind::Func,
+            function,
+            None,
+        ));
+    }
+    Ok(Rewritten {
+        bytes: output.finish(),
+        parts: parts.exported,
+        core_instances,
+    })
 }
 
 /// The ids and contents of the sections of a component or module.
@@ -153,37 +233,23 @@ struct CoreInstance {
 }
 
 impl<'a> Outline<'a> {
-    fn read(component: &'a [u8], types: TypesRef<'_>) -> Result<Self, NotRestorable> {
-        let (mut modules, mut instantiated, mut depth) = (Vec::new(), Vec::new(), 0_usize);
-        for payload in Parser::new(0).parse_all(component) {
-            match payload? {
-                Payload::Version { .. } => depth += 1,
-                Payload::End(_) => depth = depth.saturating_sub(1),
-                Payload::ModuleSection { .. }
-                | Payload::InstanceSection(_)
-                | Payload::ComponentCanonicalSection(_)
-                    if depth > 1 =>
-                {
-                    return Err(NotRestorable::Composed);
+    fn read(sections: &[(u8, &'a [u8])], types: TypesRef<'_>) -> Result<Self, NotRestorable> {
+        let (mut modules, mut instantiated) = (Vec::new(), Vec::new());
+        for &(id, data) in sections {
+            let reader = BinaryReader::new(data, 0);
+            if id == ComponentSectionId::CoreModule as u8 {
+                modules.push(Module::read(data)?);
+            } else if id == ComponentSectionId::CoreInstance as u8 {
+                for instance in InstanceSectionReader::new(reader)? {
+                    instantiated.push(match instance? {
+                        Instance::Instantiate { module_index, .. } => Some(module_index as usize),
+                        Instance::FromExports(_) => None,
+                    });
                 }
-                Payload::ModuleSection { unchecked_range, .. } => {
-                    let module = component.get(unchecked_range).ok_or(NotRestorable::Invalid)?;
-                    modules.push(Module::read(module)?);
+            } else if id == ComponentSectionId::CanonicalFunction as u8 {
+                for function in ComponentCanonicalSectionReader::new(reader)? {
+                    allowed::check_built_in(&function?)?;
                 }
-                Payload::InstanceSection(instances) => {
-                    for instance in instances {
-                        instantiated.push(match instance? {
-                            Instance::Instantiate { module_index, .. } => Some(module_index as usize),
-                            Instance::FromExports(_) => None,
-                        });
-                    }
-                }
-                Payload::ComponentCanonicalSection(functions) => {
-                    for function in functions {
-                        allowed::check_built_in(&function?)?;
-                    }
-                }
-                _ => {}
             }
         }
         // If modules are also imported, aliased or exported, module indices do not match positions in `modules`.
@@ -229,14 +295,14 @@ impl<'a> Outline<'a> {
     }
 }
 
-/// Exports a function that calls the reset function of each core instance in `resets`. The function is lifted with the
+/// Adds a function that calls the reset function of each core instance in `resets`. The function is lifted with the
 /// memory of the instance `owner`.
-fn add_export(
+fn lift_reset(
     output: &mut wasm_encoder::Component,
     types: TypesRef<'_>,
-    owner: u32,
+    owner: Option<CoreInstance>,
     resets: &[u32],
-    reserve: u64,
+    is_outermost: bool,
 ) {
     let reset = match *resets {
         [only] => only,
@@ -253,46 +319,41 @@ fn add_export(
         }
     };
     let export = |instance, kind, name| Alias::CoreInstanceExport { instance, kind, name };
-    let aliases = [
-        export(reset, ExportKind::Func, module::RESET),
-        export(owner, ExportKind::Memory, module::MEMORY),
-    ];
-    for alias in aliases {
+    let memory = owner.map(|owner| export(owner.index, ExportKind::Memory, module::MEMORY));
+    for alias in [export(reset, ExportKind::Func, module::RESET)]
+        .into_iter()
+        .chain(memory)
+    {
         output.section(ComponentAliasSection::new().alias(alias));
     }
-    // The parameter is declared as a handle, although its value is a page count. That gives the host a resource type,
-    // which it needs to count the guest's handles.
-    let [resource, exported, handle, function] = [0, 1, 2, 3].map(|at| types.component_type_count() + at);
-    let mut signature = ComponentTypeSection::new();
-    signature.defined_type().own(exported);
+    let (mut signature, first) = (ComponentTypeSection::new(), types.component_type_count());
+    let (parameter, function) = if is_outermost {
+        // The parameter is declared as a handle, although its value is a page count. That gives the host a resource type,
+        // which it needs to count the guest's handles.
+        let [resource, exported, handle, function] = [0, 1, 2, 3].map(|at| first + at);
+        let (mut resources, name) = (ComponentTypeSection::new(), format!("{EXPORT_PREFIX}-type"));
+        resources.ty().resource(ValType::I32, None);
+        output
+            .section(&resources)
+            .section(ComponentExportSection::new().export(
+                name.as_str(),
+                ComponentExportKind::Type,
+                resource,
+                None,
+            ));
+        signature.defined_type().own(exported);
+        (ComponentValType::Type(handle), function)
+    } else {
+        (PrimitiveValType::U32.into(), first)
+    };
     signature
         .function()
-        .params([("withheld", ComponentValType::Type(handle))])
+        .params([("withheld", parameter)])
         .result(Some(PrimitiveValType::U32.into()));
-    let (mut resources, memory) = (
-        ComponentTypeSection::new(),
-        CanonicalOption::Memory(types.memory_count()),
-    );
-    resources.ty().resource(ValType::I32, None);
-    let export = |name: String, kind, index| {
-        let mut section = ComponentExportSection::new();
-        section.export(name.as_str(), kind, index, None);
-        section
-    };
+    let memory = owner.map(|_| CanonicalOption::Memory(types.memory_count()));
     output
-        .section(&resources)
-        .section(&export(
-            format!("{EXPORT_PREFIX}-type"),
-            ComponentExportKind::Type,
-            resource,
-        ))
         .section(&signature)
-        .section(CanonicalFunctionSection::new().lift(types.function_count(), function, [memory]))
-        .section(&export(
-            format!("{EXPORT_PREFIX}{reserve}"),
-            ComponentExportKind::Func,
-            types.component_function_count(),
-        ));
+        .section(CanonicalFunctionSection::new().lift(types.function_count(), function, memory));
 }
 
 #[cfg(test)]
@@ -387,7 +448,15 @@ mod tests {
                 NotRestorable::Memories,
             ),
             (
-                component(&format!("{plain} (component {plain})")),
+                component(&format!(
+                    r#"(component $c {plain}) (instance $i (instantiate $c)) (export "i" (instance $i))"#
+                )),
+                NotRestorable::Composed,
+            ),
+            (
+                component(&format!(
+                    "{plain} (component $c {plain}) (component (instance (instantiate $c)))"
+                )),
                 NotRestorable::Composed,
             ),
             (

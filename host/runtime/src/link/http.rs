@@ -54,6 +54,7 @@ impl HttpActor {
 /// The link named `name` that applies to one of the [`HTTP_IMPORTS`]. If the import has no link of its own, the link of
 /// `outgoing-handler` or `client` applies, so that a manifest need not know which version of WASI a component uses.
 pub(super) fn record_of<'a>(links: &'a [LinkRecord], name: &str, import: &str) -> Option<&'a LinkRecord> {
+    links.iter().find(|link| link.interface.is_http())?;
     [import, HTTP_IMPORTS[0], HTTP_IMPORTS[1]]
         .into_iter()
         .find_map(|import| {

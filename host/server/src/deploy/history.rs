@@ -9,7 +9,7 @@ use weft_compose::revision::{REVISIONS_MAX, RevisionRecord, manifest_of};
 use weft_compose::{AppName, AppRecord, FaultKind, Manifest, parse};
 use weft_lattice::control::{CommitError, Entry};
 
-use super::{DeployError, Deployer, planned, read_all, transaction};
+use super::{DeployError, Deployer, read_all, transaction};
 
 /// A revision that can be deployed again.
 pub(crate) struct Retained {
@@ -31,7 +31,7 @@ impl Deployer {
             _ => None,
         };
         let current = |current: &CurrentApp, _: &_| Ok(retain(current));
-        let (records, _) = planned(&*self.control, app, current).await?;
+        let (records, _) = self.planned(app, current).await?;
         let mut kept: Vec<_> = known.iter().filter_map(revision_of).collect();
         kept.dedup();
         kept.retain(|revision| records.first().is_none_or(|(_, own)| own.revision != *revision));
@@ -91,7 +91,7 @@ impl Deployer {
                 current.app.as_ref().map(|app| app.record.revision),
             ))
         };
-        let ((deployed, current), _) = planned(&*self.control, app, deployed).await?;
+        let ((deployed, current), _) = self.planned(app, deployed).await?;
         match deployed {
             Some(deployed) if revision.is_none_or(|revision| Some(revision) == current) => Ok(deployed),
             _ => Ok(self.retained(app, revision).await?.manifest),

@@ -47,7 +47,7 @@ impl Guests {
         let Setup { config, shutdown, .. } = setup;
         config.thresholds.set();
         let system = SystemFacts::read();
-        let engine = Engine::new(config.profile, config.instances, &system)?;
+        let engine = Engine::growing(config.profile, config.instances, &system)?;
         let slots = PoolSlots::of_pool(engine.slots());
         let loader = loader(&engine, setup.data, config.purpose, setup.metrics())?.with_slots(slots.clone());
         let components = open_components(setup, loader, &system)?;
@@ -160,6 +160,6 @@ fn loader(
         Purpose::Development => cache.bounded(DEVELOPMENT_CODE_BYTES_MAX),
         Purpose::Service | Purpose::Test => cache.sharing(SharedCode::of_user()),
     };
-    let linker = bindings::linker(engine).map_err(HostError::Link)?;
+    let linker = bindings::linker(&engine.wasmtime()).map_err(HostError::Link)?;
     Ok(Loader::new(engine.clone(), linker, cache, metrics.clone()))
 }
